@@ -26,15 +26,15 @@ soak: ## Torture for an hour, and ten minutes while nodes change, every order of
 	$(soak_test) --test torture -- --ignored long_storm --nocapture
 	$(soak_test) --test torture -- --ignored nodes_change --nocapture
 	cargo test --release --package redquorum-protocol-tests checker:: -- --ignored --nocapture
-	LOOM_MAX_PREEMPTIONS=4 cargo test --release --package redquorum-threads-tests -- --nocapture
-	$(soak_test) --test figures --test quiet --test tool -- --ignored --nocapture --test-threads 1
+	LOOM_MAX_PREEMPTIONS=4 cargo test --release --package redquorum-loom-tests -- --nocapture
+	$(soak_test) --test tool -- --ignored --nocapture --test-threads 1
 	$(soak_test) --test servers -- --ignored --nocapture --test-threads 1 \
-		keeping:: wall_clock:: crowds:: leftovers:: line:: full::
+		keeping:: wall_clock:: crowds:: leftovers:: line:: full:: resources::
 	REDQUORUM_NO_SCRIPTS_CYCLES=1000 REDQUORUM_NO_SCRIPTS_KEPT=100 REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh matrix | \
 		sed -n 's/^valkey-9.1 //p')" $(soak_test) --test servers -- --nocapture locks_do_without_scripts
 	REDQUORUM_STRANGERS=1000 $(soak_test) --test tool -- --nocapture children_of_others a_number_that_is_given
 	REDQUORUM_HOSTILE_SECONDS=60 $(soak_test) --test hostile -- --nocapture --test-threads 1
-	$(soak_test) --test scripts -- --ignored --nocapture --test-threads 1 crowd::
+	$(soak_test) --test lua -- --ignored --nocapture --test-threads 1 crowd::
 	$(soak_test) --lib fuzz_for_long -- --ignored --nocapture
 	REDQUORUM_FUZZ=1000000 $(soak_test) --bin redquorum any_file
 	scripts/compose-test.sh "$(soak_test) --test torture -- --ignored containers --nocapture"
@@ -72,7 +72,7 @@ bench-protocol: ## Measure the protocol alone, without servers
 .PHONY: bench-scripts
 bench-scripts: ## Measure what each operation costs a server, in each supported version
 	@scripts/servers.sh matrix >/dev/null
-	@cargo test --quiet --package redquorum-tests --test scripts what_operations_cost -- --ignored --nocapture
+	@cargo test --quiet --package redquorum-tests --test lua what_operations_cost -- --ignored --nocapture
 
 .PHONY: bench-docs
 bench-docs: bench bench-peers ## Measure everything, and refresh docs/benchmarks.md and its plots
@@ -85,7 +85,7 @@ mutants: ## Change the library in small ways and see whether a test notices; PAT
 
 .PHONY: mutants-lua
 mutants-lua: ## Change each Lua script in every small way and see whether a test notices: some minutes
-	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo test --workspace --all-features --test scripts \
+	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo test --workspace --all-features --test lua \
 		every_change_is_noticed -- --ignored --nocapture
 
 .PHONY: advisories

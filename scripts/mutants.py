@@ -166,7 +166,7 @@ def build(changes):
     declared = "\n#[doc(hidden)]\npub mod mutant;\n"
     write(TREE / "src/lib.rs", ((ROOT / "src/lib.rs").read_text() + declared).encode())
     threads = "\n#[path = \"../../src/mutant.rs\"]\npub mod mutant;\n"
-    write(TREE / "tests/threads/main.rs", ((ROOT / "tests/threads/main.rs").read_text() + threads).encode())
+    write(TREE / "tests/loom/main.rs", ((ROOT / "tests/loom/main.rs").read_text() + threads).encode())
     files, kept = {change["file"] for change in changes}, OUTPUT / "refused"
     known = set(kept.read_text().splitlines()) if kept.exists() else set()
     changes = [change for change in changes if change["name"] not in known]
@@ -323,7 +323,7 @@ def main():
     for change in changes:
         if not change["asks"]:
             print(f"not tried, since the compiler may run it: {change['name']}")
-    copy_tree({change["file"] for change in changes} | {"src/lib.rs", "tests/threads/main.rs"})
+    copy_tree({change["file"] for change in changes} | {"src/lib.rs", "tests/loom/main.rs"})
     changes, built = build([change for change in changes if change["asks"]])
     # A function inside another one has no form of its own.
     changes = [change for change in changes if "function_number" in change]

@@ -1,6 +1,6 @@
 //! The types by which threads share data: locks, atomics, channels and wakers.
 //!
-//! The files that pass data between threads take these types from here. So `tests/threads` can build the same files with
+//! The files that pass data between threads take these types from here. So `tests/loom` can build the same files with
 //! the types of a model checker, and try every order of their steps.
 
 #[cfg(feature = "blocking")]

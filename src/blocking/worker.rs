@@ -1,6 +1,6 @@
 //! One thread that works for a client until the client is gone.
 //!
-//! Knows threads, and nothing of futures. `tests/threads` tries every order of its steps.
+//! Knows threads, and nothing of futures. `tests/loom` tries every order of its steps.
 
 use std::convert::Infallible;
 use std::{io, process};

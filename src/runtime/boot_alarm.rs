@@ -1,6 +1,6 @@
 //! The waiters of one client's alarm, and the thread that wakes them when the kernel's timer says so.
 //!
-//! Knows moments of the machine's boot clock, and nothing of leases. `tests/threads` tries every order of its steps.
+//! Knows moments of the machine's boot clock, and nothing of leases. `tests/loom` tries every order of its steps.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -25,6 +25,7 @@ mod outcomes;
 mod quorum;
 mod replicas;
 mod replies;
+mod resources;
 mod secrets;
 mod servers;
 mod starved_work;

@@ -288,7 +288,7 @@ async fn a_crowd_gets_its_turns() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
 async fn ten_thousand_wait() {
-    if !alone("turns::ten_thousand_wait") {
+    if !alone("resources::queue::ten_thousand_wait") {
         return;
     }
     let (_, few) = crowd(100).await;

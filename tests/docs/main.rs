@@ -3,7 +3,6 @@
 //! `cli/tests/tool/page.rs` compares the page of the command line tool with the tool's output.
 
 mod layers;
-mod words;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -229,7 +228,7 @@ fn tests_exist() {
     let word = regex("[a-z0-9_]+");
     let known: BTreeSet<String> = sources
         .iter()
-        .filter(|path| !path.ends_with("tests/pages/main.rs"))
+        .filter(|path| !path.ends_with("tests/docs/main.rs"))
         .map(|path| fs::read_to_string(top().join(path)).expect("a source"))
         .flat_map(|text| word.find_iter(&text).map(|word| word.as_str().to_owned()).collect::<Vec<_>>())
         .collect();

@@ -100,7 +100,7 @@ async fn keep(locks: u64, ttl: Duration, beside: u64) {
 /// Thousands of kept locks: none is lost in three TTLs, their memory does not grow, and extensions share their requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kept_locks_cost_little() {
-    if !alone("keeping_costs::kept_locks_cost_little") {
+    if !alone("resources::renewal::kept_locks_cost_little") {
         return;
     }
     keep(if cfg!(debug_assertions) { 2_000 } else { 10_000 }, Duration::from_secs(6), 8 << 20).await;
@@ -110,7 +110,7 @@ async fn kept_locks_cost_little() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
 async fn twenty_thousand_kept_locks_cost_little() {
-    if !alone("keeping_costs::twenty_thousand_kept_locks_cost_little") {
+    if !alone("resources::renewal::twenty_thousand_kept_locks_cost_little") {
         return;
     }
     keep(20_000, Duration::from_secs(10), 0).await;
