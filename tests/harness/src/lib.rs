@@ -14,6 +14,7 @@ mod port;
 mod proxy;
 mod replies;
 mod server;
+mod skip;
 mod tls;
 
 use std::path::Path;
@@ -26,6 +27,7 @@ pub use faketime::{faketime, set_clock, stop_clock, with_clock_in};
 pub use proxy::{Flow, Mode, Proxy, Traffic};
 pub use replies::ReplyFramer;
 pub use server::{Server, ServerBuilder, Version, server_binary};
+pub use skip::skip;
 pub use tls::Certificate;
 
 /// The top folder of the project, in which cargo, make and the scripts run.
