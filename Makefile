@@ -27,12 +27,12 @@ soak: ## Torture for an hour, and ten minutes while nodes change, every order of
 	$(soak_test) --test torture -- --ignored nodes_change --nocapture
 	cargo test --release --package redquorum-protocol-tests checker:: -- --ignored --nocapture
 	LOOM_MAX_PREEMPTIONS=4 cargo test --release --package redquorum-loom-tests -- --nocapture
-	$(soak_test) --test tool -- --ignored --nocapture --test-threads 1
+	$(soak_test) --test cli -- --ignored --nocapture --test-threads 1
 	$(soak_test) --test servers -- --ignored --nocapture --test-threads 1 \
 		keeping:: wall_clock:: crowds:: leftovers:: line:: full:: resources::
 	REDQUORUM_NO_SCRIPTS_CYCLES=1000 REDQUORUM_NO_SCRIPTS_KEPT=100 REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh matrix | \
 		sed -n 's/^valkey-9.1 //p')" $(soak_test) --test servers -- --nocapture locks_do_without_scripts
-	REDQUORUM_STRANGERS=1000 $(soak_test) --test tool -- --nocapture children_of_others a_number_that_is_given
+	REDQUORUM_STRANGERS=1000 $(soak_test) --test cli -- --nocapture children_of_others a_number_that_is_given
 	REDQUORUM_HOSTILE_SECONDS=60 $(soak_test) --test hostile -- --nocapture --test-threads 1
 	$(soak_test) --test lua -- --ignored --nocapture --test-threads 1 crowd::
 	$(soak_test) --lib fuzz_for_long -- --ignored --nocapture

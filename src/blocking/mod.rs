@@ -67,11 +67,11 @@ use std::time::Duration;
 pub use self::guard::LockGuard;
 pub use self::request::{LockRequest, ResumeRequest};
 use self::runtime::Runtime;
-use crate::client::builder::{IntoNode, RedlockBuilder};
 use crate::client::error::{AcquireError, BuildError, ChangeError, InvalidRequest, WithLockError};
 use crate::client::parts::LockParts;
 use crate::client::report::Inspection;
 use crate::client::status::NodeStatus;
+use crate::client::{IntoNode, RedlockBuilder};
 
 /// A client that takes locks on a majority of independent nodes. Its calls block.
 ///

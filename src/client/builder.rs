@@ -8,6 +8,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use crate::client::Redlock;
+use crate::client::address::{IntoNode, NodeAddress};
 use crate::client::connect::{connected, refuse_if_behind};
 use crate::client::epochs::{Epochs, Settings};
 use crate::client::error::BuildError;
@@ -17,72 +18,6 @@ use crate::config::{Config, Delay, InvalidRequest};
 use crate::node::Address;
 use crate::protocol::acquire::Wait;
 use crate::protocol::validity::Drift;
-
-/// A node's address: a URL, or connection info of the `redis` crate, for instance with TLS certificates of your own.
-pub trait IntoNode {
-    /// Checks the address.
-    ///
-    /// # Errors
-    ///
-    /// [`BuildError::MalformedUrl`], [`BuildError::TlsNotCompiled`].
-    fn into_node(self) -> Result<NodeAddress, BuildError>;
-}
-
-/// A checked address of a node. It shows no password.
-#[derive(Clone, Debug)]
-pub struct NodeAddress(Address);
-
-impl IntoNode for &str {
-    fn into_node(self) -> Result<NodeAddress, BuildError> {
-        Ok(NodeAddress(Address::parse(self)?))
-    }
-}
-
-impl IntoNode for String {
-    fn into_node(self) -> Result<NodeAddress, BuildError> {
-        self.as_str().into_node()
-    }
-}
-
-impl IntoNode for &String {
-    fn into_node(self) -> Result<NodeAddress, BuildError> {
-        self.as_str().into_node()
-    }
-}
-
-/// Lets `nodes` take a borrowed list: `nodes(&["redis://…", "redis://…"])`.
-impl IntoNode for &&str {
-    fn into_node(self) -> Result<NodeAddress, BuildError> {
-        (*self).into_node()
-    }
-}
-
-impl IntoNode for redis::ConnectionInfo {
-    fn into_node(self) -> Result<NodeAddress, BuildError> {
-        Ok(NodeAddress(Address::new(self)?))
-    }
-}
-
-impl IntoNode for NodeAddress {
-    fn into_node(self) -> Result<NodeAddress, BuildError> {
-        Ok(self)
-    }
-}
-
-impl NodeAddress {
-    pub(super) fn address(&self) -> &Address {
-        &self.0
-    }
-
-    pub(super) fn into_address(self) -> Address {
-        self.0
-    }
-
-    #[cfg(feature = "testing")]
-    pub(crate) fn memory(server: Arc<crate::node::memory::Server>) -> Self {
-        Self(Address::Memory(server))
-    }
-}
 
 /// Builds a [`Redlock`]. Only the nodes must be given; every other setting has a default.
 ///

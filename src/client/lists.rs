@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::client::builder::NodeAddress;
+use crate::client::address::NodeAddress;
 use crate::client::error::BuildError;
 use crate::node::Address;
 use crate::protocol::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
@@ -122,7 +122,7 @@ fn refuse_duplicates(nodes: &[NodeAddress]) -> Result<(), BuildError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::builder::IntoNode;
+    use crate::client::address::IntoNode;
 
     fn lists(present: &[&str], next: &[&str]) -> Result<Lists, BuildError> {
         let nodes = |urls: &[&str]| urls.iter().map(|url| url.into_node()).collect::<Result<Vec<_>, _>>();

@@ -1,5 +1,6 @@
 //! The client: a set of nodes, and the locks on them.
 
+pub(crate) mod address;
 pub(crate) mod builder;
 mod connect;
 mod epochs;
@@ -24,7 +25,8 @@ use crate::runtime::shared::Shared;
 use self::epochs::Epochs;
 use self::lists::Lists;
 
-pub use builder::{IntoNode, NodeAddress, RedlockBuilder};
+pub use address::{IntoNode, NodeAddress};
+pub use builder::RedlockBuilder;
 pub use error::{
     AcquireError, BuildError, ChangeError, ExtendError, InvalidRequest, NodeTroubles, ReleaseError,
     ResumeError, WithLockError,

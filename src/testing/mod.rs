@@ -27,8 +27,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::builder::{IntoNode, NodeAddress, RedlockBuilder};
 use crate::client::error::BuildError;
+use crate::client::{IntoNode, NodeAddress, RedlockBuilder};
 use crate::clock::Clock;
 use crate::node::memory::Server;
 use crate::protocol::message::Key;

@@ -1,6 +1,6 @@
 //! Compares the pages that people read with the project: links, files, commands and the names of tests.
 //!
-//! `cli/tests/tool/page.rs` compares the page of the command line tool with the tool's output.
+//! `cli/tests/cli/documentation.rs` compares the page of the command line tool with the tool's output.
 
 mod layers;
 

@@ -1,0 +1,167 @@
+//! The state of one lock across the nodes. It is held or free only if a majority of eligible nodes says so.
+
+use std::time::Duration;
+
+use redquorum::{Inspection, NodeInspection, NodeState, NodeStatus, NodeVote};
+
+use super::nodes::lists;
+use crate::output::format::{millis, time};
+
+/// Whether a lock is held.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// A majority of the nodes carries one holder.
+    Held,
+    /// A majority of the nodes carries no holder, and has forgotten nothing.
+    Free,
+    /// Neither.
+    Unknown,
+}
+
+impl State {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Held => "held",
+            Self::Free => "free",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// What is left of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Expiry {
+    In(Duration),
+    /// It has no expiry: only its holder or a person can delete it.
+    Never,
+}
+
+impl Expiry {
+    fn of(state: &NodeState) -> Self {
+        state.remaining.map_or(Self::Never, Self::In)
+    }
+
+    pub fn describe(self) -> String {
+        match self {
+            Self::In(left) => time(left),
+            Self::Never => "never expires".to_owned(),
+        }
+    }
+
+    pub fn millis(self) -> Option<f64> {
+        match self {
+            Self::In(left) => Some(millis(left)),
+            Self::Never => None,
+        }
+    }
+}
+
+/// What the nodes say of a lock, and what each one's word is worth.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockView {
+    inspection: Inspection,
+    votes: Vec<NodeVote>,
+    /// The numbers of the nodes in each list: there are two in a change of nodes.
+    lists: Vec<Vec<usize>>,
+}
+
+impl LockView {
+    pub fn new(inspection: Inspection, nodes: &[NodeStatus]) -> Self {
+        let lists = lists(nodes.iter().enumerate(), |(_, node)| node.list);
+        let numbers = |(_, list): (_, Vec<(usize, _)>)| list.into_iter().map(|(number, _)| number).collect();
+        let votes = nodes.iter().map(|node| node.vote).collect();
+        Self { inspection, votes, lists: lists.into_iter().map(numbers).collect() }
+    }
+
+    pub fn nodes(&self) -> &[NodeInspection] {
+        self.inspection.nodes()
+    }
+
+    pub fn needed(&self) -> usize {
+        self.nodes().len() / 2 + 1
+    }
+
+    pub fn answered(&self) -> usize {
+        self.nodes().iter().filter(|node| node.state.is_ok()).count()
+    }
+
+    pub fn waiting(&self) -> u32 {
+        self.inspection.waiting()
+    }
+
+    /// What each node that stands for itself knows of a holder.
+    fn carriers<'a>(&'a self, list: &'a [usize]) -> impl Iterator<Item = &'a NodeState> {
+        let stands = |vote: &NodeVote| matches!(vote, NodeVote::Counts | NodeVote::TooYoung { .. });
+        let nodes = list.iter().filter_map(|number| self.nodes().get(*number).zip(self.votes.get(*number)));
+        let nodes = nodes.filter(move |(_, vote)| stands(vote));
+        nodes.filter_map(|(node, _)| node.state.as_ref().ok().filter(|state| state.value.is_some()))
+    }
+
+    /// What a node knows of the holder that a majority of a list carries, and that list: the holder may know no other.
+    fn of_holder(&self) -> Option<(&NodeState, &[usize])> {
+        self.lists.iter().find_map(|list| {
+            let same =
+                |state: &NodeState| self.carriers(list).filter(|other| other.value == state.value).count();
+            Some((self.carriers(list).find(|state| 2 * same(state) > list.len())?, list.as_slice()))
+        })
+    }
+
+    /// The holder that a majority carries, for people.
+    pub fn holder(&self) -> Option<&str> {
+        self.of_holder()?.0.holder.as_deref()
+    }
+
+    /// The same for machines, whole.
+    pub fn value(&self) -> Option<&str> {
+        self.of_holder()?.0.value.as_deref()
+    }
+
+    /// For how long a majority keeps the holder's key.
+    pub fn remaining(&self) -> Option<Expiry> {
+        let (holder, list) = self.of_holder()?;
+        let carriers = self.carriers(list).filter(|state| state.value == holder.value);
+        let mut left: Vec<_> = carriers.map(Expiry::of).collect();
+        left.sort_by(|a, b| b.cmp(a));
+        left.get(list.len() / 2).copied()
+    }
+
+    pub fn state(&self) -> State {
+        let empty = |number: &usize| {
+            let node = self.nodes().get(*number).and_then(|node| node.state.as_ref().ok());
+            self.votes.get(*number) == Some(&NodeVote::Counts)
+                && node.is_some_and(|state| state.holder.is_none())
+        };
+        let is_free = |list: &Vec<usize>| 2 * list.iter().filter(|number| empty(number)).count() > list.len();
+        match self.holder() {
+            Some(_) => State::Held,
+            None if self.lists.iter().all(is_free) => State::Free,
+            None => State::Unknown,
+        }
+    }
+
+    /// Who has it, in words.
+    pub fn summary(&self) -> String {
+        let waiting = match self.waiting() {
+            0 => "none waiting".to_owned(),
+            many => format!("{many} waiting"),
+        };
+        let (answered, needed, nodes) = (self.answered(), self.needed(), self.nodes().len());
+        let young = self.votes.iter().filter(|vote| matches!(vote, NodeVote::TooYoung { .. })).count();
+        match (self.state(), self.holder().zip(self.remaining())) {
+            (_, Some((holder, Expiry::In(left)))) => {
+                format!("held by {holder} for another {}, {waiting}", time(left))
+            }
+            (_, Some((holder, Expiry::Never))) => format!("held by {holder}, never expires, {waiting}"),
+            (State::Free, _) => format!("free, {waiting}"),
+            _ if answered < needed => {
+                format!("not known: {answered} of {nodes} nodes answered, {needed} are needed")
+            }
+            _ if young > 0 => format!(
+                "not known: {answered} of {nodes} nodes answered, but {young} may have forgotten a lock and do not vote yet"
+            ),
+            _ => {
+                format!("not known: {answered} of {nodes} nodes answered, and no majority agrees on a holder")
+            }
+        }
+    }
+}

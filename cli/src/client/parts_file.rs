@@ -1,0 +1,138 @@
+//! The file in which `acquire`, `extend` and `release` pass a lock between processes.
+//!
+//! Whoever can read it can release the lock, so it is private to its owner. It is replaced atomically.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use redquorum::{LockGuard, LockParts, ResumeError};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::errors::answers;
+use crate::exit::{self, Failure};
+use crate::output::Output;
+use crate::output::file::AtomicFile;
+use crate::output::format::{millis, sanitize, shell_quote, timestamp};
+
+/// How long the tool waits at its end for what is still to be released; the TTL frees the rest.
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What is in a file.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct PartsFile {
+    /// As the command line has it, without the prefix.
+    pub key: String,
+    pub ttl_ms: u64,
+    pub parts: LockParts,
+}
+
+/// Writes a held lock down. Returns how long it is valid for, or the parts that could not be written.
+pub async fn save_parts(
+    guard: LockGuard,
+    draft: AtomicFile,
+    key: &str,
+    ttl: Duration,
+) -> Result<Duration, (Failure, Option<LockParts>)> {
+    let parts = guard.into_parts().await.map_err(|why| (lost_error(key, &why.to_string()), None))?;
+    // The file tells who has the lock. A call that ends by a signal should not leave one.
+    #[cfg(unix)]
+    crate::signals::startup::ignore_termination();
+    let valid = parts.remaining();
+    let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+    let saved = PartsFile { key: key.to_owned(), ttl_ms, parts };
+    let written = serde_json::to_vec(&saved).map_err(std::io::Error::other);
+    match written.map_err(Failure::from).and_then(|text| draft.finish(&text)) {
+        Ok(()) => Ok(valid),
+        Err(failure) => Err((failure, Some(saved.parts))),
+    }
+}
+
+/// Tells how it went. If standard output is closed, nothing changes: the file says the same.
+pub fn print_result(
+    output: &Output,
+    event: &str,
+    key: &str,
+    valid: Duration,
+    more: Value,
+    line: Option<String>,
+) {
+    let told = if output.json {
+        let mut value =
+            json!({ "event": event, "time": timestamp(), "key": key, "validity_ms": millis(valid) });
+        if let (Some(fields), Value::Object(more)) = (value.as_object_mut(), more) {
+            fields.extend(more);
+        }
+        output.value(&value)
+    } else {
+        line.map_or(Ok(()), |line| output.line(line))
+    };
+    if let Err(failure) = told {
+        let text = format!("standard output was not written: {}", failure.what);
+        output.remark("not_told", &text, json!({ "key": key }));
+    }
+}
+
+pub fn lost_error(key: &str, why: &str) -> Failure {
+    Failure::new(exit::LOST, "lost", format!("lock \"{}\" was lost: {why}", sanitize(key)))
+        .next("the work since the last `extend` may not have been under the lock; use a longer --ttl, or extend more often")
+}
+
+pub fn unconfirmed_error(key: &str) -> Failure {
+    let what = format!("too few nodes confirmed lock \"{}\"; it may still be held", sanitize(key));
+    Failure::new(exit::NO_QUORUM, "no_quorum", what).next("try again; `redquorum doctor` checks each node")
+}
+
+pub fn resume_error(key: &str, error: ResumeError) -> Failure {
+    let what = error.to_string();
+    match error {
+        ResumeError::Unconfirmed { report, .. } => {
+            let nodes = Some(Box::new((report.to_string(), answers(&report))));
+            Failure { nodes, ..unconfirmed_error(key) }
+        }
+        ResumeError::Lost { .. } => lost_error(key, "a majority of the nodes no longer carries it"),
+        ResumeError::Expired { .. } => lost_error(key, "its TTL is over"),
+        ResumeError::NotPortable { .. } => Failure::usage(what).next(
+            "extend and release it on the machine that acquired it; a node did not answer in time there",
+        ),
+        ResumeError::Invalid(_) => {
+            Failure::usage(what).next("use the nodes and the prefix with which it was acquired")
+        }
+        _ => Failure::system(what),
+    }
+}
+
+fn unusable(path: &Path, why: &str) -> Failure {
+    Failure::new(exit::CONFIG, "config", format!("{} cannot be used: {why}", path.display()))
+}
+
+pub fn read_parts(path: &Path) -> Result<PartsFile, Failure> {
+    let text = fs::read_to_string(path).map_err(|error| {
+        unusable(path, &error.to_string())
+            .next("`redquorum acquire` writes such a file, `release` removes it")
+    })?;
+    // The parser's words quote no values but numbers and types.
+    serde_json::from_str(&text).map_err(|error| {
+        unusable(path, &format!("it holds no lock ({error})"))
+            .next("use a whole copy of the file; without one, the lock ends by itself at the end of its TTL")
+    })
+}
+
+/// The file of the same lock may be written over: once the lock is had again, the old one is over. Any other file stays.
+pub fn check_overwrite(path: &Path, key: &str) -> Result<(), Failure> {
+    match fs::metadata(path) {
+        Ok(found) if found.len() > 0 => {}
+        _ => return Ok(()),
+    }
+    let release = format!("redquorum release --parts {}", shell_quote(&path.to_string_lossy()));
+    match read_parts(path) {
+        Ok(saved) if saved.key == key => Ok(()),
+        Ok(saved) => {
+            Err(Failure::usage(format!("{} holds lock \"{}\"", path.display(), sanitize(&saved.key)))
+                .next(format!("use another file, or `{release}`")))
+        }
+        Err(failure) => Err(failure.next("use another file")),
+    }
+}

@@ -1,0 +1,87 @@
+//! `redquorum acquire`: takes a lock and saves it in a parts file.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use crate::client::errors::not_acquired;
+use crate::client::nested::refuse_nested;
+use crate::client::parts_file::{CLOSE_TIMEOUT, check_overwrite, print_result, save_parts};
+use crate::config::args::GlobalArgs;
+use crate::config::duration::{Wait, parse_duration, parse_wait};
+use crate::config::{Config, TTL};
+use crate::exit::{self, Failure};
+use crate::output::Output;
+use crate::output::file::{AtomicFile, OWNER};
+
+/// Takes a lock for several processes, which find it in a file.
+///
+/// The file is the lock: give it to the step of your pipeline that extends or releases the lock. Only its owner may read it.
+///
+/// Nothing extends the lock by itself. So the TTL must cover the time to the next `extend` or `release`, and the restart delay of
+/// all clients must cover the TTL. If one process does all the work, use `run`.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_help = "\
+Example:
+  parts=$(mktemp)
+  redquorum acquire deploy --ttl 1m --parts \"$parts\"
+  redquorum extend --parts \"$parts\"
+  redquorum release --parts \"$parts\"
+
+Exit codes: 0 held   75 held by another   69 no quorum")]
+pub struct Args {
+    /// The file to write, readable by its owner only
+    #[arg(short, long, value_name = "FILE")]
+    pub parts: PathBuf,
+
+    /// How long the lock is held unless it is extended [default: 10s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub ttl: Option<Duration>,
+
+    /// How long to wait for the lock: a time, 0 for one attempt, or `forever` [default: 30s]
+    #[arg(short, long, value_name = "TIME", value_parser = parse_wait)]
+    pub wait: Option<Wait>,
+
+    /// Asks for a fencing token, and prints it
+    #[arg(short, long)]
+    pub fenced: bool,
+
+    /// The lock's name
+    pub key: String,
+}
+
+pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
+    let began = Instant::now();
+    let config = Config::find(global)?;
+    let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
+    let wait = config.wait(args.wait);
+    // A lock that cannot be written down would be nobody's.
+    let draft = AtomicFile::new(&args.parts, OWNER)?;
+    check_overwrite(&args.parts, &args.key)?;
+    let redlock = config.client(ttl, wait).await?;
+    refuse_nested(&redlock, &args.key).await?;
+    let mut request = wait.of(redlock.lock(&args.key), began).without_keep_alive();
+    if args.fenced {
+        request = request.fenced();
+    }
+    let taken = match request.await {
+        Ok(guard) => {
+            let token = guard.fencing_token().map(u64::from);
+            let saved = save_parts(guard, draft, &args.key, ttl).await;
+            if let Err((_, Some(parts))) = &saved
+                && let Ok(guard) = redlock.resume(parts.clone()).await
+            {
+                // Without the file no process could release it.
+                let _ = guard.release().await;
+            }
+            saved.map(|valid| (valid, token)).map_err(|(failure, _)| failure)
+        }
+        Err(error) => Err(not_acquired(error, began)),
+    };
+    redlock.close(CLOSE_TIMEOUT).await;
+    let (valid, token) = taken?;
+    let more = json!({ "fencing_token": token });
+    print_result(output, "acquired", &args.key, valid, more, token.map(|token| token.to_string()));
+    Ok(exit::OK)
+}

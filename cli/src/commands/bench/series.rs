@@ -1,0 +1,104 @@
+//! Measured times, and what is told of them.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::output::format::{millis, time};
+
+/// The percentiles that are told.
+pub const PERCENTILES: [(&str, f64); 4] = [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9)];
+
+/// The times of one thing, in the order in which they were measured.
+#[derive(Clone, Debug)]
+pub struct Series {
+    pub name: String,
+    /// When, from the start of the part, and how long.
+    pub points: Vec<(Duration, Duration)>,
+    /// How often there was nothing to measure: no answer in time.
+    pub missing: u64,
+}
+
+impl Series {
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), points: Vec::new(), missing: 0 }
+    }
+
+    pub fn add(&mut self, at: Duration, took: Duration) {
+        self.points.push((at, took));
+    }
+
+    pub fn len(&self) -> usize {
+        self.points.len()
+    }
+
+    /// The time that so many of a hundred do not exceed.
+    pub fn percentile(&self, percentile: f64) -> Duration {
+        let mut took: Vec<_> = self.points.iter().map(|(_, took)| *took).collect();
+        let Some(last) = took.len().checked_sub(1) else { return Duration::ZERO };
+        *took.select_nth_unstable(self.rank(percentile).min(last)).1
+    }
+
+    /// Its place in order, counted from zero. Thousandths are whole numbers, which fractions of two are not.
+    fn rank(&self, percentile: f64) -> usize {
+        (self.len() * (percentile * 10.0).round() as usize).div_ceil(1_000).saturating_sub(1)
+    }
+
+    /// Whether there are enough times for this percentile not to be the longest of them.
+    fn has(&self, percentile: f64) -> bool {
+        self.len() > 0 && (percentile >= 100.0 || self.rank(percentile) + 1 < self.len())
+    }
+
+    pub fn least(&self) -> Duration {
+        self.points.iter().map(|(_, took)| *took).min().unwrap_or_default()
+    }
+
+    pub fn most(&self) -> Duration {
+        self.points.iter().map(|(_, took)| *took).max().unwrap_or_default()
+    }
+
+    fn mean(&self) -> Duration {
+        let all: Duration = self.points.iter().map(|(_, took)| *took).sum();
+        u32::try_from(self.len()).ok().filter(|count| *count > 0).map_or(Duration::ZERO, |count| all / count)
+    }
+
+    pub fn value(&self) -> Value {
+        let mut value = json!({
+            "name": self.name,
+            "count": self.len(),
+            "missing": self.missing,
+            "min_ms": millis(self.least()),
+            "max_ms": millis(self.most()),
+            "mean_ms": millis(self.mean()),
+        });
+        if let Some(fields) = value.as_object_mut() {
+            for (name, percentile) in PERCENTILES {
+                let took = self.has(percentile).then(|| millis(self.percentile(percentile)));
+                fields.insert(format!("{}_ms", name.replace('.', "_")), took.into());
+            }
+        }
+        value
+    }
+}
+
+/// A percentile for people; none if there are too few times for it.
+pub fn tail(series: &Series, percentile: f64) -> String {
+    if series.has(percentile) { time(series.percentile(percentile)) } else { "-".to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Of a thousand times one is longer than the 99.9th percentile; of fewer there is none.
+    #[test]
+    fn percentiles_are_not_the_longest() {
+        let mut series = Series::new("any");
+        (1..=1_000).rev().for_each(|millis| series.add(Duration::ZERO, Duration::from_millis(millis)));
+        for (percentile, millis) in [(50.0, 500), (99.0, 990), (99.9, 999), (100.0, 1_000)] {
+            assert_eq!(series.percentile(percentile), Duration::from_millis(millis));
+        }
+        series.points.pop();
+        assert_eq!((tail(&series, 99.9), tail(&series, 90.0)), ("-".to_owned(), "901 ms".to_owned()));
+    }
+}

@@ -1,0 +1,416 @@
+//! What the doctor looks for: the list, with the reason why each matters. How each is found is in [`super::node_checks`] and
+//! [`super::quorum_checks`].
+
+use super::model::{Check, Finding, Level, Survey};
+use super::{node_checks, quorum_checks};
+
+macro_rules! fault {
+    ($name:literal, $level:ident, $find:path, $why:literal) => {
+        Check { name: $name, level: Level::$level, why: $why, find: $find }
+    };
+}
+
+/// Everything that is looked for, in the order in which it should be mended.
+pub const CHECKS: &[Check] = &[
+    fault!(
+        "unreachable",
+        Danger,
+        node_checks::unreachable,
+        "a node that does not answer has no vote; with one more, there may be no quorum"
+    ),
+    fault!("denied", Danger, node_checks::denied, "a node that refuses the client has no vote"),
+    fault!(
+        "same-server",
+        Danger,
+        quorum_checks::same_server,
+        "one server under two addresses would vote twice, so that a minority could grant a lock"
+    ),
+    fault!(
+        "copied-data",
+        Danger,
+        quorum_checks::copied_data,
+        "a node that was started from another's data carries its marker: the two count as one, with one vote"
+    ),
+    fault!(
+        "several-servers",
+        Danger,
+        node_checks::several_servers,
+        "servers that answer in turn at one address do not know of each other's locks, and have no vote"
+    ),
+    fault!(
+        "replica",
+        Danger,
+        node_checks::replica,
+        "a replica may not have heard of a lock that its primary granted, and does not vote"
+    ),
+    fault!(
+        "old-version",
+        Danger,
+        node_checks::old_version,
+        "the library needs what Redis has from 6.2 on, and Valkey from 8.0 on"
+    ),
+    fault!(
+        "eviction",
+        Danger,
+        node_checks::eviction,
+        "eviction may delete the key of a held lock; another client then gets the lock"
+    ),
+    fault!("memory-full", Danger, node_checks::memory_full, "a full node refuses new locks: it stops voting"),
+    fault!(
+        "write-stopped",
+        Danger,
+        node_checks::write_stopped,
+        "a node that cannot write to its disk refuses every write"
+    ),
+    fault!(
+        "needs-replicas",
+        Danger,
+        node_checks::needs_replicas,
+        "a node that wants replicas before it writes refuses every lock while it has too few"
+    ),
+    fault!(
+        "lock-command-refused",
+        Danger,
+        node_checks::lock_command_refused,
+        "no lock can be taken or released without this command"
+    ),
+    fault!(
+        "reply-timeout",
+        Danger,
+        node_checks::reply_timeout,
+        "a node that answers later than a round waits never grants in time"
+    ),
+    fault!(
+        "clock-rate",
+        Danger,
+        quorum_checks::clock_rate,
+        "clocks that run at different rates use up the allowance for drift (1 %): a key may end before its holder expects it"
+    ),
+    fault!(
+        "fencing-clocks",
+        Danger,
+        quorum_checks::fencing_clocks,
+        "clients that know only nodes with such clocks draw smaller fencing tokens; if nodes lose counters, a token may be smaller than the last"
+    ),
+    fault!(
+        "refuses-locks",
+        Danger,
+        unexplained_refusals,
+        "a node that takes no lock has no vote; with one more, there may be no quorum"
+    ),
+    fault!(
+        "no-majority",
+        Danger,
+        quorum_checks::no_majority,
+        "fewer nodes than a quorum are fit to vote: no lock can be taken now"
+    ),
+    fault!(
+        "step-skipped",
+        Danger,
+        quorum_checks::step_skipped,
+        "in a change of nodes, clients that have no list in common may hold the same lock"
+    ),
+    fault!(
+        "clock-offset",
+        Warning,
+        quorum_checks::clock_offset,
+        "such a clock will be corrected some day; keys then end early or late, and the node does not vote for a time"
+    ),
+    fault!(
+        "client-clock",
+        Warning,
+        quorum_checks::client_clock,
+        "fencing tokens follow the clock of the client: a clock that is behind costs a second round trip, one that is far ahead is held back"
+    ),
+    fault!(
+        "slow",
+        Warning,
+        quorum_checks::slow,
+        "each round trip is taken from the validity of a lock; a TTL should be fifty of them"
+    ),
+    fault!(
+        "no-append-only-file",
+        Warning,
+        node_checks::no_append_only_file,
+        "a node that forgets its keys does not vote after a restart, for the longest TTL; two at a time may be an outage"
+    ),
+    fault!(
+        "fsync",
+        Warning,
+        node_checks::fsync,
+        "a crash forgets what was not yet on disk, so that the node does not vote after a restart"
+    ),
+    fault!(
+        "fsync-on-rewrite",
+        Warning,
+        node_checks::fsync_on_rewrite,
+        "while the file is rewritten nothing is written to disk, and a crash then forgets locks"
+    ),
+    fault!(
+        "aof-load-truncated",
+        Warning,
+        node_checks::aof_load_truncated,
+        "a file that was cut is loaded without its end: the node forgets what it confirmed, and votes as if it had not"
+    ),
+    fault!(
+        "io-threads",
+        Warning,
+        node_checks::io_threads,
+        "Redis 8 with several I/O threads may forget what it confirmed if it crashes, and votes as if it had not"
+    ),
+    fault!(
+        "eviction-armed",
+        Warning,
+        node_checks::eviction_armed,
+        "once this node gets a memory limit, it may delete the keys of held locks"
+    ),
+    fault!(
+        "has-replicas",
+        Warning,
+        node_checks::has_replicas,
+        "a replica that is promoted may not have heard of a lock; failover does not make a quorum safer"
+    ),
+    fault!(
+        "cluster",
+        Warning,
+        node_checks::cluster,
+        "a node in cluster mode fails over to replicas, and serves only a part of the keys"
+    ),
+    fault!(
+        "line-command-refused",
+        Warning,
+        node_checks::queue_command_refused,
+        "without this command there is no queue, no restart delay, or no waking up"
+    ),
+    fault!(
+        "no-scripts",
+        Warning,
+        node_checks::no_scripts,
+        "without scripts waiters have no order, and fenced locks get no vote of this node"
+    ),
+    fault!(
+        "no-tracking",
+        Warning,
+        node_checks::no_tracking,
+        "a node that cannot report a flush is checked every five seconds; until then it may grant a held lock"
+    ),
+    fault!(
+        "no-wake-up",
+        Warning,
+        node_checks::no_wake_up,
+        "without RESP3 no waiter can be woken: each one has to ask again and again"
+    ),
+    fault!(
+        "tells-password",
+        Warning,
+        node_checks::reveals_password,
+        "a user that may read the settings reads the password of the default user, who may do everything"
+    ),
+    fault!(
+        "fencing-counter",
+        Warning,
+        quorum_checks::fencing_counter,
+        "no correct client writes such a number; on a majority of the nodes it is believed, and uses up the tokens"
+    ),
+    fault!(
+        "few-clients-left",
+        Warning,
+        node_checks::few_clients_left,
+        "once the connections are used up, no further client can lock"
+    ),
+    fault!(
+        "idle-timeout",
+        Warning,
+        node_checks::idle_timeout,
+        "a node that closes quiet connections makes clients connect again and again"
+    ),
+    fault!(
+        "too-young",
+        Warning,
+        node_checks::too_young,
+        "the node may have forgotten a lock that is still held, and does not vote yet"
+    ),
+    fault!(
+        "step-open",
+        Warning,
+        quorum_checks::step_open,
+        "in a change of nodes, no step may begin before all clients have taken the one before"
+    ),
+    fault!(
+        "even",
+        Warning,
+        quorum_checks::even,
+        "an even number of nodes survives no more losses than one node less, and has one more to lose"
+    ),
+    fault!(
+        "one-node",
+        Warning,
+        quorum_checks::one_node,
+        "the loss of this one node is the loss of all locks"
+    ),
+    fault!(
+        "other-lists",
+        Note,
+        quorum_checks::other_lists,
+        "two clients exclude each other only if they have a list of nodes in common"
+    ),
+    fault!(
+        "promoted",
+        Note,
+        node_checks::promoted,
+        "a promoted replica may not know a lock that its primary granted; clients let it vote again after the restart delay"
+    ),
+    fault!(
+        "versions-differ",
+        Note,
+        quorum_checks::versions_differ,
+        "nodes of different versions are correct, but behave a little differently; an upgrade may have been forgotten"
+    ),
+];
+
+fn unexplained_refusals(survey: &Survey) -> Vec<Finding> {
+    let others = CHECKS.iter().filter(|fault| {
+        fault.level == Level::Danger && !["refuses-locks", "no-majority"].contains(&fault.name)
+    });
+    let named: Vec<_> =
+        others.flat_map(|fault| (fault.find)(survey)).filter_map(|finding| finding.node).collect();
+    quorum_checks::refuses_locks(survey, &named)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::probe::{Clock, ServerInfo};
+    use super::*;
+    use crate::config::TTL;
+    use crate::config::endpoint::Endpoint;
+    use std::time::Duration;
+
+    fn survey(server: Vec<ServerInfo>) -> Survey {
+        let endpoint = |index| Endpoint::of(&format!("redis://node{index}")).expect("an address");
+        Survey {
+            endpoints: (0..server.len()).map(endpoint).collect(),
+            servers: server,
+            probes: Vec::new(),
+            lists: Default::default(),
+            short_prefix: String::new(),
+            prefix: String::new(),
+            ttl: TTL,
+            reply_timeout: Duration::from_millis(200),
+            delay_is_off: false,
+        }
+    }
+
+    fn told(fields: &[(&str, &str)]) -> ServerInfo {
+        let info = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        ServerInfo { info, speaks_resp3: true, ..ServerInfo::default() }
+    }
+
+    fn names(survey: &Survey) -> Vec<&'static str> {
+        CHECKS.iter().filter(|fault| !(fault.find)(survey).is_empty()).map(|fault| fault.name).collect()
+    }
+
+    /// Clients are told apart by the lists in their names.
+    #[test]
+    fn steps_of_clients_are_told() {
+        let with = |next: Option<&str>, names: &[&str]| {
+            let clients = names.iter().map(|name| ((*name).to_owned(), "10.0.0.7".to_owned())).collect();
+            let server = vec![ServerInfo { clients, ..told(&[]) }, told(&[]), told(&[])];
+            Survey { lists: ("aa".to_owned(), next.map(str::to_owned)), ..survey(server) }
+        };
+        let joint = Some("bb");
+        for (next, clients, expected) in [
+            (joint, &["a@aa+bb", "b@bb+aa"][..], &[][..]),
+            (joint, &["a@aa+bb", "b@aa"], &["step-open"]),
+            (joint, &["a@aa+bb", "b@bb"], &["step-open"]),
+            (joint, &["a@aa+cc"], &["step-open"]),
+            (joint, &["a@aa", "b@bb"], &["step-skipped", "step-open"]),
+            (joint, &["a@aa/5c", "b@bb/5c", "c@cc/5c"], &[]),
+            (joint, &["a@cc"], &["other-lists"]),
+            (None, &["a@aa", "b@bb"], &["other-lists"]),
+            (None, &["a@aa", "b@bb+aa"], &["step-open"]),
+        ] {
+            assert_eq!(names(&with(next, clients)), expected, "{clients:?}");
+        }
+        let open = quorum_checks::step_open(&with(joint, &["a@aa+bb", "b@aa"]));
+        assert_eq!(open[0].what, "1 client has the present list only (b at 10.0.0.7)");
+    }
+
+    /// What no server at hand can show: versions that are too old, or differ.
+    #[test]
+    fn versions_are_judged() {
+        let old = survey(vec![
+            told(&[("redis_version", "6.0.16")]),
+            told(&[("redis_version", "6.2.1")]),
+            told(&[("valkey_version", "7.2.5"), ("redis_version", "7.2.4")]),
+        ]);
+        assert_eq!(names(&old), ["old-version", "versions-differ"]);
+        let new = || told(&[("redis_version", "8.0.0")]);
+        assert_eq!(names(&survey(vec![new(), new(), new()])), [""; 0]);
+    }
+
+    /// Invariant: no command that the doctor offers shows the default user's password to others, takes more memory than the machine
+    /// has, or lets a server start without its data.
+    #[test]
+    fn fixes_do_no_harm() {
+        let refuses = |why: &str| {
+            let refused = vec![("CONFIG GET", why.to_owned())];
+            survey(vec![ServerInfo { refused, ..told(&[("aof_enabled", "0")]) }])
+        };
+        let fix = |findings: Vec<Finding>| findings.into_iter().next().expect("a fault").fix;
+        let forbidden = refuses("NOPERM User app has no permissions to run the 'config|get' command");
+        let allow = fix(node_checks::queue_command_refused(&forbidden));
+        assert!(allow.commands.is_empty() && allow.advice.contains("requirepass"), "{allow:?}");
+
+        let renamed = refuses("ERR unknown command 'CONFIG'");
+        let durable = fix(node_checks::no_append_only_file(&renamed));
+        assert!(durable.commands.is_empty() && durable.advice.contains("new, empty server"), "{durable:?}");
+
+        let full = |machine: &str| {
+            let info = [
+                ("used_memory", "3000000000"),
+                ("maxmemory", "3000000000"),
+                ("total_system_memory", machine),
+            ];
+            fix(node_checks::memory_full(&survey(vec![told(&info)])))
+        };
+        assert_eq!((full("4000000000").commands.len(), full("16000000000").commands.len()), (0, 1));
+    }
+
+    /// Several I/O threads are a fault only of a durable Redis 8.
+    #[test]
+    fn threads_are_judged_by_server_and_settings() {
+        let found = |version: (&str, &str), fsync: &str, threads: &str| {
+            let settings = [("appendfsync", fsync), ("io-threads", threads)];
+            let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            let server = told(&[("redis_version", "8.0.0"), version, ("aof_enabled", "1")]);
+            !node_checks::io_threads(&survey(vec![ServerInfo { settings, ..server }])).is_empty()
+        };
+        let redis = ("redis_version", "8.2.3");
+        assert!(found(redis, "always", "2"));
+        assert!(!found(redis, "always", "1") && !found(redis, "everysec", "4"));
+        assert!(!found(("redis_version", "7.0.15"), "always", "4"));
+        assert!(!found(("valkey_version", "9.1.0"), "always", "4"));
+    }
+
+    /// A clock is judged by what is certain. If an answer took long, its clock may be right.
+    #[test]
+    fn doubt_is_no_fault() {
+        let clock = |ahead, gains, uncertainty, rate_uncertainty| ServerInfo {
+            clock: Some(Clock { ahead, gains, uncertainty, rate_uncertainty }),
+            ..told(&[])
+        };
+        let well = || clock(0.0, 0.0, 100.0, 0.001);
+        assert_eq!(
+            names(&survey(vec![well(), well(), clock(2e6, 0.02, 100.0, 0.001)])),
+            ["clock-rate", "clock-offset"]
+        );
+        assert_eq!(names(&survey(vec![well(), well(), clock(2e6, 0.02, 2e6, 0.02)])), [""; 0]);
+        // Tokens are in danger by a quorum of clocks that are behind, and not by a client's that is ahead of all.
+        let behind = |uncertainty| clock(-11e6, 0.0, uncertainty, 0.001);
+        let found = names(&survey(vec![well(), behind(100.0), behind(100.0)]));
+        assert_eq!(found, ["fencing-clocks", "clock-offset", "client-clock"]);
+        assert!(!names(&survey(vec![well(), behind(100.0), behind(2e6)])).contains(&"fencing-clocks"));
+        assert!(!names(&survey(vec![well(), well(), behind(100.0)])).contains(&"fencing-clocks"));
+        assert_eq!(names(&survey(vec![behind(100.0), behind(100.0), behind(100.0)])), ["client-clock"]);
+    }
+}

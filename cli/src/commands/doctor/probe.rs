@@ -1,0 +1,441 @@
+//! What one node tells of itself, asked over a connection of the doctor's own.
+//!
+//! Judges nothing. Past the library, since that hides what is none of a client's business: settings, denied commands, clocks.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisError, Value};
+use tokio::time::timeout;
+
+use super::stream::Bounded;
+use crate::client::nodes::{CONNECT_TIMEOUT, OBSERVER_NAME};
+use crate::config::Config;
+use crate::config::endpoint::Endpoint;
+use crate::output::format::sanitize;
+
+/// How long one answer may take before the node counts as one that does not answer.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often the clock is read at each end of the comparison; the quickest answer counts.
+const CLOCK_READINGS: usize = 5;
+
+/// How many round trips are measured.
+const PINGS: usize = 5;
+
+/// How many more connections are made to see whether all lead to one server.
+const CONNECTIONS: usize = 3;
+
+/// Names of fencing counters are looked for in so many steps of a scan, of 1 000 names each, and so many counters are read.
+const SCANS: usize = 100;
+const COUNTERS: usize = 1_000;
+
+/// The end of a counter's name.
+const COUNTER: &[u8] = b":redquorum:fence";
+
+/// The settings that are looked at.
+const SETTINGS: [&str; 11] = [
+    "aclfile",
+    "aof-load-truncated",
+    "appendfsync",
+    "dir",
+    "io-threads",
+    "no-appendfsync-on-rewrite",
+    "maxmemory",
+    "maxmemory-policy",
+    "maxclients",
+    "min-replicas-to-write",
+    "timeout",
+];
+
+/// What a node told. What it did not tell is not there.
+#[derive(Clone, Debug, Default)]
+pub struct ServerInfo {
+    /// Why it could not be asked.
+    pub error: Option<ProbeError>,
+    pub info: HashMap<String, String>,
+    pub settings: HashMap<String, String>,
+    /// Whether a user that may read settings reads the password of the default user.
+    pub reveals_password: bool,
+    pub marker: Option<Vec<u8>>,
+    /// Commands that a client needs, and why this node does not take them.
+    pub refused: Vec<(&'static str, String)>,
+    pub round_trip: Option<Duration>,
+    pub speaks_resp3: bool,
+    /// Why the node does not tell of a flush, if it does not.
+    pub untracked: Option<String>,
+    /// The runs of the server that were met, over all connections.
+    pub runs: Vec<String>,
+    pub clock: Option<Clock>,
+    /// Who may change the node's settings.
+    pub administrator: Administrator,
+    /// The clients of this library that are connected, by name and host. Nothing if the user must not ask.
+    pub clients: Vec<(String, String)>,
+    /// Fencing counters by their keys, as far as they were found.
+    pub counters: HashMap<Vec<u8>, u64>,
+}
+
+/// Who may change a node's settings and rights, as far as that can be known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Administrator {
+    /// The user of the address.
+    #[default]
+    Client,
+    /// Another one: the default user probably.
+    Default { has_password: bool },
+}
+
+/// Why a node could not be asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProbeError {
+    Unreachable(String),
+    Denied(String),
+}
+
+/// A node's clock against this machine's, in microseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Clock {
+    /// How far it is ahead of this machine's wall clock.
+    pub ahead: f64,
+    /// By how much it gained on this machine's clock, per microsecond.
+    pub gains: f64,
+    /// How far either may be off.
+    pub uncertainty: f64,
+    pub rate_uncertainty: f64,
+}
+
+/// Asks a node everything. Takes a little longer than `clocks`.
+pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> ServerInfo {
+    let mut server = ServerInfo::default();
+    let within = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
+    let mut connection = match connect(&endpoint.info, within).await {
+        Ok(connection) => connection,
+        Err(error) => {
+            let text = endpoint.redacted(&error);
+            let denied = ["WRONGPASS", "NOAUTH", "AUTH", "uthentication", "invalid username"];
+            let is_denied = denied.iter().any(|word| text.contains(word));
+            server.error =
+                Some(if is_denied { ProbeError::Denied(text) } else { ProbeError::Unreachable(text) });
+            return server;
+        }
+    };
+    if let Err(error) = query::<String>(&mut connection, &["PING"]).await {
+        let text = endpoint.redacted(&error);
+        if text.contains("NOAUTH") || error.is_timeout() || error.is_io_error() {
+            let denied = text.contains("NOAUTH");
+            server.error =
+                Some(if denied { ProbeError::Denied(text) } else { ProbeError::Unreachable(text) });
+            return server;
+        }
+    }
+    let began = Instant::now();
+    let first = clock(&mut connection, began).await;
+    let info: Result<String, _> = query(&mut connection, &["INFO"]).await;
+    server.info = info.as_deref().map(fields).unwrap_or_default();
+    let settings = SETTINGS.map(|name| ["CONFIG", "GET", name]);
+    for found in
+        pipeline::<HashMap<String, String>>(&connection, settings.iter().map(|words| &words[..])).await
+    {
+        let found = found.unwrap_or_default().into_iter();
+        server.settings.extend(found.map(|(name, value)| (sanitize(&name), endpoint.sanitize(&value))));
+    }
+    // Who may ask is told it in plain text. It is not kept here.
+    let password = query::<HashMap<String, String>>(&mut connection, &["CONFIG", "GET", "requirepass"]).await;
+    server.reveals_password = password.is_ok_and(|found| found.values().any(|value| !value.is_empty()));
+    let marker = format!("{}redquorum:node", config.prefix);
+    server.marker = query(&mut connection, &["GET", &marker]).await.ok().flatten();
+    server.round_trip = round_trip(&mut connection, &marker).await;
+    server.refused = refused(&connection, endpoint, &config.prefix).await;
+    let settings = endpoint.info.redis_settings().clone().set_protocol(redis::ProtocolVersion::RESP3);
+    let newer = connect(&endpoint.info.clone().set_redis_settings(settings), within).await;
+    server.speaks_resp3 = newer.is_ok();
+    server.untracked = match newer {
+        Ok(mut newer) => tracking(&mut newer).await.err().map(|error| endpoint.redacted(&error)),
+        Err(_) => Some("it speaks RESP2 only".to_owned()),
+    };
+    server.administrator = administrator(&mut connection, endpoint, within).await;
+    let list = query::<String>(&mut connection, &["CLIENT", "LIST"]).await;
+    server.clients = clients(&list.unwrap_or_default());
+    server.counters = counters(&mut connection, &config.prefix).await;
+    server.runs = server.info.get("run_id").cloned().into_iter().collect();
+    for _ in 0..CONNECTIONS {
+        let Ok(mut other) = connect(&endpoint.info, within).await else { continue };
+        let info: Result<String, _> = query(&mut other, &["INFO", "server"]).await;
+        let run = info.as_deref().map(fields).unwrap_or_default().remove("run_id");
+        server.runs.extend(run.filter(|run| !server.runs.contains(run)));
+    }
+    tokio::time::sleep(clocks.saturating_sub(began.elapsed())).await;
+    let second = clock(&mut connection, began).await;
+    server.clock = first.zip(second).map(|(first, second)| compare(first, second));
+    server
+}
+
+/// Asks for what tells a client of a flush at once.
+async fn tracking(connection: &mut MultiplexedConnection) -> Result<(), RedisError> {
+    query::<Value>(connection, &["CLIENT", "TRACKING", "ON", "OPTIN", "NOLOOP"]).await?;
+    query::<Value>(connection, &["CLIENT", "CACHING", "YES"]).await.map(drop)
+}
+
+async fn connect(info: &ConnectionInfo, within: Duration) -> Result<MultiplexedConnection, RedisError> {
+    let config = AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(within))
+        .set_response_timeout(Some(REPLY_TIMEOUT));
+    let handshake = async {
+        match info.addr() {
+            ConnectionAddr::Tcp(host, port) => {
+                handshake(info, config, tokio::net::TcpStream::connect((host.as_str(), *port)).await?).await
+            }
+            #[cfg(unix)]
+            ConnectionAddr::Unix(path) => {
+                handshake(info, config, tokio::net::UnixStream::connect(path).await?).await
+            }
+            // With TLS only the time is bounded.
+            _ => Client::open(info.clone())?.get_multiplexed_async_connection_with_config(&config).await,
+        }
+    };
+    let late = |_| RedisError::from(std::io::Error::from(std::io::ErrorKind::TimedOut));
+    timeout(within, handshake).await.map_err(late)?
+}
+
+async fn handshake<S>(
+    info: &ConnectionInfo,
+    config: AsyncConnectionConfig,
+    stream: S,
+) -> Result<MultiplexedConnection, RedisError>
+where
+    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
+{
+    let stream = Bounded::new(stream);
+    let (connection, driver) =
+        MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
+    tokio::spawn(driver);
+    Ok(connection)
+}
+
+/// Whether the client's user may change settings. If it may not, or must not ask, another user has to.
+async fn administrator(
+    connection: &mut MultiplexedConnection,
+    endpoint: &Endpoint,
+    within: Duration,
+) -> Administrator {
+    let mut is_client = true;
+    for words in [&["CONFIG", "SET", "timeout", "0"][..], &["ACL", "SETUSER", "nobody"]] {
+        let reply = query::<String>(connection, &[&["ACL", "DRYRUN", endpoint.user()], words].concat()).await;
+        is_client &= match reply {
+            Ok(reply) => reply == "OK",
+            // Redis 6.2 does not know the question: who may ask for all rights has them, as a rule.
+            Err(error) if error.to_string().to_lowercase().contains("unknown") => {
+                query::<Vec<String>>(connection, &["ACL", "LIST"]).await.is_ok()
+            }
+            Err(_) => false,
+        };
+    }
+    if is_client {
+        return Administrator::Client;
+    }
+    let settings = redis::RedisConnectionInfo::default();
+    let open = match connect(&endpoint.info.clone().set_redis_settings(settings), within).await {
+        Ok(mut open) => query::<String>(&mut open, &["PING"]).await.is_ok(),
+        Err(_) => false,
+    };
+    Administrator::Default { has_password: !open }
+}
+
+/// The clients in the answer to `CLIENT LIST` whose names tell their lists of nodes, each once.
+fn clients(list: &str) -> Vec<(String, String)> {
+    let clients = list.lines().filter_map(|line| {
+        let field = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name));
+        let (name, host) = (field("name=")?, field("addr=")?.rsplit_once(':')?.0);
+        let is_client = name.contains('@') && !name.starts_with(OBSERVER_NAME);
+        is_client.then(|| (sanitize(name), sanitize(host)))
+    });
+    let mut clients: Vec<_> = clients.collect();
+    clients.sort();
+    clients.dedup();
+    clients
+}
+
+/// The fencing counters of a node. Who may not look for them sees none.
+async fn counters(connection: &mut MultiplexedConnection, prefix: &str) -> HashMap<Vec<u8>, u64> {
+    let pattern: String = prefix.chars().flat_map(|char| ['\\', char]).collect();
+    let pattern = [pattern.as_bytes(), b"*", COUNTER].concat();
+    let (mut cursor, mut found) = (0_u64, HashMap::new());
+    for _ in 0..SCANS {
+        let mut scan = redis::cmd("SCAN");
+        scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(1_000);
+        let Ok((next, names)) = scan.query_async::<(u64, Vec<Vec<u8>>)>(connection).await else { break };
+        // Not one after the other: a node may be far away.
+        let asking = names.into_iter().map(|name| {
+            let mut connection = connection.clone();
+            async move {
+                let mut score = redis::cmd("ZSCORE");
+                let score = score.arg(&name).arg("n").query_async::<Option<f64>>(&mut connection).await;
+                Some((name, score.ok()?? as u64))
+            }
+        });
+        found.extend(futures::future::join_all(asking).await.into_iter().flatten());
+        cursor = next;
+        if cursor == 0 || found.len() >= COUNTERS {
+            break;
+        }
+    }
+    found
+}
+
+/// Sends commands one after the other, without waiting for the answer to the one before: a node may be far away.
+async fn pipeline<'a, T: redis::FromRedisValue>(
+    connection: &MultiplexedConnection,
+    commands: impl Iterator<Item = &'a [&'a str]>,
+) -> Vec<Result<T, RedisError>> {
+    let asking = commands.map(|words| {
+        let mut connection = connection.clone();
+        async move { query(&mut connection, words).await }
+    });
+    futures::future::join_all(asking).await
+}
+
+async fn query<T: redis::FromRedisValue>(
+    connection: &mut MultiplexedConnection,
+    command: &[&str],
+) -> Result<T, RedisError> {
+    let (name, args) = command.split_first().unwrap_or((&"PING", &[]));
+    redis::cmd(name).arg(args).query_async(connection).await
+}
+
+/// `name:value` lines.
+fn fields(text: &str) -> HashMap<String, String> {
+    let pairs = text.lines().filter_map(|line| line.trim().split_once(':'));
+    pairs.map(|(name, value)| (sanitize(name), sanitize(value))).collect()
+}
+
+/// Asks for the marker, which every client may do.
+async fn round_trip(connection: &mut MultiplexedConnection, marker: &str) -> Option<Duration> {
+    let mut took = Vec::with_capacity(PINGS);
+    for _ in 0..PINGS {
+        let sent = Instant::now();
+        query::<Value>(connection, &["GET", marker]).await.ok()?;
+        took.push(sent.elapsed());
+    }
+    took.sort();
+    took.get(PINGS / 2).copied()
+}
+
+/// One reading of a node's clock: when that was on this machine, since the beginning and by its wall clock, and how far it
+/// may be off, all in microseconds.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    node: f64,
+    here: f64,
+    wall: f64,
+    uncertainty: f64,
+}
+
+async fn clock(connection: &mut MultiplexedConnection, began: Instant) -> Option<Reading> {
+    let mut best: Option<Reading> = None;
+    for _ in 0..CLOCK_READINGS {
+        let before = began.elapsed();
+        let (seconds, micros): (u64, u64) = query(connection, &["TIME"]).await.ok()?;
+        let after = began.elapsed();
+        let wall = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).ok()?;
+        let uncertainty = (after - before).as_secs_f64() * 1e6 / 2.0;
+        let reading = Reading {
+            node: seconds as f64 * 1e6 + micros as f64,
+            here: before.as_secs_f64() * 1e6 + uncertainty,
+            wall: wall.as_secs_f64() * 1e6 - uncertainty,
+            uncertainty,
+        };
+        if best.is_none_or(|best| uncertainty < best.uncertainty) {
+            best = Some(reading);
+        }
+    }
+    best
+}
+
+fn compare(first: Reading, second: Reading) -> Clock {
+    let here = (second.here - first.here).max(1.0);
+    Clock {
+        ahead: second.node - second.wall,
+        gains: (second.node - first.node - here) / here,
+        uncertainty: second.uncertainty,
+        rate_uncertainty: (first.uncertainty + second.uncertainty) / here,
+    }
+}
+
+/// Every command that a client sends or a script calls, on a key of the doctor's own.
+async fn refused(
+    connection: &MultiplexedConnection,
+    endpoint: &Endpoint,
+    prefix: &str,
+) -> Vec<(&'static str, String)> {
+    let key = format!("{prefix}redquorum-doctor:{:016x}", rand::random::<u64>());
+    let (lines, lives) = (format!("{key}:line"), format!("{key}:lives"));
+    let wake = format!("{prefix}redquorum:wake:doctor");
+    let commands: [(&'static str, &[&str]); 33] = [
+        ("SET", &["SET", &key, "doctor", "NX", "PX", "10000"]),
+        ("GET", &["GET", &key]),
+        ("GETRANGE", &["GETRANGE", &key, "0", "63"]),
+        ("PTTL", &["PTTL", &key]),
+        ("PEXPIRE", &["PEXPIRE", &key, "10000"]),
+        ("EXISTS", &["EXISTS", &key]),
+        ("EXPIRE", &["EXPIRE", &key, "10"]),
+        ("EVAL", &["EVAL", "return 1", "1", &key]),
+        ("EVALSHA", &["EVALSHA", "0000000000000000000000000000000000000000", "1", &key]),
+        ("SCRIPT LOAD", &["SCRIPT", "LOAD", "return 1"]),
+        ("ZADD", &["ZADD", &lines, "1", "doctor"]),
+        ("ZCARD", &["ZCARD", &lines]),
+        ("ZRANGE", &["ZRANGE", &lines, "0", "0"]),
+        ("ZREVRANGE", &["ZREVRANGE", &lines, "0", "0"]),
+        ("ZRANK", &["ZRANK", &lines, "doctor"]),
+        ("ZSCORE", &["ZSCORE", &lines, "doctor"]),
+        ("ZREM", &["ZREM", &lines, "doctor"]),
+        ("ZPOPMIN", &["ZPOPMIN", &lines]),
+        ("HSET", &["HSET", &lives, "doctor", "1"]),
+        ("HGET", &["HGET", &lives, "doctor"]),
+        ("HINCRBY", &["HINCRBY", &lives, "doctor", "1"]),
+        ("HKEYS", &["HKEYS", &lives]),
+        ("HDEL", &["HDEL", &lives, "doctor"]),
+        ("TIME", &["TIME"]),
+        ("INFO", &["INFO", "server"]),
+        ("CONFIG GET", &["CONFIG", "GET", "appendfsync"]),
+        ("CLIENT SETNAME", &["CLIENT", "SETNAME", "redquorum-doctor"]),
+        ("PING", &["PING"]),
+        ("PUBLISH", &["PUBLISH", &wake, "doctor"]),
+        ("SUBSCRIBE", &["ACL", "DRYRUN", endpoint.user(), "SUBSCRIBE", &wake]),
+        ("DEL", &["DEL", &key]),
+        ("DEL", &["DEL", &lines]),
+        ("DEL", &["DEL", &lives]),
+    ];
+    let mut refused: Vec<(&'static str, String)> = Vec::new();
+    let replies = pipeline::<Value>(connection, commands.iter().map(|(_, words)| *words)).await;
+    for ((name, _), reply) in commands.into_iter().zip(replies) {
+        let words = match reply {
+            Ok(Value::SimpleString(text) | Value::VerbatimString { text, .. }) => endpoint.sanitize(&text),
+            Ok(Value::BulkString(bytes)) => endpoint.sanitize(&String::from_utf8_lossy(&bytes)),
+            Ok(_) => continue,
+            Err(error) => endpoint.redacted(&error),
+        };
+        // A user without the right to ask learns nothing, and nothing is said.
+        let may_ask = name != "SUBSCRIBE" || words.contains("subscribe") || words.contains("channel");
+        let denied = ["NOPERM", "no permissions", "unknown command", "MISCONF", "NOREPLICAS", "OOM"];
+        let denied = may_ask && denied.iter().any(|word| words.to_lowercase().contains(&word.to_lowercase()));
+        if denied && !refused.iter().any(|(earlier, _)| *earlier == name) {
+            refused.push((name, words));
+        }
+    }
+    refused
+}
+
+/// Finds all that all nodes tell, at the same time.
+pub async fn all(known: &[Endpoint], config: &Config, clocks: Duration) -> Vec<ServerInfo> {
+    let probes = known.iter().map(|endpoint| async move {
+        // Each answer is waited for; this is for a node that answers everything just in time.
+        timeout(clocks + 30 * REPLY_TIMEOUT, probe(endpoint, config, clocks)).await.unwrap_or_else(|_| {
+            ServerInfo {
+                error: Some(ProbeError::Unreachable("it answers too slowly to be asked".to_owned())),
+                ..ServerInfo::default()
+            }
+        })
+    });
+    futures::future::join_all(probes).await
+}

@@ -1,0 +1,172 @@
+//! Prints the doctor's findings.
+
+use serde_json::{Value, json};
+
+use super::checks::CHECKS;
+use super::model::{Check, Finding, Level, Survey};
+use crate::config::endpoint::pasteable;
+use crate::exit::Failure;
+use crate::output::Output;
+use crate::output::format::{count, wrap};
+use crate::output::style::{Tone, width};
+use crate::output::table::{Table, plain};
+
+pub fn show(
+    output: &Output,
+    survey: &Survey,
+    found: &[(&Check, Finding)],
+    looked_for: usize,
+    ignored: usize,
+) -> Result<(), Failure> {
+    let width = usize::from(width()).clamp(40, 100);
+    let (mut explained, mut last_advice) = ("", "");
+    for (fault, finding) in found {
+        let (tone, mark) = match fault.level {
+            Level::Danger => (Tone::Bad, "danger "),
+            Level::Warning => (Tone::Warning, "warning"),
+            Level::Note => (Tone::Faint, "note   "),
+        };
+        let head = format!("{} {}", name(survey, finding), finding.what);
+        for (index, line) in wrap(&head, width - 9).into_iter().enumerate() {
+            match index {
+                0 => output.line(format!(
+                    "{} {}",
+                    output.paint(tone, mark),
+                    output.paint(Tone::Strong, &line)
+                ))?,
+                _ => output.line(format!("        {}", output.paint(Tone::Strong, &line)))?,
+            }
+        }
+        // Several nodes may have the same fault: why that matters is said once.
+        let why = if explained == fault.name { "" } else { fault.why };
+        explained = fault.name;
+        for (index, line) in wrap(why, width - 14).into_iter().enumerate() {
+            let label = if index == 0 { output.paint(Tone::Faint, "why: ") } else { "     ".to_owned() };
+            output.line(format!("        {label} {line}"))?;
+        }
+        // So is what is to be done, unless it differs.
+        let words =
+            if why.is_empty() && last_advice == finding.fix.advice { "" } else { &finding.fix.advice };
+        last_advice = &finding.fix.advice;
+        let commands = pasteable(&finding.fix.commands)
+            .into_iter()
+            .flat_map(|command| wrap_command(&command, width - 15));
+        let commands: Vec<_> = commands.collect();
+        // Words beside a command must not be copied with it.
+        let note = if commands.is_empty() { "mend:" } else { "note:" };
+        for (title, lines) in [("mend:", commands), (note, wrap(words, width - 15))] {
+            for (index, line) in lines.into_iter().enumerate() {
+                let label = if index == 0 { output.paint(Tone::Good, title) } else { "     ".to_owned() };
+                output.line(format!("        {label} {line}"))?;
+            }
+        }
+        output.line("")?;
+    }
+    let nodes = count(survey.endpoints.len(), "node");
+    let of = |level: Level| found.iter().filter(|(fault, _)| fault.level == level).count();
+    let (dangers, warnings) = (of(Level::Danger), of(Level::Warning));
+    let verdict = match (dangers, warnings) {
+        (0, 0) => output.paint(
+            Tone::Good,
+            &format!("{nodes}, {} of fault looked for: all is well", count(looked_for, "kind")),
+        ),
+        (0, warnings) => output.paint(Tone::Warning, &format!("{nodes}: {}", count(warnings, "warning"))),
+        (dangers, warnings) => output.paint(
+            Tone::Bad,
+            &format!("{nodes}: {}, {}", count(dangers, "danger"), count(warnings, "warning")),
+        ),
+    };
+    let ignored = if ignored > 0 { format!(" ({ignored} ignored)") } else { String::new() };
+    output.line(verdict + &ignored)?;
+    if survey.delay_is_off {
+        output
+            .line(output.paint(Tone::Faint, "The restart delay was not looked at (--no-restart-delay)."))?;
+    }
+    Ok(())
+}
+
+pub fn value(survey: &Survey, found: &[(&Check, Finding)], looked_for: usize, ignored: usize) -> Value {
+    let finding = |(fault, finding): &(&Check, Finding)| {
+        json!({
+            "fault": fault.name,
+            "level": fault.level.name(),
+            "node": finding.node.map(|index| format!("n{}", index + 1)),
+            "address": finding.node.and_then(|index| survey.endpoints.get(index)).map(|endpoint| &endpoint.name),
+            "what": finding.what,
+            "why": fault.why,
+            "mend": finding.fix.advice,
+            "commands": finding.fix.commands,
+        })
+    };
+    json!({
+        "nodes": survey.endpoints.len(),
+        "looked_for": looked_for,
+        "ignored": ignored,
+        "findings": found.iter().map(finding).collect::<Vec<_>>(),
+    })
+}
+
+pub fn list(output: &Output) -> Result<(), Failure> {
+    if output.json {
+        let faults = CHECKS
+            .iter()
+            .map(|fault| json!({ "fault": fault.name, "level": fault.level.name(), "why": fault.why }));
+        return output.value(&faults.collect());
+    }
+    let mut table = Table::new(&["fault", "level", "why it matters"]);
+    for fault in CHECKS {
+        table.row([fault.name, fault.level.name(), fault.why].map(plain));
+    }
+    output.show(&table)
+}
+
+fn name(survey: &Survey, finding: &Finding) -> String {
+    match finding.node.and_then(|index| Some((index, survey.endpoints.get(index)?))) {
+        Some((index, endpoint)) => format!("n{} {}", index + 1, endpoint.name),
+        None => "all nodes:".to_owned(),
+    }
+}
+
+/// A command that is wider than the page is broken between words, as a shell lets one: with a backslash, so that it can be
+/// copied whole. Not within quotes: a backslash there is a character like others.
+fn wrap_command(command: &str, width: usize) -> Vec<String> {
+    let mut lines = vec![String::new()];
+    let mut word = String::new();
+    let mut is_quoted = false;
+    for character in command.chars().chain([' ']) {
+        let is_escaped = !is_quoted && word.ends_with('\\');
+        is_quoted ^= character == '\'' && !is_escaped;
+        if character != ' ' || is_quoted {
+            word.push(character);
+            continue;
+        }
+        if let Some(line) = lines.last_mut() {
+            let blank = if line.is_empty() { "" } else { " " };
+            if line.is_empty() || line.chars().count() + word.chars().count() + 3 <= width {
+                *line += &format!("{blank}{word}");
+            } else {
+                *line += " \\";
+                lines.push(word.clone());
+            }
+        }
+        word.clear();
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A command that is broken into lines is still one for the shell, and every name is one of its own.
+    #[test]
+    fn commands_can_be_copied() {
+        let lines = wrap_command("redis-cli -h a -p 1 DEL '{a long name}:x' && redis-cli CONFIG REWRITE", 30);
+        let whole = ["redis-cli -h a -p 1 DEL \\", "'{a long name}:x' && \\", "redis-cli CONFIG REWRITE"];
+        assert_eq!(lines, whole);
+        let mut all: Vec<_> = CHECKS.iter().map(|fault| fault.name).collect();
+        all.sort_unstable();
+        all.dedup();
+        assert_eq!(all.len(), CHECKS.len());
+    }
+}

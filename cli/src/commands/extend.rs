@@ -1,0 +1,46 @@
+//! `redquorum extend`: extends the lock in a parts file.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::client::parts_file::{CLOSE_TIMEOUT, print_result, read_parts, resume_error, save_parts};
+use crate::config::Config;
+use crate::config::args::GlobalArgs;
+use crate::config::duration::{Wait, parse_duration};
+use crate::exit::{self, Failure};
+use crate::output::Output;
+use crate::output::file::{AtomicFile, OWNER};
+
+/// Gives a lock of `acquire` another TTL.
+///
+/// The TTL counts from now.
+#[derive(clap::Args, Clone, Debug)]
+#[command(
+    after_help = "Exit codes: 0 extended   69 no quorum confirmed it: try again   76 the lock was lost"
+)]
+pub struct Args {
+    /// The file that `acquire` wrote
+    #[arg(short, long, value_name = "FILE")]
+    pub parts: PathBuf,
+
+    /// How long the lock is held from now on [default: as before]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub ttl: Option<Duration>,
+}
+
+pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
+    let saved = read_parts(&args.parts)?;
+    let ttl = args.ttl.unwrap_or(Duration::from_millis(saved.ttl_ms));
+    let draft = AtomicFile::new(&args.parts, OWNER)?;
+    let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
+    let extended = match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().await {
+        // If it cannot be written, the file is as before, and as good.
+        Ok(guard) => save_parts(guard, draft, &saved.key, ttl).await.map_err(|(failure, _)| failure),
+        Err(error) => Err(resume_error(&saved.key, error)),
+    };
+    redlock.close(CLOSE_TIMEOUT).await;
+    print_result(output, "extended", &saved.key, extended?, json!({}), None);
+    Ok(exit::OK)
+}

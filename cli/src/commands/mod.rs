@@ -1,0 +1,178 @@
+//! The commands. Each module has its `Args` and its `run`, and imports no other command.
+
+mod acquire;
+mod bench;
+mod completions;
+mod config;
+mod demo;
+mod doctor;
+mod extend;
+mod man;
+mod nodes;
+mod release;
+pub mod run;
+mod status;
+mod watch;
+
+use std::ffi::OsStr;
+use std::path::PathBuf;
+
+use clap::builder::{Resettable, TypedValueParser};
+use clap::{CommandFactory, Parser, Subcommand};
+
+use crate::config::Config;
+use crate::config::args::GlobalArgs;
+use crate::exit::{self, Failure};
+use crate::output::Output;
+use crate::runtime::{multi_threaded, single_threaded};
+
+/// A lock over several independent Redis-compatible servers, on the command line.
+///
+/// A client holds a lock if it has it on a majority of the nodes. `run` runs a command under a lock, `doctor` finds what is
+/// wrong with your nodes, `bench` measures them, and `watch` shows them live.
+#[derive(Debug, Parser)]
+#[command(name = "redquorum", version, max_term_width = 100, after_help = EXAMPLES, after_long_help = long())]
+pub struct Cli {
+    #[command(flatten)]
+    pub global: GlobalArgs,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+impl Cli {
+    /// What the parser goes by. An empty variable is not set: scripts and units hand on variables that may have no value.
+    pub fn parser() -> clap::Command {
+        let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
+        Self::command().mut_args(|arg| match arg.get_env().is_some_and(is_empty) {
+            true => arg.env(Resettable::Reset),
+            false => arg,
+        })
+    }
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  export REDQUORUM_NODES=redis://a,redis://b,redis://c
+  redquorum run nightly-report -- ./report.sh
+  redquorum status nightly-report
+  redquorum doctor
+
+`redquorum --help` has the exit codes, `redquorum help COMMAND` more on each command.";
+
+const MORE_EXAMPLES: &str = "\
+Examples:
+  export REDQUORUM_NODES=redis://a,redis://b,redis://c
+  redquorum run report -- ./report.sh    wait for the lock, then run the script
+  redquorum run --wait 0 job -- ./job    do not wait
+  redquorum status report                who has the lock, and who waits
+  redquorum nodes --json | jq .voting    how the nodes are, for scripts
+  redquorum doctor || exit               is anything wrong with them?
+  redquorum bench --html bench.html      measure them, and draw it
+  redquorum watch report                 see it live
+
+Exit codes:
+";
+
+/// The long help's end: examples, and the exit codes.
+fn long() -> String {
+    let codes = crate::exit::CODES.iter().map(|(code, meaning)| format!("  {code:<6} {meaning}"));
+    format!("{MORE_EXAMPLES}{}", codes.collect::<Vec<_>>().join("\n"))
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    Run(run::Args),
+    Acquire(acquire::Args),
+    Extend(extend::Args),
+    Release(release::Args),
+    Status(status::Args),
+    Nodes(nodes::Args),
+    Doctor(doctor::Args),
+    Bench(bench::Args),
+    Watch(watch::Args),
+    /// Shows what a quorum lock does, on nodes in memory
+    Demo {
+        /// Plays on your nodes, each behind a proxy in this process that makes the faults; the servers are left alone
+        #[arg(long)]
+        real: bool,
+    },
+    /// Shows each setting and its source
+    Config,
+    /// Prints the completions for a shell
+    #[command(
+        after_help = "Example:\n  redquorum completions bash > ~/.local/share/bash-completion/completions/redquorum"
+    )]
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Prints a manual page
+    #[command(
+        after_help = "Examples:\n  redquorum man > redquorum.1 && man ./redquorum.1\n  redquorum man --all ~/.local/share/man/man1"
+    )]
+    Man {
+        /// Writes the pages of all commands into this folder
+        #[arg(long, value_name = "FOLDER")]
+        all: Option<PathBuf>,
+
+        /// The command that the page is about [default: the tool]
+        command: Option<String>,
+    },
+}
+
+impl Command {
+    /// The lock that the command is about, if it is one.
+    pub fn key(&self) -> Option<&str> {
+        match self {
+            Self::Run(run) => Some(&run.key),
+            Self::Acquire(acquire) => Some(&acquire.key),
+            Self::Status(status) => Some(&status.key),
+            _ => None,
+        }
+    }
+}
+
+pub fn dispatch(cli: &Cli, output: &Output) -> Result<u8, Failure> {
+    let global = &cli.global;
+    match &cli.command {
+        #[cfg(unix)]
+        Command::Run(args) => run::run(global, args, output),
+        #[cfg(not(unix))]
+        Command::Run(_) => {
+            Err(Failure::system("`run` needs process groups, which this system does not have"))
+        }
+        Command::Acquire(args) => single_threaded(acquire::run(global, args, output)),
+        Command::Extend(args) => single_threaded(extend::run(global, args, output)),
+        Command::Release(args) => single_threaded(release::run(global, args, output)),
+        Command::Status(args) => single_threaded(status::run(global, args, output)),
+        Command::Nodes(args) => single_threaded(nodes::run(global, args, output)),
+        Command::Doctor(args) => single_threaded(doctor::run(global, args, output)),
+        Command::Bench(args) => multi_threaded(bench::run(global, args, output)),
+        Command::Watch(args) => single_threaded(watch::run(global, args, output)),
+        Command::Demo { real } => {
+            let urls = if *real { Config::find(global)?.urls } else { Vec::new() };
+            multi_threaded(async { Ok(demo::play(&urls).await) })
+        }
+        Command::Config => config::run(global, output).map(|()| exit::OK),
+        Command::Completions { shell } => {
+            output.raw(&completions::script(Cli::command(), *shell)).map(|()| exit::OK)
+        }
+        Command::Man { all: Some(folder), .. } => man::write_all(Cli::command(), folder).map(|()| exit::OK),
+        Command::Man { command, .. } => {
+            output.raw(&man::page(Cli::command(), command.as_deref())?).map(|()| exit::OK)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    /// The command line contradicts itself nowhere.
+    #[test]
+    fn the_command_line_is_sound() {
+        Cli::command().debug_assert();
+    }
+}

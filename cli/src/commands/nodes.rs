@@ -1,0 +1,187 @@
+//! `redquorum nodes`: how each node is, as a client of them sees it.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use redquorum::{Health, NodeList, NodeVote};
+use serde_json::json;
+
+use crate::client::nodes::{
+    NodeProbe, SAMPLES, connect_observer, list_name, lists, probe_nodes, state, vote,
+};
+use crate::config::Config;
+use crate::config::args::GlobalArgs;
+use crate::exit::{self, Failure};
+use crate::output::Output;
+use crate::output::file::{ANYONE, AtomicFile};
+use crate::output::format::{count, strip_errno, time, wrap};
+use crate::output::metrics::Metrics;
+use crate::output::style::{Tone, width};
+use crate::output::table::{Table, cell, plain};
+
+/// Shows how each node is: state, version, vote, round trip
+#[derive(clap::Args, Clone, Debug)]
+#[command(long_about = NODES_LONG)]
+pub struct Args {
+    /// For probes: says nothing if a quorum votes
+    #[arg(long)]
+    pub check: bool,
+
+    /// Also writes the nodes to this file, in the text form of Prometheus
+    #[arg(long, value_name = "FILE")]
+    pub metrics: Option<PathBuf>,
+}
+
+const NODES_LONG: &str = "\
+Shows how each node is: state, version, vote, round trip
+
+The nodes are looked for in this order; the first place that names any is used:
+  1. --nodes, repeated or with commas
+  2. REDQUORUM_NODES, with commas or blanks
+  3. the file of --config or REDQUORUM_CONFIG; else the first that exists of
+     $XDG_CONFIG_HOME/redquorum/config.toml (~/.config if that is not set)
+     and /etc/redquorum.toml
+
+Such a file may say, each flag being stronger:
+  nodes = [\"redis://a\", \"redis://:password@b\", \"redis://c\"]
+  prefix = \"app:\"
+  ttl = \"10s\"
+  wait = \"30s\"
+  restart-delay = \"10s\"      # or: no-restart-delay = true
+  next-nodes = [\"redis://d\", …]   # only while the nodes are being changed
+  connect-timeout = \"1s\"
+  reply-timeout = \"200ms\"
+  retry-delay = [\"20ms\", \"250ms\"]   # pauses of waiters that have no queue
+  tls-roots = \"/etc/ssl/our-roots.pem\"
+
+All clients of a lock must be given the same nodes, prefix and restart delay.";
+
+pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
+    let config = Config::find(global)?;
+    let redlock = connect_observer(&config).await?;
+    for _ in 0..SAMPLES {
+        let _ = redlock.inspect("redquorum-nodes").await;
+    }
+    let nodes = probe_nodes(&config, &redlock).await;
+    redlock.close(Duration::ZERO).await;
+    let needed = nodes.len() / 2 + 1;
+    let voting = |nodes: &[&NodeProbe]| nodes.iter().filter(|node| node.votes()).count();
+    let lists = lists(nodes.iter(), |node| node.status.list);
+    if let Some(path) = &args.metrics {
+        AtomicFile::new(path, ANYONE)?.finish(metrics(&nodes).as_bytes())?;
+    }
+    if output.json {
+        let voting = voting(&nodes.iter().collect::<Vec<_>>());
+        let nodes: Vec<_> = (1..).zip(&nodes).map(|(number, node)| node.value(number)).collect();
+        output.value(&json!({ "needed": needed, "voting": voting, "nodes": nodes }))?;
+    } else if !args.check {
+        show(output, &nodes)?;
+    }
+    for (index, node) in nodes.iter().enumerate().filter(|_| !args.check) {
+        if let NodeVote::SameServer { earlier } = node.status.vote {
+            let text = format!(
+                "n{} is the same server as n{earlier} and has no vote of its own; take one of the two addresses from the list",
+                index + 1
+            );
+            output.remark(
+                "same_server",
+                &text,
+                json!({ "node": format!("n{}", index + 1), "earlier": format!("n{earlier}") }),
+            );
+        }
+    }
+    let lacking = lists.iter().find(|(_, list)| 2 * voting(list) <= list.len());
+    if let Some((called, list)) = lacking {
+        let (voting, needed) = (count(voting(list), "node"), list.len() / 2 + 1);
+        let what = format!("{voting} of {}{called} may vote, {needed} are needed", list.len());
+        return Err(Failure::new(exit::NO_QUORUM, "no_quorum", what)
+            .next("`redquorum doctor` says what is wrong with each, and how to mend it"));
+    }
+    Ok(exit::OK)
+}
+
+/// The nodes in the text form of Prometheus.
+fn metrics(nodes: &[NodeProbe]) -> String {
+    let mut text = Metrics::default();
+    let needed: Vec<_> = lists(nodes.iter(), |node| node.status.list)
+        .into_iter()
+        .map(|(called, list)| {
+            let called = if called.is_empty() { "present" } else { called.trim() };
+            ([("list", called.to_owned())], (list.len() / 2 + 1) as f64)
+        })
+        .collect();
+    let needed = needed.iter().map(|(labels, needed)| (&labels[..], *needed));
+    text.add("redquorum_nodes_needed", "How many nodes of a list decide", needed);
+    let labels: Vec<_> = (1..)
+        .zip(nodes)
+        .map(|(number, node)| [("node", format!("n{number}")), ("address", node.status.address.to_string())])
+        .collect();
+    let votes =
+        labels.iter().zip(nodes).map(|(labels, node)| (&labels[..], f64::from(u8::from(node.votes()))));
+    text.add("redquorum_node_votes", "Whether the grants of a node count now", votes);
+    let trips = labels
+        .iter()
+        .zip(nodes)
+        .filter_map(|(labels, node)| Some((&labels[..], node.status.round_trip?.as_secs_f64())));
+    text.add("redquorum_node_round_trip_seconds", "How long a node takes to answer", trips);
+    text.text
+}
+
+fn show(output: &Output, nodes: &[NodeProbe]) -> Result<(), Failure> {
+    let is_changing = nodes.iter().any(|node| node.status.list != NodeList::Present);
+    let heads = ["", "node", "state", "vote", "server", "up for", "round trip", "list"];
+    let mut table = Table::new(&heads[..if is_changing { 8 } else { 7 }]);
+    let none = || "-".to_owned();
+    for (index, NodeProbe { status: node, refused }) in nodes.iter().enumerate() {
+        let (state, tone) = match (&node.health, refused) {
+            (Health::Up, Some(_)) => ("refuses locks".to_owned(), Tone::Bad),
+            (Health::Down(_), _) => ("down".to_owned(), Tone::Bad),
+            _ => state(node),
+        };
+        let (vote, vote_tone) = if refused.is_some() { ("-".to_owned(), Tone::Faint) } else { vote(node) };
+        let cells = [
+            plain(format!("n{}", index + 1)),
+            plain(&*node.address),
+            cell(tone, state),
+            cell(vote_tone, vote),
+            plain(node.version.as_deref().map_or_else(none, str::to_owned)),
+            plain(node.uptime.map_or_else(none, seconds)),
+            plain(node.round_trip.map_or_else(none, time)),
+        ];
+        table.row(cells.into_iter().chain(is_changing.then(|| plain(list_name(node.list)))));
+    }
+    output.show(&table)?;
+    // A server may have much to say: there is no room for it in a column.
+    for (number, NodeProbe { status: node, refused }) in (1..).zip(nodes) {
+        let why = match (&node.health, refused) {
+            (Health::Down(why), _) | (Health::Up, Some(why)) => strip_errno(why),
+            _ => continue,
+        };
+        for (index, line) in wrap(&why, usize::from(width()).saturating_sub(4)).into_iter().enumerate() {
+            let name = if index == 0 { format!("n{number}") } else { String::new() };
+            output.line(format!("{name:<4}{}", output.paint(Tone::Bad, &line)))?;
+        }
+    }
+    Ok(())
+}
+
+/// How long a server has been up. It tells whole seconds, so that no parts of one are known.
+fn seconds(uptime: Duration) -> String {
+    match uptime.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        _ => time(uptime),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No parts of a second are shown of how long a server has been up.
+    #[test]
+    fn uptimes_are_whole_seconds() {
+        let shown = |millis| seconds(Duration::from_millis(millis));
+        assert_eq!((shown(2), shown(29_999)), ("0 s".to_owned(), "29 s".to_owned()));
+        assert_eq!((shown(119_999), shown(120_000)), ("119 s".to_owned(), "2 min".to_owned()));
+    }
+}

@@ -1,0 +1,56 @@
+//! `redquorum release`: releases the lock in a parts file.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use redquorum::ReleaseError;
+use serde_json::json;
+
+use crate::client::parts_file::{
+    CLOSE_TIMEOUT, lost_error, print_result, read_parts, resume_error, unconfirmed_error,
+};
+use crate::config::Config;
+use crate::config::args::GlobalArgs;
+use crate::config::duration::Wait;
+use crate::exit::{self, Failure};
+use crate::output::Output;
+
+/// Releases a lock of `acquire`, and removes its file.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_help = "\
+Exit codes: 0 released   69 no quorum confirmed it: try again   76 the lock was lost before: the work was not under it to its end")]
+pub struct Args {
+    /// The file that `acquire` wrote
+    #[arg(short, long, value_name = "FILE")]
+    pub parts: PathBuf,
+}
+
+pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
+    let saved = read_parts(&args.parts)?;
+    let ttl = Duration::from_millis(saved.ttl_ms);
+    let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
+    let released = match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().await {
+        Ok(guard) => match guard.release().await {
+            Ok(()) => Ok(true),
+            Err(error @ (ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })) => {
+                Err(lost_error(&saved.key, &error.to_string()))
+            }
+            // The client goes on to release it on the nodes that did not answer.
+            Err(_) => Ok(false),
+        },
+        Err(error) => Err(resume_error(&saved.key, error)),
+    };
+    let is_settled = redlock.close(CLOSE_TIMEOUT).await;
+    let released = released.and_then(|is_confirmed| match is_confirmed || is_settled {
+        true => Ok(()),
+        false => Err(unconfirmed_error(&saved.key)),
+    });
+    // A file of a lost lock is of no use. What could not be confirmed may be tried again.
+    if released.as_ref().err().is_none_or(|failure| failure.code == exit::LOST) {
+        fs::remove_file(&args.parts)?;
+    }
+    released?;
+    print_result(output, "released", &saved.key, Duration::ZERO, json!({}), None);
+    Ok(exit::OK)
+}

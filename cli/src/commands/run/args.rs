@@ -1,0 +1,130 @@
+//! The flags of `run`.
+
+use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::ValueHint;
+use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
+
+use crate::config::duration::{Wait, parse_duration, parse_wait};
+use crate::exit::Failure;
+
+/// Runs a command while holding a lock.
+///
+/// The lock is kept alive for as long as the command runs, and released after it. The command runs in a process group of its
+/// own, which gets the signals that the tool gets. If the lock cannot be kept, the group gets --signal. The time from then to
+/// the end of the lock's validity is --grace. Before that end the group is killed, so that it does not act when the next
+/// holder begins. On Linux this includes processes that left the group.
+///
+/// The command finds the key in REDQUORUM_KEY, the TTL in milliseconds in REDQUORUM_TTL_MS, and with --fenced the fencing
+/// token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so that the resource can refuse a late one.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_help = RUN_EXAMPLES, override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>...")]
+pub struct Args {
+    /// The life of the lock after a crash of this machine. The restart delay of all clients must be as long: see
+    /// --restart-delay [default: 10s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub ttl: Option<Duration>,
+
+    /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or `forever` [default: 30s]
+    #[arg(short, long, value_name = "TIME", value_parser = parse_wait)]
+    pub wait: Option<Wait>,
+
+    /// Asks for a fencing token
+    #[arg(short, long)]
+    pub fenced: bool,
+
+    /// What asks the command to stop when the lock is lost: TERM, INT, HUP, … or a number
+    #[arg(short, long, value_name = "SIGNAL", default_value = "TERM", value_parser = SignalName, hide_possible_values = true)]
+    pub signal: String,
+
+    /// How long before the end of validity the command is asked to stop [default: a quarter of the TTL]
+    #[arg(short, long, value_name = "TIME", value_parser = parse_duration)]
+    pub grace: Option<Duration>,
+
+    /// The longest that the command may run: then it gets --signal, and is killed after --grace
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub max_hold: Option<Duration>,
+
+    /// Keeps the lock until everything that the command started has ended, too
+    #[arg(long)]
+    pub wait_for_all: bool,
+
+    /// Leaves REDQUORUM_NODES, which may hold passwords, in the command's environment: for a `redquorum` in it
+    #[arg(long)]
+    pub pass_nodes: bool,
+
+    /// Writes how it went to this file at the end, in the text form of Prometheus
+    #[arg(long, value_name = "FILE")]
+    pub metrics: Option<PathBuf>,
+
+    /// Exit code if another holds the lock
+    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::HELD)]
+    pub held_code: u8,
+
+    /// Says nothing but errors; another holder is none, see --held-code
+    #[arg(short, long)]
+    pub quiet: bool,
+
+    /// The lock's name. One that begins with a dash stands after a `--` of its own
+    #[arg(default_value = "", hide_default_value = true)]
+    pub key: String,
+
+    /// The command and its arguments, after `--`
+    #[arg(last = true, required = true, value_name = "COMMAND", value_hint = ValueHint::CommandWithArguments)]
+    pub command: Vec<OsString>,
+}
+
+impl Args {
+    /// Finds the key in `run -- -key -- command`: the parser takes all of that for the command.
+    pub fn find_key(&mut self, was_given: bool) -> Result<(), Failure> {
+        if was_given {
+            return Ok(());
+        }
+        let [key, dashes, ..] = self.command.as_slice() else { return Err(no_key()) };
+        match key.to_str().filter(|_| dashes == "--" && self.command.len() > 2) {
+            Some(key) => self.key = key.to_owned(),
+            None => return Err(no_key()),
+        }
+        self.command.drain(..2);
+        Ok(())
+    }
+}
+
+fn no_key() -> Failure {
+    Failure::usage("the name of the lock is missing").next("redquorum run KEY -- COMMAND")
+}
+
+const RUN_EXAMPLES: &str = "\
+Examples:
+  redquorum run backup -- tar czf /backup/data.tgz /data
+  redquorum run --wait 0 cron:billing -- ./billing.sh          # not twice at a time
+  redquorum run --wait forever leader -- ./serve.sh            # stand by
+  redquorum run --fenced job -- sh -c 'curl -H \"X-Fence: $REDQUORUM_FENCING_TOKEN\" …'
+
+Exit codes: the command's own, 128+n if signal n ended it, and of the tool:
+  75 held by another   69 no quorum   76 lost   124 --max-hold   64 usage   126, 127 not run";
+
+/// Any text. Shells offer the usual signals.
+#[derive(Clone, Copy, Debug)]
+struct SignalName;
+
+impl TypedValueParser for SignalName {
+    type Value = String;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        arg: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<String, clap::Error> {
+        StringValueParser::new().parse_ref(command, arg, value)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(
+            ["TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "KILL"].into_iter().map(PossibleValue::new),
+        ))
+    }
+}

@@ -1,0 +1,292 @@
+//! The steps of `run`: connect, acquire, start the command, supervise it, release.
+
+use std::cell::Cell;
+use std::ffi::OsStr;
+use std::future::{Future, IntoFuture};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use redquorum::{AcquireError, LockGuard, Redlock};
+use serde_json::{Value, json};
+
+use super::args::Args;
+use super::deadlines::Deadlines;
+use super::group::Group;
+use super::job::Job;
+use super::metrics::write_metrics;
+use super::signals::Signals;
+use super::terminal::Terminal;
+use super::watchdog::{Target, Watchdog, no_watchdog_message};
+use super::{group, launch, signals, supervisor, watchdog};
+use crate::client::errors::not_acquired;
+use crate::client::lock_view::LockView;
+use crate::client::nested::{enclosing_locks, refuse_nested};
+use crate::config::args::GlobalArgs;
+use crate::config::duration::Wait;
+use crate::config::{Config, RUN_MARKER, TTL};
+use crate::exit::{self, Failure};
+use crate::output::format::{millis, time};
+use crate::output::{Output, stderr};
+use crate::runtime::start_runtime;
+use crate::signals::ctrl_c;
+
+/// How long the tool waits at its end for what is still to be released; the TTL frees the rest.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the command may wait for what the tool has said before it.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(10);
+
+/// After so long a wait it is said what is waited for.
+const ANNOUNCE_WAIT_AFTER: Duration = Duration::from_secs(1);
+
+pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
+    let signal = signals::parse(&args.signal)?;
+    let config = Config::find(global)?;
+    let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
+    let deadlines = Deadlines::new(ttl, args.grace)?;
+    let runtime = start_runtime(tokio::runtime::Builder::new_current_thread())?;
+    // It comes up while the nodes are asked.
+    let watchdog = Watchdog::start();
+    let began = Instant::now();
+    let job = Job { args, output, config, ttl, deadlines, signal, waited: Cell::new(None) };
+    let code = runtime.block_on(job.run(watchdog));
+    // A name that is still being looked up would be waited for.
+    runtime.shutdown_background();
+    if let Some(path) = &args.metrics {
+        write_metrics(&job, path, &code, began.elapsed());
+    }
+    code
+}
+
+/// What the program does as a helper of `run`, which starts it with such a first argument; nothing if it is none.
+pub fn run_helper(name: &OsStr) -> Option<u8> {
+    match name.to_str()? {
+        watchdog::NAME => Some(watchdog::guard()),
+        launch::NAME => Some(launch::launch()),
+        _ => None,
+    }
+}
+
+/// What ends before the command has begun.
+enum Stopped {
+    By(Signal),
+    Failed(Failure),
+}
+
+impl Job<'_> {
+    async fn run(&self, watchdog: std::io::Result<Watchdog>) -> Result<u8, Failure> {
+        let began = Instant::now();
+        let mut signals = Signals::listen()?;
+        let wait = self.config.wait(self.args.wait);
+        let redlock = match until_signal(&mut signals, self.config.client(self.ttl, wait)).await {
+            Ok(redlock) => redlock,
+            Err(stopped) => return self.stopped(stopped),
+        };
+        let guard = match until_signal(&mut signals, self.acquire(&redlock, wait, began)).await {
+            Ok(guard) => guard,
+            Err(stopped) => {
+                // What was set meanwhile is taken back.
+                redlock.close(CLOSE_TIMEOUT).await;
+                return self.stopped(stopped);
+            }
+        };
+        let token = guard.fencing_token().map(u64::from);
+        let (valid, after) = (guard.remaining(), began.elapsed());
+        self.waited.set(Some(after));
+        let fenced = token.map_or_else(String::new, |token| format!(", fencing token {token}"));
+        self.progress(
+            "acquired",
+            &format!("lock \"{}\" acquired after {}{fenced}", self.args.key, time(after)),
+            json!({ "fencing_token": token, "validity_ms": millis(valid), "after_ms": millis(after) }),
+        );
+        let code = self.hold(guard, watchdog, &mut signals).await;
+        tokio::select! {
+            biased;
+            _ = redlock.close(CLOSE_TIMEOUT) => {}
+            // The release is on its way. A second signal ends the wait for its answers.
+            _ = signals.next_end() => {}
+        }
+        code
+    }
+
+    /// The lock. Says what it waits for, if that takes long.
+    async fn acquire(&self, redlock: &Redlock, wait: Wait, began: Instant) -> Result<LockGuard, Failure> {
+        refuse_nested(redlock, &self.args.key).await?;
+        let mut request = wait.of(redlock.lock(&self.args.key), began).keep_alive();
+        if self.args.fenced {
+            request = request.fenced();
+        }
+        let mut acquiring = request.into_future();
+        tokio::select! {
+            biased;
+            acquired = &mut acquiring => return acquired.map_err(|error| not_acquired(error, began)),
+            () = tokio::time::sleep(ANNOUNCE_WAIT_AFTER) => {}
+        }
+        let told = async {
+            if let Ok(found) = redlock.inspect(&self.args.key).await {
+                let found = LockView::new(found, &redlock.nodes());
+                let text = format!("waiting for lock \"{}\": {}", self.args.key, found.summary());
+                self.event(
+                    "waiting",
+                    Some(&text),
+                    json!({ "state": found.state().name(), "holder": found.value(), "waiting": found.waiting() }),
+                );
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            acquired = acquiring => acquired.map_err(|error| not_acquired(error, began)),
+            () = told => Err(AcquireError::Closed.into()),
+        }
+    }
+
+    /// Runs the command, and releases the lock after it.
+    async fn hold(
+        &self,
+        guard: LockGuard,
+        watchdog: std::io::Result<Watchdog>,
+        signals: &mut Signals,
+    ) -> Result<u8, Failure> {
+        let mut watchdog = match watchdog {
+            Ok(watchdog) => Some(watchdog),
+            Err(error) => {
+                self.event("unguarded", Some(&no_watchdog_message(&error)), Value::Null);
+                None
+            }
+        };
+        let value = guard.value();
+        let mark = value.clone().unwrap_or_else(|| format!("{:032X}", rand::random::<u128>()));
+        let marks: Vec<_> = enclosing_locks().chain([mark.clone()]).collect();
+        let environment = [
+            ("REDQUORUM_KEY", Some(self.args.key.clone())),
+            ("REDQUORUM_TTL_MS", Some(self.ttl.as_millis().to_string())),
+            ("REDQUORUM_HOLDER", value),
+            ("REDQUORUM_FENCING_TOKEN", guard.fencing_token().map(|token| token.to_string())),
+            (RUN_MARKER, Some(marks.join(","))),
+        ];
+        // Addresses hold passwords.
+        let nodes = ["REDQUORUM_NODES", "REDQUORUM_NEXT_NODES"].map(|name| (name, None));
+        let nodes = nodes.into_iter().filter(|_| !self.args.pass_nodes);
+        let environment: Vec<_> = environment.into_iter().chain(nodes).collect();
+        // What was said so far should stand before what the command says.
+        stderr::flush(FLUSH_TIMEOUT);
+        let mut terminal = Terminal::open();
+        let pid = watchdog.as_ref().map(Watchdog::pid);
+        let (mut group, mut launch) = match Group::start(&self.args.command, &environment, &mark, pid) {
+            Ok(started) => started,
+            Err(failure) => {
+                // No command ran, so that it does not matter how the release ends.
+                let _ = guard.release().await;
+                return Err(failure);
+            }
+        };
+        if let Some(terminal) = &mut terminal {
+            terminal.lend_if_whole(group.id());
+        }
+        let target = Target {
+            group: group.id().as_raw(),
+            began: group.began,
+            mark,
+            signal: self.signal as i32,
+            grace: self.deadlines.grace_to_end(),
+            key: self.output.json.then(|| self.args.key.clone()),
+        };
+        if let Some(watchdog) = &mut watchdog {
+            watchdog.guard(&target);
+        }
+        let supervisor =
+            supervisor::Supervisor::new(self, &guard, target, &mut group, &mut watchdog, &mut terminal);
+        let watched = supervisor.run(&launch, signals).await;
+        drop(terminal);
+        let ended = group.ended.map_or(exit::SYSTEM, group::Ended::code);
+        match watched {
+            supervisor::End::Finished => match launch.failure() {
+                Some(failure) => {
+                    // No command ran, so that it does not matter how the release ends.
+                    let _ = guard.release().await;
+                    Err(failure)
+                }
+                None => self.release(guard, ended, &group, signals).await,
+            },
+            supervisor::End::Stopped(failure) => {
+                // Takes back what is left on the nodes, whatever they answer.
+                drop(guard);
+                Err(failure)
+            }
+            supervisor::End::StillRunning(failure) => {
+                // The keys stay until their TTL ends.
+                let _ = guard.into_parts().await;
+                Err(failure)
+            }
+        }
+    }
+
+    async fn release(
+        &self,
+        guard: LockGuard,
+        ended: u8,
+        group: &Group,
+        signals: &mut Signals,
+    ) -> Result<u8, Failure> {
+        if group.is_left() {
+            let text = "the command has ended, but processes that it started go on, without the lock (--wait-for-all keeps it)";
+            self.event("left", Some(text), Value::Null);
+        }
+        let released = tokio::select! {
+            biased;
+            released = guard.release() => released,
+            // It has been handed to the nodes, and the command has ended: its code stands.
+            _ = signals.next_end() => Ok(()),
+        };
+        self.progress(
+            "released",
+            &format!("the command ended with {ended}; lock \"{}\" is released", self.args.key),
+            json!({ "code": ended, "released": released.is_ok() }),
+        );
+        let Err(error) = released else { return Ok(ended) };
+        use redquorum::ReleaseError::{Expired, TakenOver};
+        match error {
+            Expired { .. } | TakenOver { .. } => {
+                let failure = Failure::from(error);
+                let what = format!(
+                    "the command ended with {ended}, but not under the lock to its end: {}",
+                    failure.what
+                );
+                Err(Failure { what, ..failure }
+                    .next("check what the command did; find out who deletes keys on the nodes"))
+            }
+            _ => {
+                let text = format!("{error}; the TTL frees it within {}", time(self.ttl));
+                self.event("unconfirmed", Some(&text), Value::Null);
+                Ok(ended)
+            }
+        }
+    }
+
+    fn stopped(&self, stopped: Stopped) -> Result<u8, Failure> {
+        match stopped {
+            Stopped::By(signal) => {
+                ctrl_c::ended_work(signal);
+                self.event("stopped", None, json!({ "signal": signal.as_str() }));
+                Ok(exit::SIGNALLED.saturating_add(signal as u8))
+            }
+            Stopped::Failed(failure) if failure.code == exit::HELD => {
+                Err(Failure { code: self.args.held_code, ..failure })
+            }
+            Stopped::Failed(failure) => Err(failure),
+        }
+    }
+}
+
+/// Does something unless a signal asks to end before it is done.
+async fn until_signal<T, E: Into<Failure>>(
+    signals: &mut Signals,
+    future: impl Future<Output = Result<T, E>>,
+) -> Result<T, Stopped> {
+    tokio::select! {
+        biased;
+        signal = signals.next_end() => Err(Stopped::By(signal)),
+        done = future => done.map_err(|error| Stopped::Failed(error.into())),
+    }
+}

@@ -1,0 +1,131 @@
+//! `redquorum status`: who holds a lock, for how long, and who waits, on every node.
+//!
+//! A lock is called held or free only if enough nodes say so whose word counts. Else it is not known.
+
+use std::time::Duration;
+
+use redquorum::NodeInspection;
+use serde_json::{Value, json};
+
+use crate::client::lock_view::{Expiry, LockView, State};
+use crate::client::nodes::connect_observer;
+use crate::config::Config;
+use crate::config::args::GlobalArgs;
+use crate::config::endpoint::pasteable;
+use crate::exit::{self, Failure};
+use crate::output::Output;
+use crate::output::format::{millis, sanitize, strip_errno, time};
+use crate::output::style::Tone;
+use crate::output::table::{Table, cell, plain};
+
+/// Shows who holds a lock, for how long, and who waits.
+///
+/// A lock is called held or free only if a majority of the nodes says so. Else it is not known, and the exit code is 69.
+#[derive(clap::Args, Clone, Debug)]
+pub struct Args {
+    /// For scripts: exits with 0 if the lock is free, with 75 if it is held, with 69 if that is not known
+    #[arg(long)]
+    pub free: bool,
+
+    /// The lock's name
+    pub key: String,
+}
+
+pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
+    let config = Config::find(global)?;
+    let redlock = connect_observer(&config).await?;
+    let found = redlock.inspect(&args.key).await;
+    let nodes = redlock.nodes();
+    redlock.close(Duration::ZERO).await;
+    let found = LockView::new(found.map_err(|error| Failure::usage(error.to_string()))?, &nodes);
+    match output.json {
+        true => output.value(&value(&args.key, &found))?,
+        false => show(output, &config, &args.key, &found)?,
+    }
+    match found.state() {
+        State::Unknown if output.json => Err(Failure::new(exit::NO_QUORUM, "unknown", found.summary())
+            .next("`redquorum doctor` checks each node")),
+        // People have read the reason.
+        State::Unknown => {
+            output.remark("unknown", "`redquorum doctor` checks each node", Value::Null);
+            Ok(exit::NO_QUORUM)
+        }
+        State::Held if args.free => Ok(exit::HELD),
+        State::Held | State::Free => Ok(exit::OK),
+    }
+}
+
+/// What the library says of a key that is an application's. It must not be deleted.
+const NO_LOCK: &str = "data that is no lock";
+
+fn show(output: &Output, config: &Config, key: &str, found: &LockView) -> Result<(), Failure> {
+    let shown = sanitize(key);
+    output.line(format!("lock \"{shown}\": {}", output.paint(Tone::Strong, &found.summary())))?;
+    let mut table = Table::new(&["", "node", "holder", "remaining", "waiting"]);
+    let mut endless = Vec::new();
+    for (index, NodeInspection { address, state, .. }) in found.nodes().iter().enumerate() {
+        let (name, address) = (plain(format!("n{}", index + 1)), plain(&**address));
+        match state {
+            Err(why) => table.row([name, address, cell(Tone::Bad, strip_errno(why))]),
+            Ok(state) => table.row([
+                name,
+                address,
+                state.holder.as_deref().map_or(cell(Tone::Faint, "none"), plain),
+                match (state.remaining, &state.holder) {
+                    (Some(left), _) => plain(time(left)),
+                    (None, Some(holder)) => {
+                        let endpoint = config.every().get(index).and_then(|url| config.endpoint(url));
+                        endless.extend(endpoint.filter(|_| holder != NO_LOCK));
+                        cell(Tone::Warning, Expiry::Never.describe())
+                    }
+                    (None, None) => plain("-"),
+                },
+                plain(state.waiting.to_string()),
+            ]),
+        }
+    }
+    output.show(&table)?;
+    if !endless.is_empty() {
+        output
+            .line("\nA key without an expiry stays until it is deleted. If its holder is gone, delete it:")?;
+        let key = format!("{}{key}", config.prefix);
+        let commands: Vec<_> =
+            endless.iter().map(|endpoint| endpoint.delete_endless(key.as_bytes())).collect();
+        pasteable(&commands).iter().try_for_each(|command| output.line(format!("  {command}")))?;
+    }
+    Ok(())
+}
+
+/// A lock for machines.
+pub fn value(key: &str, found: &LockView) -> Value {
+    let node = |(number, node): (usize, &NodeInspection)| {
+        let state = node.state.as_ref().ok();
+        let holder = state.and_then(|state| state.value.as_ref());
+        json!({
+            "node": format!("n{number}"),
+            "address": &*node.address,
+            "holder": holder,
+            "remaining_ms": state.and_then(|state| state.remaining).map(millis),
+            "never_expires": holder.is_some() && state.is_some_and(|state| state.remaining.is_none()),
+            "waiting": state.map(|state| state.waiting),
+            "trouble": node.state.as_ref().err(),
+        })
+    };
+    let held = match found.state() {
+        State::Held => Some(true),
+        State::Free => Some(false),
+        State::Unknown => None,
+    };
+    json!({
+        "key": key,
+        "state": found.state().name(),
+        "held": held,
+        "holder": found.value(),
+        "remaining_ms": found.remaining().and_then(Expiry::millis),
+        "never_expires": found.remaining() == Some(Expiry::Never),
+        "waiting": found.waiting(),
+        "answered": found.answered(),
+        "needed": found.needed(),
+        "nodes": (1..).zip(found.nodes()).map(node).collect::<Vec<_>>(),
+    })
+}

@@ -1,0 +1,203 @@
+//! What `watch` knows: the last look at nodes and locks, and what has changed since the one before.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use redquorum::NodeStatus;
+use serde_json::{Value, json};
+
+use crate::client::lock_view::{Expiry, LockView, State};
+use crate::client::nodes::{state, vote};
+use crate::output::format::{sanitize, time, timestamp};
+use crate::output::style::Tone;
+
+/// Older events are forgotten.
+const EVENTS: usize = 200;
+
+/// Everything that is shown.
+#[derive(Default)]
+pub struct Model {
+    pub nodes: Vec<NodeStatus>,
+    pub locks: Vec<Lock>,
+    /// The newest first.
+    pub events: VecDeque<Event>,
+    /// How many locks are above the first one that is shown.
+    pub above: usize,
+}
+
+/// A lock as it was at the last look.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lock {
+    pub key: String,
+    pub state: State,
+    pub holder: Option<String>,
+    pub remaining: Option<Expiry>,
+    pub waiting: u32,
+    pub answered: usize,
+    pub nodes: usize,
+}
+
+/// Something that has changed.
+pub struct Event {
+    /// In UTC, as logs have it.
+    pub at: String,
+    pub tone: Tone,
+    /// The node or the lock.
+    pub of: Subject,
+    pub text: String,
+}
+
+/// What an event is about.
+pub enum Subject {
+    /// By its place in the list, with its address.
+    Node(usize, String),
+    Lock(String),
+}
+
+impl Event {
+    /// The time of day.
+    pub fn clock(&self) -> &str {
+        self.at.get(11..19).unwrap_or_default()
+    }
+
+    pub fn line(&self) -> String {
+        match &self.of {
+            Subject::Node(number, address) => format!("n{number} {address}: {}", self.text),
+            Subject::Lock(key) => format!("\"{key}\" {}", self.text),
+        }
+    }
+
+    /// For machines.
+    pub fn value(&self) -> Value {
+        let (node, key) = match &self.of {
+            Subject::Node(number, _) => (Some(format!("n{number}")), None),
+            Subject::Lock(key) => (None, Some(key)),
+        };
+        json!({ "event": "changed", "time": self.at, "node": node, "key": key, "message": self.text })
+    }
+}
+
+impl Lock {
+    pub fn of(key: &str, found: &LockView) -> Self {
+        Self {
+            key: sanitize(key),
+            state: found.state(),
+            holder: found.holder().map(str::to_owned),
+            remaining: found.remaining(),
+            waiting: found.waiting(),
+            answered: found.answered(),
+            nodes: found.nodes().len(),
+        }
+    }
+
+    /// Whether enough nodes answered for the rest to be known.
+    pub fn is_known(&self) -> bool {
+        self.state != State::Unknown
+    }
+}
+
+impl Model {
+    /// Takes a new look in, and notes what has changed: so many events.
+    pub fn update(&mut self, nodes: Vec<NodeStatus>, locks: Vec<Lock>) -> usize {
+        let mut events = Vec::new();
+        for ((before, after), number) in self.nodes.iter().zip(&nodes).zip(1..) {
+            let of = || Subject::Node(number, after.address.to_string());
+            if before.health != after.health {
+                let (text, tone) = state(after);
+                events.push((tone, of(), text));
+            }
+            // What is left of a restart delay changes all the time, and is no event.
+            if std::mem::discriminant(&before.vote) != std::mem::discriminant(&after.vote) {
+                let (text, tone) = vote(after);
+                events.push((tone, of(), format!("vote {text}")));
+            }
+            if before.run_id != after.run_id && before.run_id.is_some() && after.run_id.is_some() {
+                events.push((Tone::Warning, of(), "was restarted".to_owned()));
+            }
+        }
+        for (before, after) in self.locks.iter().zip(&locks) {
+            let changes = changes(before, after);
+            events.extend(changes.map(|(tone, text)| (tone, Subject::Lock(after.key.clone()), text)));
+        }
+        let count = events.len();
+        let at = timestamp();
+        for (tone, of, text) in events {
+            self.events.push_front(Event { at: at.clone(), tone, of, text });
+        }
+        self.events.truncate(EVENTS);
+        (self.nodes, self.locks) = (nodes, locks);
+        count.min(EVENTS)
+    }
+
+    /// Shows other locks.
+    pub fn scroll(&mut self, by: isize) {
+        self.above = self.above.saturating_add_signed(by).min(self.locks.len().saturating_sub(1));
+    }
+}
+
+fn changes(before: &Lock, after: &Lock) -> impl Iterator<Item = (Tone, String)> {
+    let known = match (before.is_known(), after.is_known()) {
+        (true, false) => {
+            let (answered, nodes) = (after.answered, after.nodes);
+            Some((Tone::Bad, format!("is not known: {answered} of {nodes} nodes answer")))
+        }
+        (false, true) => Some((Tone::Good, "is known again".to_owned())),
+        _ => None,
+    };
+    let both = before.is_known() && after.is_known();
+    let holder = (both && before.holder != after.holder).then(|| match (&before.holder, &after.holder) {
+        (_, None) => (Tone::Plain, "is free".to_owned()),
+        (None, Some(holder)) => (Tone::Good, format!("is held by {holder}")),
+        (Some(last), Some(holder)) => (Tone::Good, format!("went from {last} to {holder}")),
+    });
+    // An extension: more is left than before, though time went by.
+    let longer = |(before, after): (Duration, Duration)| after > before + Duration::from_millis(100);
+    let ttls = match (before.remaining, after.remaining) {
+        (Some(Expiry::In(before)), Some(Expiry::In(after))) => Some((before, after)),
+        _ => None,
+    };
+    let extended = ttls
+        .filter(|pair| both && before.holder == after.holder && longer(*pair))
+        .map(|(_, left)| (Tone::Faint, format!("was extended, {} left", time(left))));
+    let waiting = (both && before.waiting != after.waiting)
+        .then(|| (Tone::Plain, format!("has {} waiting", after.waiting)));
+    known.into_iter().chain(holder).chain(extended).chain(waiting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lock(holder: Option<&str>, left: u64, waiting: u32, answered: usize) -> Lock {
+        let remaining = holder.map(|_| Expiry::In(Duration::from_millis(left)));
+        let state = match holder {
+            _ if answered < 2 => State::Unknown,
+            Some(_) => State::Held,
+            None => State::Free,
+        };
+        let holder = holder.map(str::to_owned);
+        Lock { key: "job".into(), state, holder, remaining, waiting, answered, nodes: 3 }
+    }
+
+    fn texts(before: &Lock, after: &Lock) -> Vec<String> {
+        changes(before, after).map(|(_, text)| text).collect()
+    }
+
+    /// What changes between two looks is an event; time going by is none.
+    #[test]
+    fn changes_are_events() {
+        let held = lock(Some("a"), 5_000, 0, 3);
+        assert_eq!(texts(&held, &lock(Some("a"), 4_500, 0, 3)), [""; 0]);
+        assert_eq!(
+            texts(&held, &lock(Some("a"), 9_000, 1, 3)),
+            ["was extended, 9.0 s left", "has 1 waiting"]
+        );
+        assert_eq!(texts(&held, &lock(Some("b"), 9_000, 0, 3)), ["went from a to b"]);
+        assert_eq!(texts(&held, &lock(None, 0, 0, 3)), ["is free"]);
+        assert_eq!(
+            texts(&held, &lock(None, 0, 0, 1)),
+            ["is not known: 1 of 3 nodes answer"],
+            "and whether it is free is not known"
+        );
+    }
+}

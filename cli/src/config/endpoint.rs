@@ -1,0 +1,177 @@
+//! One server as people reach it: its name, and the command lines that speak to it.
+//!
+//! Shows no password.
+
+use std::path::PathBuf;
+
+use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError};
+
+use super::tls::Roots;
+use crate::output::format::{needs_escape, sanitize, shell_quote};
+
+/// The address of a node, for people.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    pub info: ConnectionInfo,
+    /// Without credentials, as the library names it.
+    pub name: String,
+    pub host: Option<String>,
+    /// The file of root certificates by which the server proves its name, if it is not the system's.
+    roots: Option<PathBuf>,
+}
+
+impl Endpoint {
+    pub fn of(url: &str) -> Option<Self> {
+        let info = url.into_connection_info().ok()?;
+        let (name, host) = match info.addr() {
+            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+                (named(host, *port), Some(host.clone()))
+            }
+            ConnectionAddr::Unix(path) => (format!("unix:{}", path.display()), None),
+            _ => ("?".to_owned(), None),
+        };
+        Some(Self { info, name, host, roots: None })
+    }
+
+    /// The same server, if it proves its name by one of these roots.
+    pub fn trusting(self, roots: Option<&Roots>) -> Self {
+        match roots.filter(|_| matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })) {
+            Some(roots) => Self { info: roots.of(self.info), roots: Some(roots.path.clone()), ..self },
+            None => self,
+        }
+    }
+
+    /// Another server, to which the same users lead.
+    pub fn at(&self, host: &str, port: u16) -> Self {
+        let addr = match self.info.addr() {
+            ConnectionAddr::TcpTls { insecure, tls_params, .. } => ConnectionAddr::TcpTls {
+                host: host.to_owned(),
+                port,
+                insecure: *insecure,
+                tls_params: tls_params.clone(),
+            },
+            _ => ConnectionAddr::Tcp(host.to_owned(), port),
+        };
+        Self {
+            info: self.info.clone().set_addr(addr),
+            name: named(host, port),
+            host: Some(host.to_owned()),
+            roots: self.roots.clone(),
+        }
+    }
+
+    /// The beginning of a command line that speaks to this node as the client does.
+    pub fn cli(&self) -> String {
+        let settings = self.info.redis_settings();
+        self.cli_as(settings.username(), settings.password().is_some())
+    }
+
+    /// The same as another user; `None` is the default one.
+    pub fn cli_as(&self, user: Option<&str>, has_password: bool) -> String {
+        let user = user.map(|user| format!(" --user {}", shell_quote(user))).unwrap_or_default();
+        let password = if has_password { " --askpass" } else { "" };
+        let address = match self.info.addr() {
+            ConnectionAddr::Unix(path) => format!("-s {}", shell_quote(&path.to_string_lossy())),
+            ConnectionAddr::TcpTls { host, port, insecure, .. } => {
+                let roots = self
+                    .roots
+                    .as_ref()
+                    .map(|path| format!(" --cacert {}", shell_quote(&path.to_string_lossy())));
+                let insecure = if *insecure { " --insecure" } else { "" };
+                format!("-h {} -p {port} --tls{insecure}{}", shell_quote(host), roots.unwrap_or_default())
+            }
+            ConnectionAddr::Tcp(host, port) => format!("-h {} -p {port}", shell_quote(host)),
+            _ => return "redis-cli".to_owned(),
+        };
+        format!("redis-cli {address}{user}{password}")
+    }
+
+    /// Who the client is on this node.
+    pub fn user(&self) -> &str {
+        self.info.redis_settings().username().unwrap_or("default")
+    }
+
+    /// The command line that deletes a key, whatever bytes it has.
+    pub fn delete(&self, key: &[u8]) -> String {
+        let cli = self.cli() + &self.database();
+        match readable(key) {
+            Some(key) => format!("{cli} DEL {}", shell_quote(key)),
+            None => format!("{cli} --quoted-input DEL {}", escaped(key)),
+        }
+    }
+
+    /// The command line that deletes a key if it still never expires. A lock that another client took meanwhile stays, so it may
+    /// be pasted late, or twice.
+    pub fn delete_endless(&self, key: &[u8]) -> String {
+        const SCRIPT: &str = "return redis.call([[PTTL]],KEYS[1])==-1 and redis.call([[DEL]],KEYS[1])";
+        let cli = self.cli() + &self.database();
+        match readable(key) {
+            Some(key) => format!("{cli} EVAL '{SCRIPT}' 1 {}", shell_quote(key)),
+            None => format!("{cli} --quoted-input EVAL '\"{SCRIPT}\"' 1 {}", escaped(key)),
+        }
+    }
+
+    fn database(&self) -> String {
+        match self.info.redis_settings().db() {
+            0 => String::new(),
+            database => format!(" -n {database}"),
+        }
+    }
+
+    pub fn redacted(&self, error: &RedisError) -> String {
+        self.sanitize(&error.to_string())
+    }
+
+    /// What the node said, without its password and fit to be shown.
+    pub fn sanitize(&self, text: &str) -> String {
+        match self.info.redis_settings().password() {
+            Some(password) if !password.is_empty() => sanitize(&text.replace(password, "***")),
+            _ => sanitize(text),
+        }
+    }
+}
+
+/// A key that a shell and a terminal can take as it is.
+fn readable(key: &[u8]) -> Option<&str> {
+    std::str::from_utf8(key).ok().filter(|key| !key.chars().any(needs_escape))
+}
+
+/// Any bytes for `--quoted-input`, as one word of a shell.
+fn escaped(bytes: &[u8]) -> String {
+    let escaped: String = bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect();
+    format!("'\"{escaped}\"'")
+}
+
+/// An address as the library names it.
+fn named(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// Commands as a person pastes them. One that asks for a password would read the next line as the password, so these stand in
+/// one line.
+pub fn pasteable(commands: &[String]) -> Vec<String> {
+    match commands.iter().any(|command| command.contains(" --askpass")) {
+        true => vec![commands.join("; ")],
+        false => commands.to_vec(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Addresses are named as the library names them, and quoted as a shell wants it.
+    #[test]
+    fn a_server_is_reached_by_hand() {
+        let cli = |url: &str| Endpoint::of(url).expect("an address").cli();
+        assert_eq!(Endpoint::of("redis://[::1]:7421").expect("an address").name, "[::1]:7421");
+        assert_eq!(cli("redis://[::1]:7421"), "redis-cli -h ::1 -p 7421");
+        assert_eq!(cli("redis://me:secret@a"), "redis-cli -h a -p 6379 --user me --askpass");
+        assert_eq!(cli("redis://it%27s:secret@a"), "redis-cli -h a -p 6379 --user 'it'\\''s' --askpass");
+        let delete = |key: &[u8]| Endpoint::of("redis://a/3").expect("an address").delete(key);
+        assert_eq!(delete(b"{a b}:x"), "redis-cli -h a -p 6379 -n 3 DEL '{a b}:x'");
+        assert_eq!(pasteable(&["a".to_owned(), "b".to_owned()]), ["a", "b"]);
+        assert_eq!(pasteable(&["a --askpass".to_owned(), "b".to_owned()]), ["a --askpass; b"]);
+        assert_eq!(delete(b"a\n"), "redis-cli -h a -p 6379 -n 3 --quoted-input DEL '\"\\x61\\x0a\"'");
+    }
+}

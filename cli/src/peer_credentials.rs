@@ -1,0 +1,66 @@
+//! Who connects to a proxy of this process. A proxy leads to servers that other users of the machine may not reach, so it
+//! serves this user alone.
+//!
+//! Linux tells whose a connection is. Elsewhere everybody on the machine is served.
+
+use tokio::net::TcpStream;
+
+/// Whether the process at the other end of a connection over the loopback belongs to this user.
+#[cfg(target_os = "linux")]
+pub fn is_this_user(accepted: &TcpStream) -> bool {
+    let (Ok(peer), Ok(here)) = (accepted.peer_addr(), accepted.local_addr()) else { return false };
+    let connections = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
+    owner(&connections, peer, here) == Some(rustix::process::geteuid().as_raw())
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn is_this_user(_: &TcpStream) -> bool {
+    true
+}
+
+/// The user of the connection from one address to another, by the kernel's table of connections.
+#[cfg(target_os = "linux")]
+fn owner(connections: &str, from: std::net::SocketAddr, to: std::net::SocketAddr) -> Option<u32> {
+    let [from, to] = [from, to].map(|address| match address {
+        std::net::SocketAddr::V4(address) => {
+            format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port())
+        }
+        std::net::SocketAddr::V6(_) => String::new(),
+    });
+    connections.lines().find_map(|line| {
+        let mut words = line.split_whitespace().skip(1);
+        let is_it = words.next()? == from && words.next()? == to;
+        is_it.then(|| words.nth(4)?.parse().ok()).flatten()
+    })
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::net::SocketAddr;
+
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Invariant: a connection of this user is served, and one of another user is not.
+    #[test]
+    fn only_this_user_is_served() {
+        const TABLE: &str = "\
+  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
+   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 101 1 0 100 0 0 10 0
+   1: 0100007F:C001 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  1001        0 102 1 0 20 4 30 10 -1
+";
+        let [here, there, nobody] = [8080, 0xc001, 7].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        assert_eq!(owner(TABLE, there, here), Some(1001));
+        assert_eq!((owner(TABLE, here, there), owner(TABLE, nobody, here)), (None, None));
+
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(async {
+            let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
+            let address = listener.local_addr().expect("an address");
+            let (client, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
+            let (client, (accepted, _)) = (client.expect("connected"), accepted.expect("accepted"));
+            assert!(is_this_user(&accepted) && client.peer_addr().is_ok());
+        });
+    }
+}

@@ -1,0 +1,4 @@
+//! Signal handling that all commands share.
+
+pub mod ctrl_c;
+pub mod startup;

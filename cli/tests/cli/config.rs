@@ -1,0 +1,152 @@
+//! Flags, environment variables and the configuration file.
+
+use crate::support::*;
+use harness::Cluster;
+
+/// Flags are stronger than the environment, which is stronger than a file; a file that is wrong is named, with its line and
+/// without its contents.
+#[test]
+fn nodes_come_from_flags_environment_or_a_file() {
+    let (cluster, scratch) = (Cluster::start(1), Scratch::new());
+    let url = cluster[0].url();
+    let file = scratch.path("config.toml");
+    let with_file = |text: &str| {
+        std::fs::write(&file, text).expect("write a file");
+        let mut command = cli_without_nodes(&["--json", "nodes"]);
+        command.env("REDQUORUM_CONFIG", &file);
+        command
+    };
+
+    let good = format!("nodes = [\"{url}\"]\nno-restart-delay = true\n");
+    assert_eq!(code(&run_to_end(with_file(&good))), 0);
+    let mut environment = with_file(&good);
+    environment.env("REDQUORUM_NODES", "redis://127.0.0.1:1");
+    assert_eq!(code(&run_to_end(environment)), 69);
+    let mut flag = with_file(&good);
+    flag.env("REDQUORUM_NODES", "redis://127.0.0.1:1").args(["--nodes", &url]);
+    assert_eq!(code(&run_to_end(flag)), 0);
+
+    let wrong = run_to_end(with_file("nodes = [\"redis://:hunter2@a\"]\nttl = 5\n"));
+    assert_eq!(code(&wrong), 78);
+    let message = err(&wrong);
+    assert!(
+        message.contains("config.toml") && message.contains("line 2") && !message.contains("hunter2"),
+        "{message}"
+    );
+    let mut missing = cli_without_nodes(&["nodes"]);
+    missing.env("REDQUORUM_CONFIG", scratch.path("none"));
+    assert_eq!(code(&run_to_end(missing)), 78);
+
+    let home = scratch.path("home");
+    std::fs::create_dir_all(home.join("redquorum")).expect("make a directory");
+    std::fs::write(home.join("redquorum/config.toml"), &good).expect("write a file");
+    let mut users = cli_without_nodes(&["nodes"]);
+    users.env("XDG_CONFIG_HOME", &home);
+    assert_eq!(code(&run_to_end(users)), 0);
+}
+
+/// Invariant: a user's file that is there, and cannot be read or names no node, leads to no other nodes without a word.
+#[cfg(unix)]
+#[test]
+fn a_file_that_cannot_be_read_is_not_passed_over() {
+    let scratch = Scratch::new();
+    let [link, folder, empty] = ["link", "folder", "empty"].map(|name| scratch.path(name).join("redquorum"));
+    for home in [&link, &folder, &empty] {
+        std::fs::create_dir_all(home).expect("make a directory");
+    }
+    std::os::unix::fs::symlink("/nonexistent", link.join("config.toml")).expect("a link");
+    std::fs::create_dir(folder.join("config.toml")).expect("make a directory");
+    std::fs::write(empty.join("config.toml"), "ttl = \"20s\"").expect("write a file");
+    for (home, args) in [(&link, "config"), (&folder, "config"), (&empty, "nodes")] {
+        let mut command = cli_without_nodes(&[args]);
+        command.env("XDG_CONFIG_HOME", home.parent().expect("a directory"));
+        let output = run_to_end(command);
+        assert_eq!(code(&output), 78, "{output:?}");
+        assert!(err(&output).contains("config.toml"), "{output:?}");
+    }
+    // Users without a home may have a file or nothing in its place.
+    for home in ["/nonexistent", "/dev/null"] {
+        let mut command = cli_without_nodes(&["config"]);
+        command.env("XDG_CONFIG_HOME", home);
+        assert_eq!(code(&run_to_end(command)), 0);
+    }
+}
+
+/// Each setting is shown with the place that it comes from, and nodes without their passwords.
+#[test]
+fn settings_are_shown_with_their_source() {
+    let scratch = Scratch::new();
+    let file = scratch.path("config.toml");
+    std::fs::write(&file, "nodes = [\"redis://:hunter2@a\"]\nttl = \"5s\"\nprefix = \"file:\"\n")
+        .expect("a file");
+    let mut command = cli_without_nodes(&["--json", "--connect-timeout", "2s", "config"]);
+    command.env("REDQUORUM_CONFIG", &file).env("REDQUORUM_PREFIX", "app:");
+    let output = run_to_end(command);
+    let shown: serde_json::Value = serde_json::from_str(&out(&output)).expect("JSON");
+    crate::schema::assert_as("config", &shown);
+    let path = file.to_str().expect("a path");
+    for (setting, value, from) in [
+        ("nodes", "a:6379", path),
+        ("prefix", "app:", "REDQUORUM_PREFIX"),
+        ("ttl", "5s", path),
+        ("wait", "30s", "default"),
+        ("restart-delay", "5s", "default"),
+        ("connect-timeout", "2s", "--connect-timeout"),
+    ] {
+        let expected = serde_json::json!({ "setting": setting, "value": value, "from": from });
+        assert!(shown.as_array().expect("settings").contains(&expected), "{expected}: {shown:#}");
+    }
+}
+
+/// Invariant: no empty variable is set. Only a flag takes the prefix of a file away.
+#[test]
+fn an_empty_variable_is_not_set() {
+    let (home, nodes) = (Scratch::new(), "nodes = [\"redis://a\"]\nprefix = \"app:\"\n");
+    std::fs::create_dir(home.path("redquorum")).expect("make a directory");
+    std::fs::write(home.path("redquorum").join("config.toml"), nodes).expect("a file");
+    for (flags, prefix) in [(&[][..], "app:"), (&["--prefix", ""], "")] {
+        let mut command = cli_without_nodes(&[flags, &["--json", "config"]].concat());
+        command.env("XDG_CONFIG_HOME", home.dir());
+        for name in ["NODES", "NEXT_NODES", "CONFIG", "PREFIX", "TLS_ROOTS"] {
+            command.env(format!("REDQUORUM_{name}"), "");
+        }
+        let output = run_to_end(command);
+        assert_eq!(code(&output), 0, "{output:?}");
+        let shown: serde_json::Value = serde_json::from_str(&out(&output)).expect("JSON");
+        let value = |name: &str| {
+            let settings = shown.as_array().expect("settings");
+            settings.iter().find(|shown| shown["setting"] == name).expect("a setting")["value"].clone()
+        };
+        assert_eq!((value("nodes"), value("prefix")), ("a:6379".into(), prefix.into()), "{shown:#}");
+    }
+}
+
+/// `redquorum --json config` with this file, these variables and these flags.
+fn config(file: impl AsRef<[u8]>, variables: &[(&str, &str)], flags: &[&str]) -> std::process::Output {
+    let scratch = Scratch::new();
+    std::fs::write(scratch.path("config.toml"), file).expect("a file");
+    let mut command = cli_without_nodes(&["--json", "config"]);
+    command.args(flags).env("REDQUORUM_CONFIG", scratch.path("config.toml")).envs(variables.iter().copied());
+    run_to_end(command)
+}
+
+#[track_caller]
+fn setting(output: &std::process::Output, name: &str) -> String {
+    assert_eq!(code(output), 0, "{output:?}");
+    let settings: Vec<serde_json::Value> = serde_json::from_str(&out(output)).expect("JSON");
+    let setting = settings.iter().find(|setting| setting["setting"] == name).expect("a setting");
+    setting["value"].as_str().expect("text").to_owned()
+}
+
+#[test]
+fn the_former_names_of_the_restart_delay_are_hidden_aliases() {
+    for (file, flags, expected) in [
+        ("restart-guard = \"20s\"", &[][..], "20s"),
+        ("no-restart-guard = true", &[], "off"),
+        ("", &["--restart-guard", "20s"], "20s"),
+        ("", &["--no-restart-guard"], "off"),
+    ] {
+        assert_eq!(setting(&config(file, &[], flags), "restart-delay"), expected);
+    }
+    assert!(!out(&run_to_end(cli_without_nodes(&["--help"]))).contains("restart-guard"));
+}

@@ -1,0 +1,725 @@
+//! `doctor`: every kind of fault planted on real servers is found, and nothing else is.
+
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::doctor_fixes::pasted;
+use crate::support::*;
+use harness::{Cluster, Mode, Server, ServerBuilder};
+
+/// As `docs/operations.md` wants a node.
+pub fn good() -> ServerBuilder {
+    Server::builder().aof().args(["--aof-load-truncated", "no"])
+}
+
+fn good_set() -> Cluster {
+    Cluster::start_with(3, |_| good())
+}
+
+/// Has the restart delay looked at, too. Else it is off: servers that were just started do not vote with it.
+const YOUNG: &str = "too-young";
+
+/// What a run of the doctor found: its code, and the names of the faults.
+pub fn diagnose(urls: &[String], args: &[&str]) -> (i32, BTreeSet<String>, Value) {
+    let mut command = cli_without_nodes(&["--json", "doctor"]);
+    if !args.contains(&"--clocks") {
+        command.args(["--clocks", "100ms"]);
+    }
+    let args: Vec<_> = match args {
+        [YOUNG, args @ ..] => args.to_vec(),
+        args => [&["--no-restart-delay"], args].concat(),
+    };
+    command.args(&args).env("REDQUORUM_NODES", urls.join(","));
+    let output = run_to_end(command);
+    let value: Value =
+        serde_json::from_str(&out(&output)).unwrap_or_else(|error| panic!("{error}: {output:?}"));
+    let findings = value["findings"].as_array().expect("findings").clone();
+    for finding in &findings {
+        for field in ["what", "why"] {
+            assert!(finding[field].as_str().is_some_and(|text| !text.is_empty()), "{finding}");
+        }
+        let commands = finding["commands"].as_array().expect("commands");
+        assert!(finding["mend"] != "" || !commands.is_empty(), "{finding}");
+    }
+    let names = findings.iter().filter_map(|finding| Some(finding["fault"].as_str()?.to_owned()));
+    let names: BTreeSet<_> = names.collect();
+    assert_agrees(urls, &args, code(&output), &value);
+    (code(&output), names, value)
+}
+
+/// Invariant: the doctor and `nodes` see the same. If too few nodes vote, that is a danger; if nothing is wrong, enough vote.
+///
+/// Not of the end of a restart delay: servers tell their age in whole seconds, so two clients may see it a second apart.
+#[track_caller]
+fn assert_agrees(urls: &[String], args: &[&str], ended: i32, value: &Value) {
+    let mut command = cli_without_nodes(&["--json", "nodes"]);
+    if !args.contains(&"--no-restart-delay") {
+        return;
+    }
+    let mut args = args.iter();
+    while let Some(arg) = args.next() {
+        match *arg {
+            "--only" | "--ignore" => return,
+            "--clocks" | "--ttl" => drop(args.next()),
+            "--no-restart-delay" => drop(command.arg(arg)),
+            _ => drop(command.arg(arg).arg(args.next().expect("a value"))),
+        }
+    }
+    let output = run_to_end({
+        command.env("REDQUORUM_NODES", urls.join(","));
+        command
+    });
+    // The same address twice is refused by the library.
+    match code(&output) {
+        69 => assert_eq!(ended, 2, "{output:?}: {value:#}"),
+        78 => {}
+        code => assert_eq!(code, 0, "{output:?}"),
+    }
+}
+
+/// Asserts what is found, and the code for it.
+#[track_caller]
+fn assert_found(urls: &[String], args: &[&str], code: i32, faults: &[&str]) {
+    let (ended, found, value) = diagnose(urls, args);
+    let expected: BTreeSet<_> = faults.iter().map(|fault| (*fault).to_owned()).collect();
+    assert_eq!((ended, found), (code, expected), "{value:#}");
+}
+
+/// A good set is all well: no false alarm, not when it has been used, and not with the guard on, once that is over.
+#[test]
+fn a_good_set_has_nothing_wrong() {
+    let cluster = good_set();
+    assert_found(&cluster.urls(), &[], 0, &[]);
+    assert_eq!(code(&run_to_end(cli(&cluster, &["run", "--fenced", "job", "--", "true"]))), 0);
+    assert_found(&cluster.urls(), &["--ttl", "5s"], 0, &[]);
+    eventually("the guard is over", || diagnose(&cluster.urls(), &[YOUNG, "--ttl", "2s"]).0 == 0);
+    for server in cluster.iter() {
+        assert!(server.keys().iter().all(|key| !key.contains("doctor")), "{:?}", server.keys());
+    }
+}
+
+/// The rights that docs/operations.md gives a client with the prefix `app:`.
+fn permissions() -> Vec<&'static str> {
+    let page = include_str!("../../../docs/operations.md");
+    let line = page.lines().find_map(|line| line.strip_prefix("user app on >secret "));
+    line.expect("the rights").split(' ').collect()
+}
+
+/// A server's address for a user with these rights.
+fn as_app(server: &Server, permissions: &[&str]) -> String {
+    server.command(&[&["ACL", "SETUSER", "app", "reset", "on", ">secret"], permissions].concat());
+    server.url_with(Some("app"), Some("secret"), 0)
+}
+
+/// A client with the documented rights is all well.
+#[test]
+fn the_documented_permissions_are_enough() {
+    let cluster = good_set();
+    let urls: Vec<_> = cluster.iter().map(|server| as_app(server, &permissions())).collect();
+    assert_found(&urls, &["--prefix", "app:"], 0, &[]);
+}
+
+/// Each of these rights is missed if it is taken away, but for the few that only are a convenience.
+#[test]
+#[ignore = "takes a minute; part of make soak"]
+fn each_missing_right_is_found() {
+    let cluster = good_set();
+    if !cluster[1].version().at_least((7, 0), (0, 0)) {
+        return println!("skipped: this server has no rights for parts of commands");
+    }
+    let all = permissions();
+    for right in all.iter().filter(|right| right.starts_with('+')) {
+        let rest: Vec<_> = all.iter().copied().filter(|other| other != right).collect();
+        let urls = [cluster[0].url(), as_app(&cluster[1], &rest), cluster[2].url()];
+        let (code, found, value) = diagnose(&urls, &["--prefix", "app:"]);
+        let is_missed = !["+select", "+subscribe"].contains(right);
+        assert_eq!(code > 0, is_missed, "{right}: {found:?} {value:#}");
+    }
+}
+
+/// Invariant: nothing is found in twenty good sets. They have each server program that is here, alone and among others. Some have a
+/// configuration file, other users, a prefix, or sockets.
+#[test]
+#[ignore = "takes a minute; part of make soak"]
+fn twenty_good_sets_have_nothing_wrong() {
+    let list = std::fs::read_to_string(harness::top().join("target/servers/matrix.txt")).unwrap_or_default();
+    let mut programs: Vec<_> = list.lines().filter_map(|line| line.split_once(' ')).collect();
+    programs.retain(|(_, program)| std::path::Path::new(program).is_file());
+    assert!(programs.len() > 1, "scripts/servers.sh matrix gets different servers");
+    for set in 0..20 {
+        let is_mixed = set % 2 == 1;
+        let program = |node: usize| programs[(set / 2 + if is_mixed { node } else { 0 }) % programs.len()];
+        let cluster = Cluster::start_with(if set % 3 == 0 { 5 } else { 3 }, |node| {
+            let server = good().binary(program(node).1);
+            if set % 4 < 2 { server.config_file() } else { server }
+        });
+        let (urls, prefix): (Vec<_>, &[&str]) = match set % 5 {
+            0 => {
+                (cluster.iter().map(|server| as_app(server, &permissions())).collect(), &["--prefix", "app:"])
+            }
+            1 => (cluster.iter().map(Server::unix_url).collect(), &[]),
+            2 => (cluster.urls(), &["--prefix", "it's *:"]),
+            _ => (cluster.urls(), &[]),
+        };
+        let mut used = cli_without_nodes(&["--no-restart-delay"]);
+        used.args(prefix)
+            .args(["run", "--fenced", "job", "--", "true"])
+            .env("REDQUORUM_NODES", urls.join(","));
+        assert_eq!(code(&run_to_end(used)), 0);
+        let (code, found, value) = diagnose(&urls, prefix);
+        let names: BTreeSet<_> = (0..cluster.len()).map(|node| program(node).0).collect();
+        println!("set {set}: {} of {names:?} {prefix:?}: {found:?}", cluster.len());
+        // That is true, and no reproach.
+        assert!(code == 0 && found.iter().all(|fault| is_mixed && fault == "versions-differ"), "{value:#}");
+    }
+}
+
+/// Settings of a running node that endanger locks, or cost votes.
+#[test]
+fn wrong_settings_are_found() {
+    let cluster = good_set();
+    let urls = cluster.urls();
+    let used: u64 =
+        cluster[1].info("memory", "used_memory").and_then(|used| used.parse().ok()).expect("a number");
+    let nearly = (used + used / 20).to_string();
+    for (settings, code, fault) in [
+        (&[("maxmemory-policy", "allkeys-lru", "noeviction")][..], 1, "eviction-armed"),
+        (&[("maxmemory", "100mb", "0"), ("maxmemory-policy", "volatile-ttl", "noeviction")], 2, "eviction"),
+        (&[("maxmemory", &nearly, "0")], 2, "memory-full"),
+        (&[("min-replicas-to-write", "1", "0")], 2, "needs-replicas"),
+        (&[("appendfsync", "everysec", "always")], 1, "fsync"),
+        (&[("no-appendfsync-on-rewrite", "yes", "no")], 1, "fsync-on-rewrite"),
+        (&[("aof-load-truncated", "yes", "no")], 1, "aof-load-truncated"),
+        (&[("timeout", "2", "0")], 1, "idle-timeout"),
+    ] {
+        for (name, wrong, _) in settings {
+            cluster[1].command(&["CONFIG", "SET", name, wrong]);
+        }
+        assert_found(&urls, &[], code, &[fault]);
+        for (name, _, right) in settings {
+            cluster[1].command(&["CONFIG", "SET", name, right]);
+        }
+    }
+    assert_found(&urls, &[], 0, &[]);
+}
+
+/// Invariant: a fencing counter that no history explains is found, whatever the name, and what is said mends it.
+#[test]
+fn forged_counters_are_found() {
+    let cluster = good_set();
+    let names = ["{plain}:redquorum:fence", "{it's $(odd)}:redquorum:fence", "{new\nline}:redquorum:fence"];
+    for name in names {
+        cluster[1].command(&["ZADD", name, "8999999999999996", "n"]);
+        cluster[0].command(&["ZADD", name, "1700000000000000", "n"]);
+    }
+    let (code, _, value) = diagnose(&cluster.urls(), &[]);
+    assert_eq!(code, 1, "{value}");
+    let findings = value["findings"].as_array().expect("findings");
+    assert_eq!(findings.len(), 3, "{value}");
+    for finding in findings {
+        assert_eq!(
+            (&finding["fault"], &finding["node"]),
+            (&"fencing-counter".into(), &"n2".into()),
+            "{finding}"
+        );
+        pasted("sh", finding);
+    }
+    assert_found(&cluster.urls(), &[], 0, &[]);
+
+    let name = names[0];
+    for node in 1..cluster.len() {
+        cluster[node].command(&["ZADD", name, "8999999999999996", "n"]);
+    }
+    let (_, _, value) = diagnose(&cluster.urls(), &[]);
+    let fix = value["findings"][0]["mend"].as_str().expect("words");
+    assert!(fix.contains("another name"), "{fix}");
+}
+
+/// Nodes that are away, refuse the client, or are too few.
+#[test]
+fn nodes_that_cannot_be_asked_are_found() {
+    let cluster = good_set();
+    let locked = good().args(["--requirepass", "s3cret"]).start();
+    let with = |url: String| vec![cluster[0].url(), cluster[1].url(), url];
+    assert_found(&with(locked.url()), &[], 2, &["denied"]);
+    assert_found(&with(locked.url_with(None, Some("wrong"), 0)), &[], 2, &["denied"]);
+    // The client is in, and may read the settings with the password of the default user.
+    assert_found(&with(locked.url_with(None, Some("s3cret"), 0)), &[], 1, &["tells-password"]);
+
+    cluster[2].kill9();
+    assert_found(&cluster.urls(), &[], 2, &["unreachable"]);
+    cluster[1].kill9();
+    assert_found(&cluster.urls(), &[], 2, &["unreachable", "no-majority"]);
+}
+
+/// A node that does not answer, though its port is open, is found in a bounded time.
+#[test]
+fn a_silent_node_is_found() {
+    let cluster = good_set();
+    cluster[2].freeze();
+    let began = Instant::now();
+    assert_found(&cluster.urls(), &[], 2, &["unreachable"]);
+    assert!(began.elapsed() < Duration::from_secs(15));
+    cluster[2].thaw();
+}
+
+/// Nodes that are not what a lock needs: the same one twice, a copy, a replica, in cluster mode, too few, an even number.
+#[test]
+fn sets_that_are_none_are_found() {
+    let cluster = good_set();
+    let again = format!("redis://localhost:{}", cluster[0].port());
+    let (first, second) = (cluster[0].url(), cluster[1].url());
+    assert_found(&[first.clone(), second.clone(), again], &[], 2, &["same-server"]);
+    assert_found(&[first.clone(), second.clone(), format!("{first}/3")], &[], 2, &["same-server"]);
+    assert_found(std::slice::from_ref(&first), &[], 1, &["one-node"]);
+    let fourth = good().start();
+    assert_found(&[cluster.urls(), vec![fourth.url()]].concat(), &[], 1, &["even"]);
+
+    let marker = cluster[0].get("redquorum:node").expect("a marker");
+    let own = cluster[2].get("redquorum:node").expect("a marker");
+    cluster[2].command(&["SET", "redquorum:node", &marker]);
+    assert_found(&cluster.urls(), &[], 2, &["copied-data"]);
+    cluster[2].command(&["SET", "redquorum:node", &own]);
+
+    let clustered = good().args(["--cluster-enabled", "yes"]).start();
+    let (_, found, value) = diagnose(&[first, second, clustered.url()], &[]);
+    assert!(found.contains("cluster"), "{value:#}");
+
+    let port = cluster[0].port().to_string();
+    cluster[2].command(&["REPLICAOF", "127.0.0.1", &port]);
+    eventually("it has a replica", || {
+        cluster[0].info("replication", "connected_slaves").as_deref() == Some("1")
+    });
+    eventually("it is in step", || {
+        cluster[2].info("replication", "master_link_status").as_deref() == Some("up")
+    });
+    // It is a copy, and its primary has a replica: that is one fault, not three.
+    assert_found(&cluster.urls(), &[], 2, &["replica"]);
+    let (_, _, value) = diagnose(&cluster.urls(), &[]);
+    assert!(value["findings"][0]["what"].as_str().is_some_and(|what| what.ends_with(&port)), "{value:#}");
+}
+
+/// A total outage is a danger, whatever the reason, and no node that can never vote is said to vote soon.
+#[test]
+fn total_outages_are_found() {
+    let clustered = Cluster::start_with(3, |_| good().args(["--cluster-enabled", "yes"]));
+    for args in [&[][..], &[YOUNG]] {
+        let (code, found, value) = diagnose(&clustered.urls(), args);
+        assert!(code == 2 && found.contains("no-majority") && found.contains("cluster"), "{value:#}");
+        let what = finding(&value, "no-majority")["what"].as_str().expect("text");
+        assert!(what.starts_with("0 of 3 nodes are fit to vote"), "{what}");
+    }
+
+    let cluster = good_set();
+    if cluster[0].version().at_least((7, 0), (0, 0)) {
+        let rules = ["ACL", "SETUSER", "app", "reset", "on", ">s3cret", "~*", "&*", "+@all", "-set"];
+        let url = |server: &Server| {
+            server.command(&rules);
+            server.url_with(Some("app"), Some("s3cret"), 0)
+        };
+        let urls = [url(&cluster[0]), url(&cluster[1]), cluster[2].url()];
+        let (code, found, value) = diagnose(&urls, &[YOUNG]);
+        assert!(code == 2 && found.contains("lock-command-refused"), "{value:#}");
+        let what = finding(&value, "no-majority")["what"].as_str().expect("text");
+        assert!(what.starts_with("1 of 3 nodes are fit to vote"), "{what}");
+    }
+}
+
+/// Nodes that load their data refuse locks. That is a danger if they are too many, and over when they have loaded it.
+#[test]
+fn loading_nodes_are_found() {
+    let builder = || good().args(["--enable-debug-command", "yes"]);
+    // Older servers do not know the setting.
+    let Ok(first) = builder().try_start() else { return println!("skipped: no slow loading here") };
+    let servers = [first, builder().start(), good().start()];
+    let urls: Vec<_> = servers.iter().map(Server::url).collect();
+    assert_found(&urls, &[], 0, &[]);
+    thread::scope(|scope| {
+        for server in &servers[..2] {
+            let value = "x".repeat(2_048);
+            (0..400).for_each(|key| drop(server.command(&["SET", &format!("filler-{key}"), &value])));
+            server.command(&["CONFIG", "SET", "loading-process-events-interval-bytes", "1024"]);
+            server.command(&["CONFIG", "SET", "key-load-delay", "25000"]);
+            scope.spawn(|| drop(server.try_command(&["DEBUG", "RELOAD"])));
+        }
+        let mut proof =
+            redis::Client::open(urls[0].as_str()).expect("an address").get_connection().expect("up");
+        eventually("it loads", || {
+            let answer = redis::cmd("GET").arg("any").query::<Option<String>>(&mut proof);
+            answer.is_err_and(|error| {
+                error.to_string().contains("LOADING") || error.to_string().contains("loading")
+            })
+        });
+        let (code, found, value) = diagnose(&urls, &[]);
+        let both = ["no-majority", "refuses-locks"].iter().all(|fault| found.contains(*fault));
+        assert!(code == 2 && both, "{value:#}");
+    });
+    assert_found(&urls, &[], 0, &[]);
+}
+
+/// What `nodes` says of a node that is down, the doctor says, too: hints about TLS for instance.
+#[test]
+fn both_say_why_a_node_is_down() {
+    if !cfg!(feature = "tls") || !Server::supports_tls() {
+        return println!("skipped: no TLS here");
+    }
+    let (plain, encrypted) = (good_set(), good().tls().start());
+    let wrongly = [
+        plain[0].url(),
+        plain[1].url().replace("redis://", "rediss://"),
+        encrypted.url().replace("rediss://", "redis://"),
+    ];
+    let (_, _, value) = diagnose(&wrongly, &[]);
+    let mut command = cli_without_nodes(&["--json", "nodes"]);
+    command.env("REDQUORUM_NODES", wrongly.join(","));
+    let nodes: Value = serde_json::from_str(&out(&run_to_end(command))).expect("JSON");
+    for node in [1, 2] {
+        let trouble = nodes["nodes"][node]["trouble"].as_str().expect("a trouble");
+        let name = format!("n{}", node + 1);
+        let mut findings = value["findings"].as_array().expect("findings").iter();
+        let finding = findings.find(|finding| finding["node"] == name.as_str()).expect("a finding");
+        let what = finding["what"].as_str().expect("text");
+        assert!(trouble.contains("TLS") && what.contains(trouble), "{trouble:?} {finding:#}");
+    }
+}
+
+/// One cause is told once, also if its server is named by two addresses. Risks that were accepted are left out, with their code.
+#[test]
+fn findings_are_reported_once_or_left_out() {
+    let cluster = good_set();
+    cluster[0].command(&["CONFIG", "SET", "appendfsync", "everysec"]);
+    cluster[0].command(&["CONFIG", "SET", "timeout", "2"]);
+    let again = format!("redis://localhost:{}", cluster[0].port());
+    let (_, _, value) = diagnose(&[cluster.urls(), vec![again]].concat(), &[]);
+    let count = |fault: &str| {
+        let findings = value["findings"].as_array().expect("findings");
+        findings.iter().filter(|finding| finding["fault"] == fault).count()
+    };
+    assert_eq!((count("fsync"), count("idle-timeout"), count("same-server")), (1, 1, 1), "{value:#}");
+
+    let urls = cluster.urls();
+    assert_found(&urls, &["--only", "fsync"], 1, &["fsync"]);
+    assert_found(&urls, &["--only", "eviction,even"], 0, &[]);
+    assert_found(&urls, &["--ignore", "fsync"], 1, &["idle-timeout"]);
+    let (code, _, value) = diagnose(&urls, &["--ignore", "fsync,idle-timeout"]);
+    assert_eq!((code, &value["ignored"]), (0, &2.into()), "{value:#}");
+    let mut unknown = cli_without_nodes(&["doctor", "--ignore", "fsink"]);
+    unknown.env("REDQUORUM_NODES", urls.join(","));
+    let unknown = run_to_end(unknown);
+    assert!(err(&unknown).contains("'fsync'"), "{unknown:?}");
+}
+
+/// A node that forgets, and one that has just forgotten.
+#[test]
+fn forgetful_nodes_are_found() {
+    let cluster = Cluster::start(3);
+    assert_found(&cluster.urls(), &[], 1, &["no-append-only-file"]);
+    assert_found(&cluster.urls(), &[YOUNG], 2, &["no-append-only-file", "too-young", "no-majority"]);
+}
+
+/// The finding of a name.
+#[track_caller]
+fn finding<'a>(value: &'a Value, fault: &str) -> &'a Value {
+    let findings = value["findings"].as_array().expect("findings");
+    findings.iter().find(|finding| finding["fault"] == fault).unwrap_or_else(|| panic!("{value:#}"))
+}
+
+/// Nodes that do not vote yet are no majority, and the doctor says when they will be. It does not speak of a loss that there
+/// was not.
+#[test]
+fn fresh_nodes_are_no_majority_yet() {
+    let cluster = good_set();
+    let (code, found, value) = diagnose(&cluster.urls(), &[YOUNG]);
+    assert_eq!(code, 2, "{value:#}");
+    assert_eq!(found, BTreeSet::from(["too-young", "no-majority"].map(str::to_owned)), "{value:#}");
+    let majority = finding(&value, "no-majority");
+    let what = majority["what"].as_str().expect("text");
+    assert!(what.starts_with("0 of 3 nodes vote now, 2 are needed: enough do in"), "{what}");
+    for fix in [majority, finding(&value, "too-young")].map(|finding| finding["mend"].as_str().expect("text"))
+    {
+        assert!(fix.contains("just set up") && fix.contains("--no-restart-delay"), "{fix}");
+    }
+}
+
+/// One server has one vote, under however many addresses: what is left may be no majority.
+#[test]
+fn one_server_twice_may_be_no_majority() {
+    let cluster = good_set();
+    let (first, port) = (cluster[0].url(), cluster[0].port());
+    let again = format!("redis://localhost:{port}");
+    assert_found(&[first.clone(), again, format!("{first}/3")], &[], 2, &["same-server", "no-majority"]);
+    assert_found(
+        &[first, format!("redis://localhost:{port}")],
+        &[],
+        2,
+        &["same-server", "no-majority", "even"],
+    );
+}
+
+/// A node whose disk cannot be written to refuses every lock.
+#[test]
+fn a_stopped_writer_is_found() {
+    let cluster = good_set();
+    let redis::Value::Array(message) = cluster[1].command(&["CONFIG", "GET", "dir"]) else {
+        panic!("no setting")
+    };
+    let dir: String = redis::from_redis_value(message.into_iter().nth(1).expect("a value")).expect("a path");
+    std::fs::remove_dir_all(dir).expect("remove it");
+    cluster[1].command(&["CONFIG", "SET", "save", "3600 1"]);
+    let _ = cluster[1].try_command(&["BGSAVE"]);
+    eventually("the snapshot fails", || {
+        cluster[1].info("persistence", "rdb_last_bgsave_status").as_deref() == Some("err")
+    });
+    assert_found(&cluster.urls(), &[], 2, &["write-stopped"]);
+}
+
+/// Rights that are missing are told apart: those without which there is no lock, and the others.
+#[test]
+fn missing_permissions_are_found() {
+    let cluster = good_set();
+    let as_user = |rules: &[&str]| {
+        let command =
+            [&["ACL", "SETUSER", "app", "reset", "on", ">s3cret", "~*", "&*", "+@all"], rules].concat();
+        cluster[1].command(&command);
+        vec![cluster[0].url(), cluster[1].url_with(Some("app"), Some("s3cret"), 0), cluster[2].url()]
+    };
+    assert_found(&as_user(&[]), &[], 0, &[]);
+    let able = cluster[1].version().at_least((8, 4), (8, 1));
+    let (code, fault) = if able { (1, "no-scripts") } else { (2, "lock-command-refused") };
+    assert_found(&as_user(&["-pexpire"]), &[], code, &[fault]);
+    assert_found(&as_user(&["-eval", "-evalsha"]), &[], code, &[fault]);
+    if cluster[1].version().at_least((7, 0), (0, 0)) {
+        assert_found(&as_user(&["-client|tracking"]), &[], 1, &["no-tracking"]);
+    }
+    assert_found(&as_user(&["-publish"]), &[], 1, &["line-command-refused"]);
+    assert_found(&as_user(&["resetchannels"]), &[], 1, &["line-command-refused"]);
+    assert_found(&as_user(&["resetkeys", "~other:*"]), &["--prefix", "other:"], 0, &[]);
+    let (code, found, value) = diagnose(&as_user(&["resetkeys", "~other:*"]), &[]);
+    assert!(code == 2 && found.contains("lock-command-refused"), "{value:#}");
+}
+
+/// Commands that were renamed away.
+#[test]
+fn renamed_commands_are_found() {
+    let renamed = |name: &'static str| good().args(["--rename-command", name, ""]).start();
+    let (cluster, hello, publish) = (good_set(), renamed("HELLO"), renamed("PUBLISH"));
+    let with = |server: &Server| vec![cluster[0].url(), cluster[1].url(), server.url()];
+    assert_found(&with(&hello), &[], 1, &["no-wake-up"]);
+    assert_found(&with(&publish), &[], 1, &["line-command-refused"]);
+}
+
+/// A replica that was promoted, which is no danger by itself, and an address that leads to two servers.
+#[test]
+fn nodes_in_place_of_others_are_found() {
+    let cluster = good_set();
+    let fourth = good().start();
+    cluster[2].command(&["REPLICAOF", "127.0.0.1", &fourth.port().to_string()]);
+    eventually("it is in step", || {
+        cluster[2].info("replication", "master_link_status").as_deref() == Some("up")
+    });
+    cluster[2].command(&["REPLICAOF", "NO", "ONE"]);
+    assert_found(&cluster.urls(), &[], 0, &["promoted"]);
+
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("redis://{}", listener.local_addr().expect("bound"));
+    let ports = [cluster[1].port(), fourth.port()];
+    thread::spawn(move || {
+        for (client, port) in listener.incoming().flatten().zip(ports.into_iter().cycle()) {
+            let server = TcpStream::connect(("127.0.0.1", port)).expect("connect");
+            for (from, into) in [(&client, &server), (&server, &client)] {
+                let (mut from, mut into) = (from.try_clone().expect("one"), into.try_clone().expect("one"));
+                thread::spawn(move || {
+                    std::io::copy(&mut from, &mut into).map(|_| into.shutdown(std::net::Shutdown::Both))
+                });
+            }
+        }
+    });
+    let (code, found, value) = diagnose(&[cluster[0].url(), url, cluster[2].url()], &[]);
+    assert!(code == 2 && found.contains("several-servers"), "{value:#}");
+}
+
+/// A node that is nearly out of connections.
+#[test]
+fn few_clients_left_are_found() {
+    let cluster = good_set();
+    cluster[1].command(&["CONFIG", "SET", "maxclients", "12"]);
+    let busy: Vec<_> =
+        (0..8).map(|_| TcpStream::connect(("127.0.0.1", cluster[1].port())).expect("connect")).collect();
+    eventually("all are accepted", || cluster[1].connected_clients() >= 8);
+    assert_found(&cluster.urls(), &[], 1, &["few-clients-left"]);
+    drop(busy);
+}
+
+/// Answers that take long, for one node and for the quorum.
+#[test]
+fn slow_answers_are_found() {
+    let cluster = good_set();
+    let proxies = cluster.proxies();
+    let urls: Vec<_> = proxies.iter().map(harness::Proxy::url).collect();
+    proxies[2].replies(Mode::Delay(Duration::from_millis(300)));
+    assert_found(&urls, &[], 2, &["reply-timeout"]);
+    proxies[1].replies(Mode::Delay(Duration::from_millis(300)));
+    assert_found(&urls, &["--reply-timeout", "3s", "--connect-timeout", "9s"], 1, &["slow"]);
+}
+
+/// A clock that is off, one that runs at another rate, and this machine's own.
+#[test]
+fn wrong_clocks_are_found() {
+    let cluster = good_set();
+    // The markers are made by nodes whose clocks are right.
+    assert_found(&cluster.urls(), &[], 0, &[]);
+    let ahead =
+        |index: usize, seconds: f64, rate: f64| ClockProxy::start(&cluster[index], seconds, rate).url();
+    let with = |url: String| vec![cluster[0].url(), cluster[1].url(), url];
+    assert_found(&with(ahead(2, 30.0, 0.0)), &[], 1, &["clock-offset"]);
+    assert_found(&with(ahead(2, -30.0, 0.0)), &[], 1, &["clock-offset"]);
+    let fast = with(ahead(2, 0.0, 0.2));
+    assert_found(&fast, &["--clocks", "1s"], 2, &["clock-rate"]);
+    let all: Vec<_> = (0..3).map(|index| ahead(index, -60.0, 0.0)).collect();
+    assert_found(&all, &[], 1, &["client-clock"]);
+    let two = [cluster[0].url(), ahead(1, -60.0, 0.0), ahead(2, -60.0, 0.0)];
+    assert_found(&two, &[], 2, &["fencing-clocks", "clock-offset", "client-clock"]);
+}
+
+/// The list names every kind, for people and machines.
+#[test]
+fn the_list_has_every_kind() {
+    let shown = out(&run_to_end(cli_without_nodes(&["doctor", "--list"])));
+    let listed: Value =
+        serde_json::from_str(&out(&run_to_end(cli_without_nodes(&["--json", "doctor", "--list"]))))
+            .expect("JSON");
+    let names: Vec<_> =
+        listed.as_array().expect("a list").iter().filter_map(|fault| fault["fault"].as_str()).collect();
+    assert!(names.len() >= 15, "{names:?}");
+    assert!(names.iter().all(|name| shown.contains(name)));
+}
+
+/// A proxy that changes what a server says of the time, in answers to TIME, and nothing else.
+struct ClockProxy {
+    port: u16,
+}
+
+impl ClockProxy {
+    /// It lives as long as the test process.
+    fn start(server: &Server, ahead: f64, rate: f64) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let (port, target, began) =
+            (listener.local_addr().expect("bound").port(), server.port(), Instant::now());
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let Ok(upstream) = TcpStream::connect(("127.0.0.1", target)) else { return };
+                let _ = (client.set_nodelay(true), upstream.set_nodelay(true));
+                let (mut to, mut from) =
+                    (upstream.try_clone().expect("a socket"), client.try_clone().expect("a socket"));
+                thread::spawn(move || {
+                    let _ = std::io::copy(&mut from, &mut to);
+                    let _ = to.shutdown(std::net::Shutdown::Both);
+                });
+                thread::spawn(move || {
+                    let (mut client, mut upstream, mut bytes) = (client, upstream, [0; 65_536]);
+                    while let Ok(length @ 1..) = upstream.read(&mut bytes) {
+                        let off = ahead + began.elapsed().as_secs_f64() * rate;
+                        if client.write_all(&shifted(&bytes[..length], off)).is_err() {
+                            return;
+                        }
+                    }
+                });
+            }
+        });
+        Self { port }
+    }
+
+    fn url(&self) -> String {
+        format!("redis://127.0.0.1:{}", self.port)
+    }
+}
+
+/// An answer to TIME is two strings, of which the first has ten digits.
+fn shifted(bytes: &[u8], off: f64) -> Vec<u8> {
+    let text = String::from_utf8_lossy(bytes);
+    let time = text.strip_prefix("*2\r\n$10\r\n").and_then(|rest| {
+        let mut lines = rest.split("\r\n");
+        let (seconds, _, micros) = (lines.next()?, lines.next()?, lines.next()?);
+        Some(seconds.parse::<f64>().ok()? + micros.parse::<f64>().ok()? / 1e6)
+    });
+    let Some(time) = time else { return bytes.to_vec() };
+    let micros = ((time + off) * 1e6) as u64;
+    let (seconds, rest) = (micros / 1_000_000, (micros % 1_000_000).to_string());
+    format!("*2\r\n$10\r\n{seconds}\r\n${}\r\n{rest}\r\n", rest.len()).into_bytes()
+}
+
+/// In a change of nodes, the doctor names the clients that have not taken its step.
+#[test]
+fn clients_at_other_steps_are_found() {
+    let cluster = Cluster::start_with(4, |_| good());
+    let (old, new) = (cluster.urls()[..3].to_vec(), cluster.urls()[1..].to_vec());
+    let held = |lists: [&[String]; 2]| {
+        let mut command = cli_without_nodes(&[
+            "--no-restart-delay",
+            "run",
+            "--ttl",
+            "2s",
+            &lists.concat().join(" "),
+            "--",
+            "sleep",
+            "600",
+        ]);
+        command.env("REDQUORUM_NODES", lists[0].join(",")).env("REDQUORUM_NEXT_NODES", lists[1].join(","));
+        spawn(command)
+    };
+    let next = new.join(",");
+    let is = |code: i32, faults: &[&str]| {
+        let (ended, found, _) = diagnose(&old, &["--next-nodes", &next]);
+        (ended, found) == (code, faults.iter().map(|fault| (*fault).to_owned()).collect())
+    };
+
+    let (behind, _taken) = (held([&old, &[]]), held([&old, &new]));
+    eventually("a client is behind", || is(1, &["step-open"]));
+    let ahead = held([&new, &[]]);
+    let seen = || diagnose(&new, &["--only", "other-lists"]);
+    eventually("a client has none of its lists", || (seen().0, seen().1.len()) == (0, 1));
+    eventually("two clients have no list in common", || is(2, &["step-open", "step-skipped"]));
+    drop((behind, ahead));
+    eventually("all clients have both lists", || is(0, &[]));
+    assert_eq!(
+        diagnose(&old, &[]).1,
+        BTreeSet::from(["step-open".to_owned()]),
+        "the step before is not open to it"
+    );
+}
+
+/// Invariant: the doctor says of no fault that it looked for it if it did not.
+#[test]
+fn only_what_was_looked_for_is_counted() {
+    let cluster = Cluster::start(3);
+    for (flags, expected) in [
+        (&["--only", "versions-differ"][..], 1),
+        (&["--only", "versions-differ,one-node"], 2),
+        (&["--only", "one-node", "--ignore", "one-node"], 0),
+    ] {
+        let diagnose =
+            |json: &[&str]| run_to_end(cli(&cluster, &[json, &["doctor", "--clocks", "0"], flags].concat()));
+        let value: Value = serde_json::from_str(&out(&diagnose(&["--json"]))).expect("JSON");
+        assert_eq!(value["looked_for"], expected, "{flags:?}: {value}");
+        let message = out(&diagnose(&[]));
+        assert!(message.contains(&format!(", {expected} kind")), "{flags:?}: {message}");
+    }
+}
+
+/// An address that speaks TLS to a plain port is mended by its beginning. To start the server would not help.
+#[test]
+fn an_address_with_the_wrong_beginning_is_fixed_there() {
+    if !cfg!(feature = "tls") {
+        return println!("skipped: no TLS here");
+    }
+    let cluster = Cluster::start(1);
+    let urls = [cluster[0].url().replace("redis://", "rediss://")];
+    let (_, _, value) = diagnose(&urls, &["--only", "unreachable"]);
+    let finding = &value["findings"][0];
+    assert!(finding["mend"].as_str().is_some_and(|fix| fix.contains("rediss://")), "{finding}");
+}

@@ -1,0 +1,305 @@
+//! Invariant: every command that the doctor offers works when it is pasted into a shell. The fault is gone then, and no other has
+//! come. With a configuration file that is so after a restart, too.
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+
+use crate::doctor::{diagnose, good};
+use crate::support::*;
+use crate::terminal::Terminal;
+use harness::{Cluster, Server};
+
+/// Pastes what a finding offers into a shell at its prompt, and returns what is said there.
+#[track_caller]
+pub fn pasted(shell: &str, finding: &Value) -> String {
+    let commands = finding["commands"].as_array().expect("commands");
+    assert!(!commands.is_empty(), "{finding}");
+    let flags: &[&str] = match shell {
+        "bash" => &["--norc", "--noprofile", "-i"],
+        "zsh" => &["-f", "-i"],
+        _ => &["-i"],
+    };
+    let mut child = Command::new(shell)
+        .args(flags)
+        .env("PS1", "")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("a shell");
+    let mut prompt = child.stdin.take().expect("a pipe");
+    for command in commands {
+        writeln!(prompt, "{}", command.as_str().expect("text")).expect("it reads");
+    }
+    drop(prompt);
+    let output = child.wait_with_output().expect("it ends");
+    let message = out(&output) + &err(&output);
+    for trouble in
+        ["ERR", "NOPERM", "NOAUTH", "READONLY", "not found", "no matches", "syntax error", "Could not"]
+    {
+        assert!(!message.contains(trouble), "{shell}: {finding}: {message}");
+    }
+    message
+}
+
+/// The shells that are there.
+fn shells() -> Vec<&'static str> {
+    let is_there = |shell: &&str| Command::new(shell).args(["-c", "exit"]).output().is_ok();
+    ["sh", "bash", "zsh"].into_iter().filter(is_there).collect()
+}
+
+/// A fault, and what brings it about on one node.
+struct Plant {
+    fault: &'static str,
+    commands: &'static [&'static [&'static str]],
+    /// Whose rights these are, if they are no settings.
+    user: Option<&'static str>,
+}
+
+const fn setting(fault: &'static str, commands: &'static [&'static [&'static str]]) -> Plant {
+    Plant { fault, commands, user: None }
+}
+
+const USER: &str = "a$p&p";
+
+const fn right(fault: &'static str, commands: &'static [&'static [&'static str]]) -> Plant {
+    Plant { fault, commands, user: Some(USER) }
+}
+
+const PLANTS: [Plant; 15] = [
+    setting("eviction-armed", &[&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]]),
+    setting(
+        "eviction",
+        &[&["CONFIG", "SET", "maxmemory", "1gb"], &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]],
+    ),
+    setting("needs-replicas", &[&["CONFIG", "SET", "min-replicas-to-write", "1"]]),
+    setting("fsync", &[&["CONFIG", "SET", "appendfsync", "everysec"]]),
+    setting("fsync-on-rewrite", &[&["CONFIG", "SET", "no-appendfsync-on-rewrite", "yes"]]),
+    setting("aof-load-truncated", &[&["CONFIG", "SET", "aof-load-truncated", "yes"]]),
+    setting("idle-timeout", &[&["CONFIG", "SET", "timeout", "2"]]),
+    setting("no-append-only-file", &[&["CONFIG", "SET", "appendonly", "no"]]),
+    setting("fencing-counter", &[&["ZADD", "{a *?[b]! c}:redquorum:fence", "8999999999999996", "n"]]),
+    setting("memory-full", &[&["CONFIG", "SET", "maxmemory", "1mb"]]),
+    setting("few-clients-left", &[&["CONFIG", "SET", "maxclients", "12"]]),
+    right("line-command-refused", &[&["ACL", "SETUSER", USER, "-publish", "-zrank", "-client|setname"]]),
+    right("line-command-refused", &[&["ACL", "SETUSER", USER, "resetchannels"]]),
+    right("no-tracking", &[&["ACL", "SETUSER", USER, "-client|tracking"]]),
+    right("lock-command-refused", &[&["ACL", "SETUSER", USER, "resetkeys", "~other:*"]]),
+];
+
+/// Three nodes of which one has the fault, and how a client of them names them.
+struct Planted {
+    cluster: Cluster,
+    urls: Vec<String>,
+    /// Clients that do nothing, if they are the fault.
+    _clients: Vec<TcpStream>,
+}
+
+impl Planted {
+    fn new(plant: &Plant, with_file: bool) -> Self {
+        let server = |_| if with_file { good().config_file() } else { good() };
+        let cluster = Cluster::start_with(3, server);
+        let mut urls = cluster.urls();
+        if let Some(user) = plant.user {
+            let permissions =
+                ["ACL", "SETUSER", user, "reset", "on", ">s3cret", "~*", "&*", "+@all", "-@admin", "-acl"];
+            // What a client needs that belongs to those commands.
+            cluster[1].command(&[&permissions[..], &["+config|get"]].concat());
+            urls[1] = cluster[1].url_with(Some(user), Some("s3cret"), 0);
+        }
+        let clients = if plant.fault == "few-clients-left" { 8 } else { 0 };
+        let connect = |_| TcpStream::connect(("127.0.0.1", cluster[1].port())).expect("connect");
+        let _clients = (0..clients).map(connect).collect();
+        for command in plant.commands {
+            cluster[1].command(command);
+        }
+        if with_file {
+            cluster[1].command(&["CONFIG", "REWRITE"]);
+        }
+        Self { cluster, urls, _clients }
+    }
+
+    #[track_caller]
+    fn findings(&self) -> (BTreeSet<String>, Value) {
+        let (_, found, value) = diagnose(&self.urls, &[]);
+        (found, value)
+    }
+}
+
+/// Plants a fault, and mends it by what is offered.
+#[track_caller]
+fn fix(plant: &Plant, shell: &str, with_file: bool) {
+    let planted = Planted::new(plant, with_file);
+    let (found, value) = planted.findings();
+    assert_eq!(found, BTreeSet::from([plant.fault.to_owned()]), "{value:#}");
+
+    pasted(shell, &value["findings"][0]);
+
+    let (found, value) = planted.findings();
+    assert!(found.is_empty(), "{} in {shell}: {value:#}", plant.fault);
+    if with_file {
+        planted.cluster[1].restart();
+        let (found, value) = planted.findings();
+        assert!(found.is_empty(), "{} after a restart: {value:#}", plant.fault);
+    }
+}
+
+/// Whether servers have users whose rights can be taken one by one.
+fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
+    let able = Server::start().version().at_least((7, 0), (0, 0));
+    PLANTS.iter().enumerate().filter(move |(_, plant)| able || plant.user.is_none())
+}
+
+/// Every fault with a command, in one shell or another, on servers with a configuration file and without.
+#[test]
+fn what_is_offered_works_when_pasted() {
+    let shells = shells();
+    for (number, plant) in plants() {
+        fix(plant, shells[number % shells.len()], number % 2 == 0);
+    }
+}
+
+/// The same in each shell, on each kind of server.
+#[test]
+#[ignore = "takes minutes; part of make soak"]
+fn what_is_offered_works_in_each_shell() {
+    let shells = shells();
+    assert_eq!(shells.len(), 3, "sh, bash and zsh are needed: {shells:?}");
+    let mut fixed = 0;
+    for (_, plant) in plants() {
+        for shell in &shells {
+            for with_file in [false, true] {
+                fix(plant, shell, with_file);
+                fixed += 1;
+            }
+        }
+    }
+    println!("{fixed} faults mended by what was offered");
+}
+
+/// What the doctor shows a person can be copied as it stands, broken lines and all. Each command asks for the password, and takes
+/// no other line for it.
+#[test]
+fn passwords_are_asked_for_one_by_one() {
+    let (cluster, replicas) = (Cluster::start_with(3, |_| good()), [(); 2].map(|()| good().start()));
+    for server in replicas.iter().chain([&cluster[1]]) {
+        server.command(&["ACL", "SETUSER", USER, "reset", "on", ">s3cret", "~*", "&*", "+@all"]);
+    }
+    let port = cluster[1].port().to_string();
+    replicas.iter().for_each(|replica| drop(replica.command(&["REPLICAOF", "127.0.0.1", &port])));
+    eventually("both are in step", || {
+        let is_up =
+            |replica: &Server| replica.info("replication", "master_link_status").as_deref() == Some("up");
+        replicas.iter().all(is_up)
+    });
+    let urls = [cluster[0].url(), cluster[1].url_with(Some(USER), Some("s3cret"), 0), cluster[2].url()];
+    let mut doctor = cli_without_nodes(&["--no-restart-delay", "doctor", "--clocks", "10ms"]);
+    doctor.env("REDQUORUM_NODES", urls.join(","));
+    let shown = out(&run_to_end(doctor));
+    let after = shown
+        .lines()
+        .skip_while(|line| !line.contains("redis-cli"))
+        .take_while(|line| !line.is_empty() && !line.contains("note:"));
+    let lines: Vec<_> = after.map(|line| line.get(14..).expect("a command")).collect();
+
+    let mut shell = Command::new("sh");
+    shell.arg("-i");
+    let Some(terminal) = Terminal::open(shell) else { return println!("skipped: no tmux") };
+    terminal.tmux(&["set-buffer", &format!("clear; {}\n", lines.join("\n"))]);
+    terminal.tmux(&["paste-buffer"]);
+    for asked in 1..=replicas.len() {
+        eventually("it asks for a password", || terminal.screen().matches("input password").count() == asked);
+        terminal.type_in("s3cret");
+        terminal.type_in("Enter");
+    }
+    eventually("no replica is left", || {
+        let is_primary = |replica: &Server| replica.info("replication", "role").as_deref() == Some("master");
+        replicas.iter().all(is_primary)
+    });
+}
+
+/// A server that only speaks TLS, with a root certificate of its own, is examined and mended like the others.
+#[test]
+fn servers_with_tls_are_fixed() {
+    let cli = Command::new("redis-cli").arg("--help").output().map(|help| out(&help) + &err(&help));
+    if !cfg!(feature = "tls") || !Server::supports_tls() || !cli.is_ok_and(|help| help.contains("--tls")) {
+        return println!("skipped: no TLS here");
+    }
+    let (cluster, encrypted, scratch) =
+        (Cluster::start_with(2, |_| good()), good().tls().start(), Scratch::new());
+    let file = scratch.path("our roots.pem");
+    std::fs::copy(encrypted.ca(), &file).expect("a file");
+    let urls = [cluster[0].url(), cluster[1].url(), encrypted.url()];
+    let flags = ["--tls-roots", file.to_str().expect("a path")];
+    assert_eq!(diagnose(&urls, &flags).1, BTreeSet::new());
+    encrypted.command(&["CONFIG", "SET", "appendfsync", "everysec"]);
+    let (_, found, value) = diagnose(&urls, &flags);
+    assert_eq!(found, BTreeSet::from(["fsync".to_owned()]), "{value:#}");
+    pasted("sh", &value["findings"][0]);
+    assert_eq!(diagnose(&urls, &flags).1, BTreeSet::new());
+    // Without its root the server is a stranger, and that is said.
+    let (_, found, value) = diagnose(&urls, &[]);
+    assert!(found.contains("unreachable") && value.to_string().contains("certificate"), "{value:#}");
+}
+
+/// A server without `CONFIG` is mended by its configuration, which is said in words.
+#[test]
+fn a_server_without_config_is_fixed_by_hand() {
+    let cluster = Cluster::start_with(3, |_| {
+        good().args(["--maxmemory-policy", "allkeys-lru", "--rename-command", "CONFIG", ""])
+    });
+    let (_, found, value) = diagnose(&cluster.urls(), &[]);
+    assert!(found.contains("eviction-armed"), "{value:#}");
+    for finding in value["findings"].as_array().expect("findings") {
+        assert_eq!(finding["commands"], serde_json::json!([]), "{finding}");
+        assert!(finding["mend"].as_str().expect("words").contains("restart it"), "{finding}");
+    }
+}
+
+/// A replica becomes a server of its own: first a primary, and only then without the marker of the other.
+#[test]
+fn a_replica_is_made_a_server() {
+    for (shell, with_file) in shells().into_iter().zip([true, false, true]) {
+        let planted = Planted::new(&setting("replica", &[]), with_file);
+        let nodes = &planted.cluster;
+        // The markers are there.
+        assert_eq!(code(&run_to_end(cli(nodes, &["run", "job", "--", "true"]))), 0);
+        nodes[1].command(&["REPLICAOF", "127.0.0.1", &nodes[0].port().to_string()]);
+        eventually("it is in step", || {
+            nodes[1].info("replication", "master_link_status").as_deref() == Some("up")
+        });
+        let (found, value) = planted.findings();
+        assert_eq!(found, BTreeSet::from(["replica".to_owned()]), "{value:#}");
+        pasted(shell, &value["findings"][0]);
+        let (found, value) = planted.findings();
+        assert!(found.iter().all(|fault| fault == "promoted"), "{shell}: {value:#}");
+    }
+}
+
+/// A replica that is no node of the list, and a copy of another node's data.
+#[test]
+fn replicas_and_copies_are_fixed() {
+    let planted = Planted::new(&setting("has-replicas", &[]), false);
+    let nodes = &planted.cluster;
+    let replica = good().start();
+    replica.command(&["REPLICAOF", "127.0.0.1", &nodes[1].port().to_string()]);
+    eventually("it is in step", || {
+        replica.info("replication", "master_link_status").as_deref() == Some("up")
+    });
+    let (found, value) = planted.findings();
+    assert_eq!(found, BTreeSet::from(["has-replicas".to_owned()]), "{value:#}");
+    pasted("sh", &value["findings"][0]);
+    eventually("it has none now", || planted.findings().0.is_empty());
+
+    let marker = nodes[0].get("redquorum:node").expect("a marker");
+    nodes[2].command(&["SET", "redquorum:node", &marker]);
+    let (found, value) = planted.findings();
+    assert_eq!(found, BTreeSet::from(["copied-data".to_owned()]), "{value:#}");
+    pasted("sh", &value["findings"][0]);
+    let (found, value) = planted.findings();
+    assert!(found.is_empty(), "{value:#}");
+}

@@ -1,0 +1,336 @@
+//! What all commands have in common: help, configuration, output to pipes and to 80 columns, secrets.
+
+use std::process::Stdio;
+
+use crate::support::*;
+use crate::terminal::Terminal;
+use harness::{Cluster, Server};
+
+const COMMANDS: [&str; 13] = [
+    "run",
+    "acquire",
+    "extend",
+    "release",
+    "status",
+    "nodes",
+    "doctor",
+    "bench",
+    "watch",
+    "demo",
+    "config",
+    "completions",
+    "man",
+];
+
+/// Each command has help, which goes to standard output.
+#[test]
+fn every_command_has_help() {
+    let overview = run_to_end(cli_without_nodes(&["--help"]));
+    assert_eq!(code(&overview), 0);
+    for command in COMMANDS {
+        assert!(out(&overview).contains(command), "{command}");
+        let help = run_to_end(cli_without_nodes(&[command, "--help"]));
+        assert_eq!(code(&help), 0);
+        assert!(out(&help).contains("Usage: redquorum"), "{}", out(&help));
+    }
+    assert!(out(&overview).contains("Examples:") && out(&overview).contains("Exit codes:"));
+    assert!(!out(&overview).contains("guardian"), "that one is not for people");
+    let alone = run_to_end(cli_without_nodes(&[]));
+    assert!(code(&alone) == 64 && err(&alone).contains("Shows who holds a lock"), "{alone:?}");
+    // What a command does is told in full, in the help and in its page.
+    for shown in
+        [run_to_end(cli_without_nodes(&["run", "--help"])), run_to_end(cli_without_nodes(&["man", "run"]))]
+    {
+        assert!(out(&shown).contains("kept alive"), "{}", out(&shown));
+    }
+}
+
+/// A call of `run` without the two dashes is told of them.
+#[test]
+fn a_command_without_dashes_is_reported() {
+    let wrong = run_to_end(cli_without_nodes(&["run", "job", "sleep", "3"]));
+    assert!(code(&wrong) == 64 && err(&wrong).contains("redquorum run KEY -- COMMAND"), "{wrong:?}");
+    let other = run_to_end(cli_without_nodes(&["run", "--waits", "3", "job", "--", "sleep", "3"]));
+    assert!(code(&other) == 64 && !err(&other).contains("two dashes"), "{other:?}");
+}
+
+/// Completions for the usual shells: with the signals, without what is for the tool alone. In bash also the command after `--`.
+#[test]
+fn completions_are_there() {
+    for shell in ["bash", "zsh", "fish", "powershell", "elvish"] {
+        let output = run_to_end(cli_without_nodes(&["completions", shell]));
+        assert!(code(&output) == 0 && out(&output).contains("doctor"), "{shell}");
+        assert!(!out(&output).contains("guardian"), "{shell}");
+    }
+    let scratch = Scratch::new();
+    std::fs::write(
+        scratch.path("completions"),
+        run_to_end(cli_without_nodes(&["completions", "bash"])).stdout,
+    )
+    .expect("a file");
+    let completed = |words: &str| {
+        let script = format!(
+            "source \"$0\"; COMP_WORDS=({words}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); \
+             _redquorum_or_command redquorum \"${{COMP_WORDS[COMP_CWORD]}}\" \"${{COMP_WORDS[COMP_CWORD-1]}}\"; echo \"${{COMPREPLY[*]}}\""
+        );
+        let mut shell = std::process::Command::new("bash");
+        shell.args(["--norc", "-c", &script]).arg(scratch.path("completions"));
+        out(&run_to_end(shell))
+    };
+    assert!(completed("redquorum run job -- mkdi").contains("mkdir"));
+    assert!(completed("redquorum doc").contains("doctor"));
+    assert!(completed("redquorum run --signal U").contains("USR1"));
+
+    std::fs::write(scratch.path("fish"), run_to_end(cli_without_nodes(&["completions", "fish"])).stdout)
+        .expect("a file");
+    let script = "source $argv[1]; complete -C 'redquorum run --ttl 5s job -- mkdi'";
+    let mut fish = std::process::Command::new("fish");
+    match fish.args(["-c", script]).arg(scratch.path("fish")).output() {
+        Ok(shown) => assert!(out(&shown).contains("mkdir"), "{shown:?}"),
+        Err(_) => println!("skipped: no fish"),
+    }
+}
+
+/// In zsh, too, the command after `--` is completed as if it stood alone.
+#[test]
+fn zsh_completes_the_command() {
+    let scratch = Scratch::new();
+    std::fs::write(scratch.path("_redquorum"), run_to_end(cli_without_nodes(&["completions", "zsh"])).stdout)
+        .expect("a file");
+    let settings =
+        "fpath=($ZDOTDIR $fpath); autoload -Uz compinit; compinit -u -d $ZDOTDIR/dump; PS1='ready '";
+    std::fs::write(scratch.path(".zshrc"), settings).expect("a file");
+    let mut zsh = std::process::Command::new("zsh");
+    let is_there = zsh.args(["-c", "exit"]).output().is_ok();
+    let mut shell = std::process::Command::new("zsh");
+    shell.arg("-i").env("ZDOTDIR", scratch.dir());
+    let Some(terminal) = Terminal::open(shell).filter(|_| is_there) else {
+        return println!("skipped: no zsh, or no tmux");
+    };
+    terminal.shows("ready");
+    terminal.tmux(&["send-keys", "redquorum run --ttl 5s job -- mkdi", "Tab"]);
+    terminal.shows("-- mkdir");
+}
+
+/// A manual page for each command, with the usual sections, as `man` shows it.
+#[test]
+fn each_command_has_a_manual_page() {
+    let scratch = Scratch::new();
+    let folder = scratch.path("man1");
+    assert_eq!(code(&run_to_end(cli_without_nodes(&["man", "--all", folder.to_str().expect("a path")]))), 0);
+    assert_eq!(code(&run_to_end(cli_without_nodes(&["man", "none"]))), 64);
+    let has_man = std::process::Command::new("man").arg("--version").output().is_ok();
+    for command in COMMANDS {
+        let page = folder.join(format!("redquorum-{command}.1"));
+        let source = std::fs::read(&page).unwrap_or_else(|error| panic!("{command}: {error}"));
+        assert_eq!(source, run_to_end(cli_without_nodes(&["man", command])).stdout);
+        if !has_man {
+            continue;
+        }
+        let mut man = std::process::Command::new("man");
+        man.args(["--warnings", "--local-file"]).arg(&page).envs([
+            ("MANWIDTH", "100"),
+            ("MAN_KEEP_FORMATTING", ""),
+            ("LC_ALL", "C.UTF-8"),
+        ]);
+        let shown = run_to_end(man);
+        let text = out(&shown);
+        for title in ["NAME", "SYNOPSIS", "DESCRIPTION", "OPTIONS", "EXIT STATUS", "SEE ALSO"] {
+            assert!(text.lines().any(|line| line == title), "{command} has no {title}: {text}");
+        }
+        assert!(!err(&shown).contains("warning"), "{command}: {}", err(&shown));
+    }
+    let run =
+        String::from_utf8(std::fs::read(folder.join("redquorum-run.1")).expect("a page")).expect("text");
+    assert!(run.contains("EXAMPLES"), "{run}");
+}
+
+/// An error shows a command's usage as its help does: nothing that was given, in a flag or in the environment, looks as if it
+/// were required.
+#[test]
+fn errors_show_the_usage_of_the_help() {
+    let usage = |text: &str| {
+        let line = text.lines().find(|line| line.starts_with("Usage: "));
+        line.unwrap_or_else(|| panic!("no usage: {text}")).to_owned()
+    };
+    for (command, wrong) in [
+        ("run", &["run"][..]),
+        ("run", &["run", "job"]),
+        ("run", &["run", "--restart-delay", "5s", "--no-restart-delay", "job", "--", "true"]),
+        ("status", &["status"]),
+        ("status", &["--prefix", "app:", "--nodes", "redis://a", "status"]),
+        ("nodes", &["--color=never", "nodes", "job"]),
+        ("completions", &["completions"]),
+    ] {
+        let called = |args: &[&str]| {
+            let mut command = cli_without_nodes(args);
+            let set = [("NODES", "redis://a"), ("CONFIG", "/nonexistent"), ("PREFIX", "app:")];
+            run_to_end({
+                command.envs(set.map(|(name, value)| (format!("REDQUORUM_{name}"), value)));
+                command
+            })
+        };
+        let (help, refused) = (called(&[command, "--help"]), called(wrong));
+        assert_eq!(code(&refused), 64, "{wrong:?}");
+        assert_eq!(usage(&err(&refused)), usage(&out(&help)), "{wrong:?}: {}", err(&refused));
+    }
+}
+
+/// Errors that name a command's help for the order of places are right: it is at the top there.
+#[test]
+fn help_has_what_errors_say_it_has() {
+    let cluster = Cluster::start(1);
+    let twice = format!("{0},{0}", cluster[0].url());
+    for url in [twice.as_str(), "redis://[bad"] {
+        let mut command = cli_without_nodes(&["nodes"]);
+        command.env("REDQUORUM_NODES", url);
+        let refused = run_to_end(command);
+        assert_eq!(code(&refused), 78);
+        assert!(err(&refused).contains("`redquorum help nodes`"), "{}", err(&refused));
+    }
+    for args in [&["help", "nodes"][..], &["nodes", "--help"]] {
+        let help = out(&run_to_end(cli_without_nodes(args)));
+        let top: Vec<_> = help.lines().take_while(|line| !line.starts_with("Usage:")).collect();
+        let top = top.join("\n");
+        for words in
+            ["in this order", "1. --nodes", "2. REDQUORUM_NODES", "redquorum/config.toml", "nodes = ["]
+        {
+            assert!(top.contains(words), "{words}: {help}");
+        }
+    }
+}
+
+/// If a node refuses the client until the wait is over, the error says why.
+#[test]
+fn a_wait_for_a_node_that_refuses_ends_with_the_reason() {
+    let server = Server::builder().args(["--requirepass", "s3cret"]).start();
+    let mut command = cli_without_nodes(&["run", "--wait", "1", "job", "--", "true"]);
+    command.env("REDQUORUM_NODES", server.url_with(None, None, 0));
+    let output = run_to_end(command);
+    assert_eq!(code(&output), 69);
+    assert!(err(&output).contains("NOAUTH"), "{}", err(&output));
+}
+
+/// No password shows, whatever goes wrong.
+#[test]
+fn passwords_never_show() {
+    let server = Server::builder().args(["--requirepass", "s3cret/word"]).start();
+    let right = server.url_with(None, Some("s3cret/word"), 0);
+    let wrong = server.url_with(None, Some("hunter2"), 0);
+    for (url, args) in [
+        (right.as_str(), &["nodes"][..]),
+        (&right, &["--json", "status", "job"]),
+        (&right, &["--json", "doctor", "--clocks", "10ms"]),
+        (&wrong, &["nodes"]),
+        (&wrong, &["doctor", "--clocks", "10ms"]),
+        (&wrong, &["-vv", "run", "--wait", "0", "job", "--", "true"]),
+        (&right, &["-vvv", "run", "job", "--", "true"]),
+        (&wrong, &["-vvv", "status", "job"]),
+        (&right, &["-vvv", "bench", "--count", "10"]),
+        ("redis://:hunter2@[bad", &["nodes"]),
+        ("redis://:hunter2@[bad", &["--help"]),
+        ("rediss://:hunter2@host", &["doctor"]),
+    ] {
+        let mut command = cli_without_nodes(&["--no-restart-delay"]);
+        let output = run_to_end({
+            command.args(args).env("REDQUORUM_NODES", url);
+            command
+        });
+        let message = out(&output) + &err(&output);
+        for secret in ["hunter2", "s3cret"] {
+            assert!(!message.contains(secret), "{args:?}: {message}");
+        }
+    }
+}
+
+/// Invariant: no name or path makes a line of its own, or commands a terminal, in what the tool says.
+#[test]
+fn names_are_shown_in_one_line() {
+    let cluster = Cluster::start(3);
+    let odd = "job\x1b[31m\nFORGED\u{202e}";
+    for args in [
+        &["-v", "run", odd, "--", "true"][..],
+        &["-vv", "run", odd, "--", odd],
+        &["--config", odd, "nodes"],
+        &["status", odd],
+    ] {
+        let output = run_to_end(cli(&cluster, args));
+        let message = out(&output) + &err(&output);
+        assert!(message.contains("FORGED") && message.contains("\\u{1b}"), "{args:?}: {message}");
+        assert!(
+            !message.contains(['\x1b', '\u{202e}']) && !message.contains("\nFORGED"),
+            "{args:?}: {message}"
+        );
+    }
+}
+
+/// In a pipe there are no colours; on request there are; a reader that goes away is no panic.
+#[test]
+fn pipes_get_plain_text() {
+    let cluster = Cluster::start(3);
+    assert!(!out(&run_to_end(cli(&cluster, &["nodes"]))).contains('\x1b'));
+    assert!(out(&run_to_end(cli(&cluster, &["--color", "always", "nodes"]))).contains('\x1b'));
+    let logged = err(&run_to_end(cli(&cluster, &["-vv", "nodes"])));
+    assert!(logged.contains("INFO") && !logged.contains('\x1b'), "{logged}");
+    for args in
+        [&["nodes"][..], &["status", "job"], &["--json", "nodes"], &["man"], &["demo"], &["doctor", "--list"]]
+    {
+        let mut command = cli(&cluster, args);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().expect("the tool runs");
+        drop(child.stdout.take());
+        let output = child.wait_with_output().expect("it ends");
+        let message = err(&output);
+        assert!(!message.contains("panicked"), "{args:?}: {message}");
+        assert!([0, 141].contains(&code(&output)), "{args:?}: {output:?}");
+    }
+}
+
+/// Nothing is wider than 80 columns, with addresses and troubles of usual length.
+#[test]
+fn everything_fits_into_80_columns() {
+    let cluster = Cluster::start(3);
+    cluster[2].kill9();
+    let holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
+    eventually("the lock is held", || cluster[0].exists("job") && cluster[1].exists("job"));
+    for args in [&["nodes"][..], &["status", "job"], &["doctor", "--clocks", "10ms"], &["doctor", "--list"]] {
+        let shown = out(&run_to_end(cli(&cluster, args)));
+        let widest = shown.lines().max_by_key(|line| line.chars().count()).unwrap_or_default();
+        assert!(widest.chars().count() <= 80, "{args:?}: {widest:?}");
+        assert!(!shown.is_empty(), "{args:?}");
+    }
+    drop(holder);
+}
+
+/// Numbers for Prometheus: of the nodes, and of a run when it has ended. A probe says nothing if all is well.
+#[test]
+fn numbers_are_written_for_prometheus() {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let file = scratch.path("redquorum.prom");
+    let path = file.to_str().expect("a path");
+    let has = |line: &str| scratch.read("redquorum.prom").lines().any(|found| found.starts_with(line));
+    cluster[2].kill9();
+    let probe = run_to_end(cli(&cluster, &["nodes", "--check", "--metrics", path]));
+    assert_eq!((code(&probe), out(&probe), err(&probe)), (0, String::new(), String::new()));
+    let votes = |node: usize| {
+        format!("redquorum_node_votes{{node=\"n{}\",address=\"{}\"}}", node + 1, &cluster[node].url()[8..])
+    };
+    assert!(
+        has(&format!("{} 1", votes(0))) && has(&format!("{} 0", votes(2))),
+        "{}",
+        scratch.read("redquorum.prom")
+    );
+
+    let run = cli(&cluster, &["run", "--metrics", path, "job", "--", "sh", "-c", "exit 3"]);
+    assert_eq!(code(&run_to_end(run)), 3);
+    assert!(has("redquorum_run_exit_code{key=\"job\"} 3") && has("redquorum_run_acquired{key=\"job\"} 1"));
+    // The code of a lost lock may be the command's own.
+    assert_eq!(
+        code(&run_to_end(cli(&cluster, &["run", "--metrics", path, "job", "--", "sh", "-c", "exit 76"]))),
+        76
+    );
+    assert!(has("redquorum_run_exit_code{key=\"job\"} 76") && has("redquorum_run_lost{key=\"job\"} 0"));
+    let nowhere =
+        cli(&cluster, &["run", "--metrics", "/nonexistent/file", "job", "--", "sh", "-c", "exit 3"]);
+    assert_eq!(code(&run_to_end(nowhere)), 3, "the file is no reason to fail");
+}

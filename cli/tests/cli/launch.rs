@@ -1,0 +1,134 @@
+//! The moment between the lock and the command: a program that loads for long, a tool that stands still or is killed.
+
+use std::process::{Child, Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, SystemTime};
+
+use nix::sys::signal::Signal;
+
+use crate::support::*;
+use harness::Cluster;
+
+/// Of the keys here.
+const TTL: Duration = Duration::from_secs(2);
+
+/// A program that writes down that it runs. The system waits before it loads the program, as for a slow disk, while another
+/// process has a lease on the file.
+struct Slow {
+    scratch: Scratch,
+    lease: Child,
+}
+
+impl Slow {
+    /// `None` if the system gives no lease.
+    fn new() -> Option<Self> {
+        let scratch = Scratch::new();
+        let program = scratch.path("slow");
+        std::fs::write(&program, "#!/bin/sh\necho ran > $0.did\n").expect("a script");
+        let may_run = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+        std::fs::set_permissions(&program, may_run).expect("set");
+        // F_SETLEASE with F_WRLCK.
+        let script = "$SIG{IO} = 'IGNORE'; open F, '<', $ARGV[0] or die; fcntl F, 1024, 1 or die; \
+                      open G, '>', \"$ARGV[0].leased\" or die; sleep 60";
+        let mut command = Command::new("perl");
+        let mut lease = command.args(["-e", script]).arg(&program).stderr(Stdio::null()).spawn().ok()?;
+        let is_leased = || scratch.path("slow.leased").exists();
+        eventually("there is a lease, or none", || is_leased() || !matches!(lease.try_wait(), Ok(None)));
+        if !is_leased() {
+            println!("skipped: no leases here");
+            return None;
+        }
+        Some(Self { scratch, lease })
+    }
+
+    /// The tool, with a lock for this program.
+    fn run(&self, cluster: &Cluster) -> Running {
+        let program = self.scratch.path("slow");
+        let args = ["run", "--ttl", "2s", "job", "--", program.to_str().expect("a path")];
+        let running = spawn(cli(cluster, &args));
+        eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+        running
+    }
+
+    /// Ends the lease.
+    fn load(&mut self) {
+        self.lease.kill().and_then(|()| self.lease.wait()).expect("it was there");
+    }
+
+    fn ran(&self) -> bool {
+        !self.scratch.read("slow.did").is_empty()
+    }
+}
+
+impl Drop for Slow {
+    fn drop(&mut self) {
+        let _ = self.lease.kill();
+        let _ = self.lease.wait();
+    }
+}
+
+/// Invariant: the lock is kept alive while its command loads.
+#[test]
+fn a_command_may_load_for_longer_than_the_ttl() {
+    let (cluster, Some(mut slow)) = (Cluster::start(3), Slow::new()) else { return };
+    let running = slow.run(&cluster);
+
+    sleep(2 * TTL);
+    assert!(cluster.iter().all(|server| server.exists("job")) && !slow.ran());
+    slow.load();
+
+    let output = running.end();
+    assert!(code(&output) == 0 && slow.ran(), "{output:?}");
+}
+
+/// Invariant: a command that was not loaded when the tool was killed does not run.
+#[test]
+fn a_command_that_loads_ends_with_the_tool() {
+    let (cluster, Some(mut slow)) = (Cluster::start(3), Slow::new()) else { return };
+    let running = slow.run(&cluster);
+    // It loads from the first milliseconds on.
+    sleep(TTL / 4);
+
+    running.signal(Signal::SIGKILL);
+    eventually("the lock ends", || cluster.iter().all(|server| !server.exists("job")));
+    slow.load();
+
+    // The time that it would need.
+    sleep(Duration::from_millis(500));
+    assert!(!slow.ran());
+}
+
+/// Invariant: if the tool stands still between the lock and the start of its command, no command runs after the lock.
+#[test]
+fn no_command_begins_after_its_lock() {
+    let cluster = Cluster::start(1);
+    // With a standard error that is full and not read, the tool waits for 10 ms at that place.
+    let (_reader, full) = std::io::pipe().expect("a pipe");
+    let mut filling = Command::new("timeout");
+    filling.args(["0.3", "cat", "/dev/zero"]).stdout(full.try_clone().expect("a pipe"));
+    filling.status().expect("it is filled");
+    // The moment is hit in half of the runs.
+    let (mut run, mut refused) = (0, 0);
+    while refused < 3 {
+        run += 1;
+        assert!(run <= 20, "it hardly ever stood still at that place");
+        let scratch = Scratch::new();
+        let trace = scratch.path("trace");
+        let args = ["run", "-v", "--wait", "0", "--ttl", "1s", "job", "--", "sh", "-c", ": > $0"];
+        let mut command = cli(&cluster, &args);
+        command.arg(&trace);
+        let mut cli = command.stderr(full.try_clone().expect("a pipe")).spawn().expect("the tool runs");
+        let pid = nix::unistd::Pid::from_raw(i32::try_from(cli.id()).expect("a process id"));
+        eventually("the lock is held", || cluster[0].exists("job") || !matches!(cli.try_wait(), Ok(None)));
+        sleep(Duration::from_millis(3));
+        let _ = nix::sys::signal::kill(pid, Signal::SIGSTOP);
+        eventually("the lock ends", || !cluster[0].exists("job"));
+        let ended = SystemTime::now();
+        let _ = nix::sys::signal::kill(pid, Signal::SIGCONT);
+
+        let status = cli.wait().expect("it ends");
+        let began = std::fs::metadata(&trace).and_then(|found| found.modified()).ok();
+        assert!(began.is_none_or(|began| began < ended), "run {run}: the command began without the lock");
+        refused += u32::from(began.is_none() && status.code() == Some(76));
+    }
+}

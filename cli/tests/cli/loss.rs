@@ -1,0 +1,220 @@
+//! Loss during `run`: the command, its children and what left its group are gone before the validity ends.
+//!
+//! The witness is not the tool: every process writes down the time, again and again, and the servers say when the keys
+//! that the holder set last expire. The validity is shorter than that by the allowance for clocks.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use nix::sys::signal::{Signal, kill};
+
+use crate::support::*;
+use harness::{Cluster, Server};
+
+/// Of the keys here. With less, a busy machine would lose locks by itself.
+const TTL: Duration = Duration::from_secs(2);
+
+/// One hundredth and 2 ms: what a holder gives to clocks.
+const ALLOWANCE: Duration = Duration::from_millis(22);
+
+/// The command, deaf to requests to stop: a child in its group, a daemon outside of it, and itself, each writing the time.
+const DEAF: &str = "trap '' TERM
+beat() { while :; do date +%s%N >> $1; sleep 0.004; done; }
+beat $0/child &
+(setsid sh -c 'trap \"\" TERM; while :; do date +%s%N >> $0/daemon; sleep 0.004; done' $0 >/dev/null 2>&1 &)
+beat $0/command";
+
+/// The ways in which a lock is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Loss {
+    NodesHang,
+    NodesDie,
+    NodesShutDown,
+    NodesForget,
+    KeysDeleted,
+    KeysTaken,
+    Flushed,
+    ToolKilled,
+    ToolHangs,
+}
+
+const LOSSES: [Loss; 9] = [
+    Loss::NodesHang,
+    Loss::NodesDie,
+    Loss::NodesShutDown,
+    Loss::NodesForget,
+    Loss::KeysDeleted,
+    Loss::KeysTaken,
+    Loss::Flushed,
+    Loss::ToolKilled,
+    Loss::ToolHangs,
+];
+
+/// When the key expires on each server, on its wall clock, which is this machine's.
+fn expiries(servers: &[Server]) -> Vec<Option<Duration>> {
+    let now = || SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
+    servers.iter().map(|server| server.pttl("job").map(|left| now() + left)).collect()
+}
+
+/// Until when the holder may act, as the servers know it: right after an extension, so that the next one is far.
+fn fresh_expiry(cluster: &Cluster) -> Duration {
+    let needed = cluster.len() / 2 + 1;
+    let newest = |known: &[Option<Duration>]| {
+        let mut known: Vec<_> = known.iter().copied().flatten().collect();
+        known.sort();
+        known.len().checked_sub(needed).map(|index| known[index])
+    };
+    let before = newest(&expiries(cluster)).expect("a majority has the key");
+    let mut after = before;
+    eventually("the lock is extended", || {
+        let known = expiries(cluster);
+        after = newest(&known).expect("a majority has the key");
+        // Everybody has heard of it, and the sampling error of a busy machine is not taken for an extension.
+        let all = known.iter().flatten().filter(|at| **at > before + TTL / 6).count();
+        all == cluster.len()
+    });
+    after
+}
+
+/// One loss, perhaps after that of the guardian, and what the witness says of it: how long before the end of validity the last
+/// sign of life was.
+fn lose(loss: Loss, watchdog_too: bool) -> Duration {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let dir = scratch.dir().to_str().expect("a path").to_owned();
+    let mut running =
+        spawn(cli(&cluster, &["--json", "run", "--ttl", "2s", "job", "--", "sh", "-c", DEAF, &dir]));
+    let names = ["command", "child", "daemon"];
+    eventually("all three are up", || names.iter().all(|name| scratch.read(name).lines().count() > 2));
+
+    if watchdog_too {
+        let first = watchdog(running.pid()).expect("a guardian");
+        kill(first, Signal::SIGKILL).expect("it is there");
+        eventually("it has a successor", || watchdog(running.pid()).is_some_and(|pid| pid != first));
+    }
+    let majority = &cluster[1..];
+    let each = |command: &[&str]| majority.iter().for_each(|server| drop(server.command(command)));
+    let expiry = loop {
+        let expiry = fresh_expiry(&cluster);
+        match loss {
+            Loss::NodesHang => majority.iter().for_each(Server::freeze),
+            Loss::NodesDie => majority.iter().for_each(Server::kill9),
+            Loss::NodesShutDown => majority.iter().for_each(Server::stop),
+            Loss::NodesForget => {
+                majority.iter().for_each(Server::kill9);
+                majority.iter().for_each(Server::restart);
+            }
+            Loss::KeysDeleted => each(&["DEL", "job"]),
+            Loss::KeysTaken => each(&["SET", "job", "thief"]),
+            Loss::Flushed => each(&["FLUSHALL"]),
+            Loss::ToolKilled => running.signal(Signal::SIGKILL),
+            Loss::ToolHangs => running.signal(Signal::SIGSTOP),
+        }
+        // An extension that comes between two nodes sets the key again on the first: then nothing is lost.
+        let is_gradual = matches!(loss, Loss::KeysDeleted | Loss::KeysTaken | Loss::Flushed);
+        if !is_gradual || running.ends_within(3 * TTL) {
+            break expiry;
+        }
+    };
+    if matches!(loss, Loss::ToolKilled | Loss::ToolHangs) {
+        let deadline = Instant::now() + 2 * TTL;
+        while Instant::now() < deadline && names.iter().any(|name| still_beats(&scratch, name)) {}
+        if loss == Loss::ToolHangs {
+            running.signal(Signal::SIGCONT);
+        }
+    }
+    let output = running.end();
+    for server in majority.iter().filter(|_| loss == Loss::NodesHang) {
+        server.thaw();
+    }
+
+    let message = format!("{loss:?}, guardian killed: {watchdog_too}: {output:?}");
+    let last = names.iter().map(|name| last_beat(&scratch, name)).max().expect("three of them");
+    let end = expiry - ALLOWANCE;
+    assert!(last < end, "alive {:?} after the end: {message}", last.saturating_sub(end));
+    crate::schema::assert_events(&output);
+    match loss {
+        Loss::ToolKilled => assert_eq!(event(&output, "tool_killed")["key"], "job", "{message}"),
+        _ => assert_eq!(code(&output), 76, "{message}"),
+    }
+    if loss == Loss::ToolHangs {
+        // Who stood still has it from the guardian.
+        let gone = event(&output, "gone");
+        assert_eq!((&gone["by"], &gone["late_ms"]), (&"guardian".into(), &0.0.into()), "{message}");
+        assert!(err(&output).contains("Its watchdog killed the command"), "{message}");
+    }
+    end - last
+}
+
+/// The last whole line of one that was cut off while writing counts.
+fn last_beat(scratch: &Scratch, name: &str) -> Duration {
+    let text = scratch.read(name);
+    let beats = text.lines().filter(|line| line.len() >= 19).filter_map(|line| line.parse().ok());
+    Duration::from_nanos(beats.max().unwrap_or_else(|| panic!("{name} never was alive")))
+}
+
+fn still_beats(scratch: &Scratch, name: &str) -> bool {
+    let before = last_beat(scratch, name);
+    std::thread::sleep(Duration::from_millis(60));
+    last_beat(scratch, name) > before
+}
+
+/// However the lock is lost, nothing of the command acts after the validity: not even a daemon, if the tool was killed, or
+/// stands still.
+#[test]
+fn nothing_acts_after_the_validity() {
+    for (number, loss) in LOSSES.into_iter().enumerate() {
+        lose(loss, number % 2 == 1);
+    }
+    lose(Loss::ToolHangs, true);
+}
+
+/// The same two hundred times, half of them after the loss of the guardian, with the shortest distance to the end.
+#[test]
+#[ignore = "takes minutes; part of make soak"]
+fn nothing_acts_after_the_validity_two_hundred_times() {
+    let mut shortest = [Duration::MAX; LOSSES.len()];
+    for round in 0..200 {
+        let index = round % LOSSES.len();
+        shortest[index] = shortest[index].min(lose(LOSSES[index], round % 2 == 1));
+    }
+    for (loss, shortest) in LOSSES.iter().zip(shortest) {
+        println!("{loss:?}: gone at least {} ms before the end of validity", shortest.as_millis());
+    }
+}
+
+/// A command that heeds the request to stop has the time until shortly before the end to do so.
+#[test]
+fn a_command_is_asked_before_it_is_killed() {
+    // On a busy machine the command may get no processor time before it is killed: some tries.
+    let seen: Vec<_> = (0..3).map_while(|_| ask().err()).collect();
+    assert!(seen.len() < 3, "{seen:?}");
+}
+
+/// Loses the lock of a command that obeys; an error tells what came before its farewell.
+fn ask() -> Result<(), String> {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let trace = scratch.path("trace");
+    // Not HUP: it is ignored if the tests run under `nohup`.
+    let script = "trap 'echo asked >> $0; exit 0' USR1; echo up >> $0; while :; do sleep 0.01; done";
+    let args = [
+        "--json", "run", "--ttl", "2s", "--grace", "1s", "--signal", "USR1", "job", "--", "sh", "-c", script,
+    ];
+    let running = spawn(cli(&cluster, &[&args[..], &[trace.to_str().expect("a path")]].concat()));
+    eventually("the command is up", || scratch.read("trace").contains("up"));
+    fresh_expiry(&cluster);
+
+    cluster[0].freeze();
+    cluster[1].freeze();
+    let output = running.end();
+    cluster[0].thaw();
+    cluster[1].thaw();
+
+    assert_eq!(code(&output), 76, "{output:?}");
+    if !scratch.read("trace").contains("asked") {
+        return Err(format!("not asked: {output:?}"));
+    }
+    let left = event(&output, "gone")["validity_ms"].as_f64().expect("a number");
+    if left <= 200.0 {
+        return Err(format!("asked a second before the end, gone {left} ms before it"));
+    }
+    Ok(())
+}

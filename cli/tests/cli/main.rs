@@ -1,0 +1,22 @@
+//! The command line tool as a user runs it: the built program, against real servers.
+//!
+//! Servers here were just started and hold nothing, so every call says `--no-restart-delay`, as such a user would.
+
+mod bench;
+mod config;
+mod demo;
+mod doctor;
+mod doctor_fixes;
+mod documentation;
+mod general;
+mod launch;
+mod loss;
+mod parts;
+mod process;
+mod run;
+mod schema;
+mod status;
+mod streams;
+mod support;
+mod terminal;
+mod watch;

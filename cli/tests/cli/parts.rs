@@ -1,0 +1,186 @@
+//! `acquire`, `extend` and `release`: one lock for several processes.
+
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+
+use crate::support::*;
+use harness::{Cluster, Server};
+
+/// The steps of a pipeline, each a process of its own, with a file between them.
+struct Steps {
+    cluster: Cluster,
+    scratch: Scratch,
+}
+
+impl Steps {
+    fn new() -> Self {
+        Self { cluster: Cluster::start(3), scratch: Scratch::new() }
+    }
+
+    fn file(&self) -> String {
+        self.scratch.path("lock").to_str().expect("a path").to_owned()
+    }
+
+    fn step(&self, args: &[&str]) -> Output {
+        run_to_end(cli(&self.cluster, &[args, &["--parts", &self.file()]].concat()))
+    }
+
+    fn is_held(&self) -> bool {
+        self.cluster.iter().filter(|server| server.exists("job")).count() > 1
+    }
+}
+
+/// Invariant: a lock is held from `acquire` to `release`, over processes; its file is its owner's alone, and gone with it.
+#[test]
+fn a_lock_passes_from_process_to_process() {
+    let steps = Steps::new();
+    let acquired = steps.step(&["acquire", "--ttl", "30s", "--fenced", "job"]);
+    assert_eq!(code(&acquired), 0, "{acquired:?}");
+    assert!(out(&acquired).trim().parse::<u64>().is_ok_and(|token| token > 0), "{acquired:?}");
+    let mode = std::fs::metadata(steps.file()).expect("the file").permissions().mode();
+    assert_eq!(mode & 0o777, 0o600);
+    assert_eq!(std::fs::read_dir(steps.scratch.dir()).expect("a directory").count(), 1, "no draft is left");
+    assert_eq!(code(&run_to_end(cli(&steps.cluster, &["run", "--wait", "0", "job", "--", "true"]))), 75);
+
+    let extended = steps.step(&["--json", "extend", "--ttl", "60s"]);
+    assert_eq!(code(&extended), 0, "{extended:?}");
+    let value: serde_json::Value = serde_json::from_str(&out(&extended)).expect("JSON");
+    assert!(value["validity_ms"].as_f64() > Some(50_000.0), "{value}");
+    assert!(steps.cluster.iter().all(|server| server.pttl("job") > Some(Duration::from_secs(50))));
+
+    assert_eq!(code(&steps.step(&["release"])), 0);
+    assert!(!steps.is_held() && !steps.scratch.path("lock").exists());
+    let again = steps.step(&["release"]);
+    assert!(code(&again) == 78 && err(&again).contains("acquire"), "{again:?}");
+}
+
+/// Invariant: a lock that was lost is told as lost, whether it ended by itself or was taken. The lock of another holder is not touched.
+#[test]
+fn a_lost_lock_is_reported() {
+    let steps = Steps::new();
+    for step in ["extend", "release"] {
+        assert_eq!(code(&steps.step(&["acquire", "--ttl", "200ms", "job"])), 0);
+        std::thread::sleep(Duration::from_millis(300));
+        let late = steps.step(&[step]);
+        assert!(code(&late) == 76 && err(&late).contains("was lost"), "{late:?}");
+        assert!(!steps.is_held());
+
+        assert_eq!(code(&steps.step(&["acquire", "--ttl", "30s", "job"])), 0);
+        steps.cluster.iter().for_each(|server| drop(server.command(&["SET", "job", "thief"])));
+        let taken = steps.step(&[step]);
+        assert!(code(&taken) == 76 && err(&taken).contains("was lost"), "{taken:?}");
+        assert!(steps.cluster.iter().all(|server| server.get("job").as_deref() == Some("thief")));
+        steps.cluster.iter().for_each(|server| drop(server.command(&["DEL", "job"])));
+    }
+    assert!(!steps.scratch.path("lock").exists(), "a file of nothing is no use");
+}
+
+/// Invariant: while it is not known whether the lock is held, the file stays, and the same call works later.
+#[test]
+fn an_outage_is_no_loss() {
+    let steps = Steps::new();
+    assert_eq!(code(&steps.step(&["acquire", "--ttl", "60s", "job"])), 0);
+    for step in ["extend", "release"] {
+        steps.cluster.iter().for_each(Server::freeze);
+        let unknown = steps.step(&[step]);
+        steps.cluster.iter().for_each(Server::thaw);
+        assert_eq!(code(&unknown), 69, "{unknown:?}");
+        assert!(steps.scratch.path("lock").exists());
+        assert_eq!(code(&steps.step(&[step])), 0);
+    }
+    assert!(!steps.is_held());
+}
+
+/// Invariant: an extension that cannot be written down costs nothing. The lock is held, and the file of before is as good.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_full_disk_costs_no_lock() {
+    let steps = Steps::new();
+    assert_eq!(code(&steps.step(&["acquire", "--ttl", "60s", "job"])), 0);
+    let before = steps.scratch.read("lock");
+
+    let mut full = Command::new("sh");
+    let script = "trap '' XFSZ; ulimit -f 0; exec \"$0\" --no-restart-delay extend --parts \"$1\"";
+    full.args(["-c", script, env!("CARGO_BIN_EXE_redquorum"), &steps.file()]);
+    full.env("REDQUORUM_NODES", steps.cluster.urls().join(","));
+    let full = run_to_end(full);
+
+    assert!(code(&full) == 71 && err(&full).contains("cannot be written"), "{full:?}");
+    assert!(steps.is_held() && steps.scratch.read("lock") == before);
+    assert_eq!(code(&steps.step(&["release"])), 0);
+    assert!(!steps.is_held());
+}
+
+/// Invariant: a limit for the size of files is an error like a full disk. It ends no process, so that no lock is left.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_limit_for_files_leaves_no_lock() {
+    let steps = Steps::new();
+    let limited = |args: &[&str]| {
+        let inner = cli(&steps.cluster, args);
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "ulimit -f 0; exec \"$@\"", "sh"]).arg(inner.get_program()).args(inner.get_args());
+        shell.env("REDQUORUM_NODES", steps.cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+        run_to_end(shell)
+    };
+    let acquired = limited(&["acquire", "job", "--parts", &steps.file()]);
+    assert!(code(&acquired) == 71 && err(&acquired).contains("cannot be written"), "{acquired:?}");
+    eventually("the lock is released", || !steps.is_held());
+
+    let run = limited(&["run", "--metrics", &steps.file(), "job", "--", "true"]);
+    assert!(code(&run) == 0 && err(&run).contains("cannot be written"), "{run:?}");
+    assert_eq!(std::fs::read_dir(steps.scratch.dir()).expect("a directory").count(), 0, "a draft is left");
+}
+
+/// Invariant: a lock that could not be released is not left behind: if its file cannot be written, or a signal ends the call.
+#[test]
+fn no_lock_is_left_without_its_file() {
+    let steps = Steps::new();
+    let nowhere = run_to_end(cli(&steps.cluster, &["acquire", "job", "--parts", "/nonexistent/lock"]));
+    assert!(code(&nowhere) == 71 && !steps.is_held(), "{nowhere:?}");
+
+    std::fs::write(steps.file(), "notes of mine").expect("a file");
+    let mine = steps.step(&["acquire", "job"]);
+    assert!(code(&mine) == 78 && !steps.is_held(), "{mine:?}");
+    assert_eq!(steps.scratch.read("lock"), "notes of mine");
+    std::fs::remove_file(steps.file()).expect("it is there");
+
+    assert_eq!(code(&steps.step(&["acquire", "--ttl", "30s", "other"])), 0);
+    let another = steps.step(&["acquire", "job"]);
+    assert!(code(&another) == 64 && err(&another).contains("redquorum release"), "{another:?}");
+    assert_eq!(code(&steps.step(&["release"])), 0);
+
+    let holder = spawn(cli(&steps.cluster, &["run", "job", "--", "sleep", "60"]));
+    eventually("the lock is held", || steps.cluster.iter().all(|server| server.exists("job")));
+    let waiting =
+        spawn(cli(&steps.cluster, &["acquire", "--wait", "forever", "job", "--parts", &steps.file()]));
+    let line = "{job}:redquorum:line";
+    eventually("it waits in the queue", || steps.cluster.iter().any(|server| server.exists(line)));
+    waiting.signal(Signal::SIGTERM);
+    assert_eq!(code(&waiting.end()), 143);
+    eventually("it no longer waits", || !steps.cluster.iter().any(|server| server.exists(line)));
+    holder.signal(Signal::SIGTERM);
+    holder.end();
+    eventually("it is free", || !steps.is_held());
+    assert!(!steps.scratch.path("lock").exists());
+}
+
+/// Without its file a lock cannot be released. It ends by itself, and that is said.
+#[test]
+fn a_damaged_file_says_how_the_lock_ends() {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let path = scratch.path("parts");
+    let file = path.to_str().expect("a path");
+    assert_eq!(code(&run_to_end(cli(&cluster, &["acquire", "job", "--parts", file]))), 0);
+    let whole = std::fs::read(&path).expect("a file");
+    for length in [0, 1, whole.len() / 2, whole.len() - 1] {
+        std::fs::write(&path, &whole[..length]).expect("a file");
+        for command in ["extend", "release"] {
+            let output = run_to_end(cli(&cluster, &[command, "--parts", file]));
+            assert!(code(&output) == 78 && err(&output).contains("end of its TTL"), "{length}: {output:?}");
+        }
+    }
+}

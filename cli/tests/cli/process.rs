@@ -1,0 +1,287 @@
+//! The tool as a process: the first one of a container, with too few files, beside others that are not its own.
+
+use std::process::Command;
+use std::thread;
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::support::*;
+use harness::Cluster;
+
+/// The tool as process 1 of a container; `None` if the system gives none to the user of the tests.
+fn first_process(cluster: &Cluster, args: &[&str]) -> Option<Command> {
+    contained(&cli(cluster, args))
+}
+
+fn contained(inner: &Command) -> Option<Command> {
+    let contained = ["--user", "--map-root-user", "--pid", "--fork", "--mount-proc"];
+    let works = Command::new("unshare")
+        .args(contained)
+        .arg("true")
+        .output()
+        .is_ok_and(|run_to_end| run_to_end.status.success());
+    if !works {
+        eprintln!("skipped: no containers here");
+        return None;
+    }
+    let mut command = Command::new("unshare");
+    command.args(contained).arg(inner.get_program()).args(inner.get_args());
+    for (name, value) in inner.get_envs() {
+        match value {
+            Some(value) => command.env(name, value),
+            None => command.env_remove(name),
+        };
+    }
+    Some(command)
+}
+
+/// The tool inside of the container, as soon as it is there.
+fn inner(outer: Pid) -> Pid {
+    let mut found = None;
+    eventually("the tool is up", || {
+        let children =
+            std::fs::read_to_string(format!("/proc/{outer}/task/{outer}/children")).unwrap_or_default();
+        let pid = children.split_whitespace().next().and_then(|pid| pid.parse().ok()).map(Pid::from_raw);
+        let is_tool = |pid: &Pid| {
+            let program = std::fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
+            program == std::path::Path::new(env!("CARGO_BIN_EXE_redquorum"))
+        };
+        found = pid.filter(is_tool);
+        found.is_some()
+    });
+    found.expect("it is up")
+}
+
+/// Whether a request to end is blocked or listened to.
+fn keeps_term(pid: Pid) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let masks =
+        status.lines().filter_map(|line| line.strip_prefix("SigBlk:").or(line.strip_prefix("SigCgt:")));
+    let has_term = |mask: &str| u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 << 14 != 0);
+    masks.into_iter().any(has_term)
+}
+
+/// Invariant: whenever a container is asked to end, it does: before the lock is had, when it is, and while the command runs.
+fn the_first_process_ends(runs: u64) {
+    let cluster = Cluster::start(3);
+    let mut late = 0;
+    for run in 0..runs {
+        let Some(command) = first_process(&cluster, &["run", "job", "--", "sleep", "20"]) else { return };
+        let running = spawn(command);
+        let pid = inner(running.pid());
+        // The system drops a signal that comes while it loads the program; from then on none is lost.
+        eventually("the program runs", || keeps_term(pid));
+        thread::sleep(Duration::from_micros(run % 40 * 500));
+        kill(pid, Signal::SIGTERM).expect("it is there");
+        let asked = std::time::Instant::now();
+        let output = running.end();
+        assert_eq!(code(&output), 143, "run {run}: {output:?}");
+        late += u32::from(asked.elapsed() > Duration::from_secs(5));
+        assert!(cluster.iter().all(|server| !server.exists("job")), "run {run}: the lock is left");
+    }
+    assert_eq!(late, 0);
+}
+
+/// Thirty times, from the first instruction on.
+#[test]
+fn the_first_process_of_a_container_ends_when_asked() {
+    the_first_process_ends(30);
+}
+
+/// The same five hundred times.
+#[test]
+#[ignore = "takes minutes; part of make soak"]
+fn the_first_process_of_a_container_ends_five_hundred_times() {
+    the_first_process_ends(500);
+}
+
+/// Invariant: an orphan that the command did not start, brought into the container from outside, outlives a lost lock.
+#[test]
+fn an_orphan_from_outside_is_left_alone() {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let script = "trap '' TERM; echo up > $0; while :; do sleep 0.1; done";
+    let trace = scratch.path("up");
+    let args = ["run", "--ttl", "1s", "job", "--", "sh", "-c", script, trace.to_str().expect("a path")];
+    let Some(command) = first_process(&cluster, &args) else { return };
+    let running = spawn(command);
+    eventually("the command is up", || !scratch.read("up").is_empty());
+    let pid = inner(running.pid());
+    let stranger = scratch.path("stranger");
+    // It writes for as long as it lives, which is as long as the container.
+    let beats = "(setsid sh -c 'while :; do date +%s%N > $0; sleep 0.01; done' $0 >/dev/null 2>&1 &)";
+    let brought = Command::new("nsenter")
+        .args(["--user", "--preserve-credentials", "--pid", "--target", &pid.to_string(), "sh", "-c", beats])
+        .arg(&stranger)
+        .output()
+        .expect("nsenter");
+    assert!(brought.status.success(), "{brought:?}");
+    eventually("it is up", || !scratch.read("stranger").is_empty());
+
+    for server in cluster.iter() {
+        server.command(&["DEL", "job"]);
+    }
+    let output = running.end();
+
+    assert_eq!(code(&output), 76, "{output:?}");
+    let message = err(&output);
+    let gone = std::fs::metadata(&stranger).and_then(|found| found.modified()).expect("a time");
+    let killed = std::fs::metadata(&trace).and_then(|found| found.modified()).expect("a time");
+    assert!(gone > killed && !message.contains("hangs in the kernel"), "{message}");
+}
+
+/// Invariant: the command has ended, and its number passes to a stranger at once, while the tool waits for what the command left. The
+/// tool neither signals the stranger nor waits for it.
+#[test]
+fn a_number_that_is_given_away_at_once_is_a_strangers() {
+    let runs = std::env::var("REDQUORUM_STRANGERS").unwrap_or("20".to_owned());
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let number = scratch.path("number");
+    let mut inner = cli(&cluster, &["run", "--wait-for-all", "job", "--", "sh", "-c"]);
+    inner.arg("echo $$ > $0; (setsid sleep 0.3 >/dev/null 2>&1 &)").arg(&number);
+    // The number is free once the tool has fetched the command. The next process gets the one after the last.
+    let script = "runs=$1; shift; same=0; run=0
+        while [ $run -lt $runs ]; do
+            run=$((run + 1)); : > $0; \"$@\" & tool=$!
+            until read -r number < $0 && [ ! -d /proc/$number ]; do :; done
+            echo $((number - 1)) > /proc/sys/kernel/ns_last_pid || exit 3
+            setsid sleep 20 & stranger=$!
+            [ $((run % 2)) = 0 ] || kill $tool
+            wait $tool
+            read -r _ _ state _ < /proc/$stranger/stat && [ $state != Z ] || exit 4
+            kill -9 $stranger
+            [ $stranger != $number ] || same=$((same + 1))
+        done; echo $same";
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script]).arg(&number).arg(runs).arg(inner.get_program()).args(inner.get_args());
+    shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+    let Some(mut container) = contained(&shell) else { return };
+
+    let output = container.output().expect("a shell");
+
+    if code(&output) == 3 {
+        return eprintln!("skipped: numbers cannot be chosen here");
+    }
+    assert_eq!(code(&output), 0, "a stranger was ended, or waited for: {output:?}");
+    let same: u32 = out(&output).trim().parse().expect("a number");
+    println!("{same} strangers got the number of a command");
+    assert!(same > 0);
+}
+
+/// Invariant: a guardian that is killed gets a successor, also after an upgrade put another program in the place of the tool.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_watchdog_is_replaced_after_an_upgrade() {
+    let (cluster, scratch) = (Cluster::start(1), Scratch::new());
+    let [old, new] = ["redquorum", "new"].map(|name| scratch.path(name));
+    for path in [&old, &new] {
+        std::fs::copy(env!("CARGO_BIN_EXE_redquorum"), path).expect("a copy");
+    }
+    let args = ["--no-restart-delay", "--json", "run", "job", "--", "sh", "-c", "echo up > $0; sleep 60"];
+    let mut command = cli_at(old.to_str().expect("a path"), &args);
+    command.arg(scratch.path("trace")).env("REDQUORUM_NODES", cluster.urls().join(","));
+    let running = spawn(command);
+    eventually("the command is up", || scratch.read("trace").contains("up"));
+    let first = watchdog(running.pid()).expect("a guardian");
+
+    std::fs::rename(&new, &old).expect("an upgrade");
+    kill(first, Signal::SIGKILL).expect("it is there");
+
+    eventually("it has a successor", || watchdog(running.pid()).is_some_and(|pid| pid != first));
+    running.signal(Signal::SIGTERM);
+    assert_eq!(event(&running.end(), "guardian_lost")["replaced"], true);
+}
+
+/// Invariant: a guardian that is killed while the tool waits for the lock gets a successor when the command begins.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_watchdog_that_is_killed_early_is_replaced() {
+    let cluster = Cluster::start(1);
+    cluster[0].command(&["SET", "job", "another"]);
+    let running = spawn(cli(&cluster, &["run", "--wait", "forever", "job", "--", "sleep", "60"]));
+    eventually("there is a guardian", || watchdog(running.pid()).is_some());
+    let first = watchdog(running.pid()).expect("a guardian");
+    // It waits.
+    eventually("the tool listens to signals", || keeps_term(running.pid()));
+    kill(first, Signal::SIGKILL).expect("it is there");
+    eventually("the guardian is gone", || !is_alive(first));
+
+    cluster[0].command(&["DEL", "job"]);
+
+    eventually("it has a successor", || watchdog(running.pid()).is_some_and(|pid| pid != first));
+    running.signal(Signal::SIGTERM);
+    assert_eq!(code(&running.end()), 143);
+}
+
+/// Invariant: a system that gives too few files is told of, with a code; nothing panics, and no lock is left.
+#[test]
+fn too_few_files_are_an_error() {
+    let cluster = Cluster::start(3);
+    let mut refused = 0;
+    for files in (4..40).step_by(2) {
+        for args in
+            [&["run", "--wait", "0", "job", "--", "true"][..], &["nodes"], &["status", "job"], &["doctor"]]
+        {
+            let inner = cli(&cluster, args);
+            let mut shell = Command::new("sh");
+            let limited = format!("ulimit -n {files}; exec \"$@\"");
+            shell.args(["-c", &limited, "sh"]).arg(inner.get_program()).args(inner.get_args());
+            shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+            let output = run_to_end(shell);
+            let message = err(&output);
+            // The system itself could not load the program.
+            if message.contains("shared libraries") {
+                continue;
+            }
+            let code = code(&output);
+            assert!([0, 1, 2, 69, 71].contains(&code), "{files} {args:?}: {output:?}");
+            assert!(
+                !message.contains("flaw") && !message.contains("panicked"),
+                "{files} {args:?}: {message}"
+            );
+            assert!(code != 71 || message.contains("next:"), "{files} {args:?}: {message}");
+            refused += u32::from(code == 71);
+        }
+        assert!(cluster.iter().all(|server| !server.exists("job")), "{files}: the lock is left");
+    }
+    assert!(refused > 0, "no limit was too low");
+}
+
+/// Invariant: so is a system that gives too few threads or processes.
+#[test]
+fn too_few_threads_are_an_error() {
+    let cluster = Cluster::start(3);
+    // Limits do not bind an administrator.
+    let other = ["--reuid=65534", "--regid=65534", "--clear-groups"];
+    let program = env!("CARGO_BIN_EXE_redquorum");
+    let works = Command::new("setpriv").args(other).args([program, "--version"]).output();
+    if !works.is_ok_and(|run_to_end| run_to_end.status.success()) {
+        return println!("skipped: no other user here");
+    }
+    let nodes: Vec<_> = cluster.iter().map(|server| format!("redis://localhost:{}", server.port())).collect();
+    let mut refused = 0;
+    for threads in 1..14 {
+        for args in [&["run", "--wait", "0", "job", "--", "true"][..], &["-v", "status", "job"], &["doctor"]]
+        {
+            let mut command = Command::new("setpriv");
+            command.args(other).args([
+                "prlimit",
+                &format!("--nproc={threads}"),
+                program,
+                "--no-restart-delay",
+            ]);
+            command.args(args).env("REDQUORUM_NODES", nodes.join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+            let output = run_to_end(command);
+            let (code, message) = (code(&output), err(&output));
+            assert!([0, 1, 2, 69, 71].contains(&code), "{threads} {args:?}: {output:?}");
+            assert!(
+                !message.contains("flaw") && !message.contains("panicked"),
+                "{threads} {args:?}: {message}"
+            );
+            refused += u32::from(code == 71);
+        }
+        assert!(cluster.iter().all(|server| !server.exists("job")), "{threads}: the lock is left");
+    }
+    assert!(refused > 0, "no limit was too low");
+}

@@ -1,0 +1,693 @@
+//! `run`: what the command gets, what becomes of its end, and Ctrl-C at each stage.
+
+use std::io::Write as _;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+
+use crate::support::*;
+use crate::terminal::Terminal;
+use harness::{Cluster, Server};
+
+/// What a command finds in its environment, it can hand on; what it writes and reads passes through; its code is the tool's.
+#[test]
+fn a_command_runs_as_without_the_tool() {
+    let cluster = Cluster::start(3);
+    let script =
+        "cat; echo $REDQUORUM_KEY $REDQUORUM_TTL_MS $REDQUORUM_FENCING_TOKEN; echo oops >&2; exit 42";
+    let mut command = cli(&cluster, &["run", "--fenced", "--ttl", "5s", "job", "--", "sh", "-c", script]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("the tool runs");
+    child.stdin.take().expect("a pipe").write_all(b"through\n").expect("it reads");
+
+    let output = child.wait_with_output().expect("it ends");
+
+    assert_eq!(code(&output), 42, "{output:?}");
+    let (first, second) = (out(&output), err(&output));
+    let words: Vec<_> = first.split_whitespace().collect();
+    assert_eq!(words[..3], ["through", "job", "5000"]);
+    assert!(words[3].parse::<u64>().is_ok_and(|token| token > 0), "{first}");
+    assert_eq!(second, "oops\n", "the tool itself has nothing to say");
+    for server in cluster.iter() {
+        eventually("the lock is released", || !server.exists("job"));
+    }
+}
+
+/// A token that comes from another lock is not taken for this one's.
+#[test]
+fn a_foreign_token_does_not_leak_in() {
+    let cluster = Cluster::start(1);
+    let mut command = cli(&cluster, &["run", "job", "--", "sh", "-c", "echo [$REDQUORUM_FENCING_TOKEN]"]);
+    command.env("REDQUORUM_FENCING_TOKEN", "4711");
+    assert_eq!(out(&run_to_end(command)), "[]\n");
+}
+
+/// Each way to end has its code: a signal, a command that is missing or cannot be run, a held lock, too few nodes, a wrong
+/// call, no nodes.
+#[test]
+fn every_end_has_its_code() {
+    let cluster = Cluster::start(3);
+    let run = |args: &[&str]| run_to_end(cli(&cluster, &[&["run"], args].concat()));
+
+    assert_eq!(code(&run(&["job", "--", "true"])), 0);
+    assert_eq!(code(&run(&["job", "--", "sh", "-c", "kill -TERM $$"])), 128 + 15);
+    // A real-time signal has no name.
+    assert_eq!(code(&run(&["job", "--", "sh", "-c", "kill -34 $$"])), 128 + 34);
+    assert_eq!(code(&run(&["job", "--", "redquorum-no-such-command"])), 127);
+    assert_eq!(code(&run(&["job", "--", "/dev/null"])), 126);
+    // As other wrappers do, the tool gives a script without its first line to the shell.
+    let scratch = Scratch::new();
+    let script = scratch.path("script");
+    std::fs::write(&script, "exit $1\n").expect("a script");
+    std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).expect("set");
+    assert_eq!(code(&run(&["job", "--", script.to_str().expect("a path"), "5"])), 5);
+    assert_eq!(code(&run(&["job"])), 64);
+    assert_eq!(code(&run(&["--ttl", "soon", "job", "--", "true"])), 64);
+    assert_eq!(code(&run(&["--ttl", "1s", "--grace", "900ms", "job", "--", "true"])), 64);
+    assert_eq!(code(&run(&["--signal", "NONE", "job", "--", "true"])), 64);
+    assert_eq!(code(&run(&["", "--", "true"])), 64);
+    let none = run_to_end(cli_without_nodes(&["run", "job", "--", "true"]));
+    assert_eq!(code(&none), 78);
+    assert!(err(&none).contains("REDQUORUM_NODES"), "{}", err(&none));
+
+    for server in cluster.iter() {
+        server.command(&["SET", "job", "somebody"]);
+    }
+    let held = run(&["--wait", "0", "job", "--", "true"]);
+    assert_eq!(code(&held), 75);
+    assert!(err(&held).contains("held by"), "{}", err(&held));
+    assert_eq!(code(&run(&["--wait", "100ms", "-E", "9", "job", "--", "true"])), 9);
+
+    cluster[0].kill9();
+    cluster[1].kill9();
+    let few = run(&["--wait", "0", "job", "--", "true"]);
+    assert_eq!(code(&few), 69);
+    let message = err(&few);
+    assert!(message.contains(&cluster[0].port().to_string()) && message.contains("doctor"), "{message}");
+}
+
+/// A fresh node may have lost its memory: with the restart delay on, it does not vote, and the error says what to do.
+#[test]
+fn guarded_nodes_are_no_quorum() {
+    let cluster = Cluster::start(1);
+    let mut command = cli_without_nodes(&[
+        "--reply-timeout",
+        "5s",
+        "run",
+        "--ttl",
+        "60s",
+        "--wait",
+        "0",
+        "job",
+        "--",
+        "true",
+    ]);
+    command.env("REDQUORUM_NODES", cluster.urls().join(","));
+    let output = run_to_end(command);
+    assert_eq!(code(&output), 69);
+    assert!(err(&output).contains("--no-restart-delay"), "{}", err(&output));
+}
+
+/// A signal that the tool gets reaches the whole group, and the command's answer to it is the tool's end.
+#[test]
+fn signals_reach_the_whole_group() {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let script = "trap 'echo command >> $0; wait; exit 7' USR1; \
+                  sh -c 'trap \"echo child >> $0; exit\" USR1; echo up >> $0; while :; do sleep 0.01; done' $0 & \
+                  while :; do sleep 0.01; done";
+    let trace = scratch.path("trace");
+    let trace = trace.to_str().expect("a path");
+    let running = spawn(cli(&cluster, &["run", "job", "--", "sh", "-c", script, trace]));
+    eventually("the child is up", || scratch.read("trace").contains("up"));
+
+    running.signal(Signal::SIGUSR1);
+
+    assert_eq!(code(&running.end()), 7);
+    let message = scratch.read("trace");
+    assert!(message.contains("child") && message.contains("command"), "{message}");
+}
+
+/// Ctrl-C while waiting: nothing has run, nothing stays in line.
+#[test]
+fn ctrl_c_while_waiting_ends_the_wait() {
+    let cluster = Cluster::start(3);
+    let mut holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
+    eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+    let waiter = spawn(cli(&cluster, &["--json", "run", "--wait", "forever", "job", "--", "true"]));
+    eventually("it waits in the queue", || {
+        cluster.iter().any(|server| server.exists("{job}:redquorum:line"))
+    });
+
+    waiter.signal(Signal::SIGINT);
+    let output = waiter.end();
+
+    assert_eq!(code(&output), 130, "{output:?}");
+    eventually("the queue is empty", || !cluster.iter().any(|server| server.exists("{job}:redquorum:line")));
+    holder.signal(Signal::SIGINT);
+    holder = spawn(cli(&cluster, &["run", "job", "--", "true"]));
+    assert_eq!(code(&holder.end()), 0);
+}
+
+/// Ctrl-C while the command runs: it is the command's to decide, and the lock is released after it.
+#[test]
+fn ctrl_c_while_holding_ends_the_command() {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let script = "trap 'echo cleaned >> $0; exit 5' INT; echo up >> $0; while :; do sleep 0.01; done";
+    let trace = scratch.path("trace");
+    let running =
+        spawn(cli(&cluster, &["run", "job", "--", "sh", "-c", script, trace.to_str().expect("a path")]));
+    eventually("the command is up", || scratch.read("trace").contains("up"));
+
+    running.signal(Signal::SIGINT);
+
+    assert_eq!(code(&running.end()), 5);
+    assert!(scratch.read("trace").contains("cleaned"));
+    for server in cluster.iter() {
+        eventually("the lock is released", || !server.exists("job"));
+    }
+}
+
+/// Invariant: Ctrl-C ends a script as it does without the tool: while a command of it runs, and while the tool waits for the lock.
+#[test]
+fn ctrl_c_ends_the_script() {
+    let cluster = Cluster::start(1);
+    for is_held in [false, true] {
+        let scratch = Scratch::new();
+        let holder = is_held.then(|| spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"])));
+        eventually("the lock is held, or not", || cluster[0].exists("job") == is_held);
+        let script = "cd $0; echo $$ > pid; for step in 1 2; do echo $step >> steps; \"$@\"; done";
+        let run = cli(&cluster, &["run", "--wait", "forever", "job", "--", "sleep", "30"]);
+        let mut shell = std::process::Command::new("bash");
+        shell.args(["-c", script]).arg(scratch.dir()).arg(run.get_program()).args(run.get_args());
+        shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+        let Some(terminal) = Terminal::open(shell) else { return println!("skipped: no tmux") };
+        let sleeps = || terminal.tmux(&["display", "-p", "#{pane_current_command}"]).stdout == b"sleep\n";
+        match is_held {
+            true => terminal.shows("waiting for lock"),
+            false => eventually("the command has the terminal", sleeps),
+        }
+
+        terminal.type_in("C-c");
+
+        let pid = nix::unistd::Pid::from_raw(scratch.read("pid").trim().parse().expect("a number"));
+        eventually("the script ends", || !is_alive(pid));
+        assert_eq!(scratch.read("steps"), "1\n", "held by another: {is_held}");
+        drop(holder);
+        cluster[0].command(&["DEL", "job"]);
+    }
+}
+
+/// Ctrl-C while the release is waited for: the command has ended, and its code stands.
+#[test]
+fn ctrl_c_while_releasing_keeps_the_code() {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (go, trace) = (scratch.path("go"), scratch.path("trace"));
+    let script = "echo up >> $1; while [ -e $1 -a ! -e $0 ]; do sleep 0.01; done; echo ending >> $1; exit 3";
+    let args = [go.to_str().expect("a path"), trace.to_str().expect("a path")];
+    let running = spawn(cli(
+        &cluster,
+        &["run", "--ttl", "60s", "--reply-timeout", "5s", "job", "--", "sh", "-c", script, args[0], args[1]],
+    ));
+    eventually("the command is up", || scratch.read("trace").contains("up"));
+    cluster.iter().for_each(Server::freeze);
+    std::fs::write(&go, "").expect("write a file");
+    eventually("the command ends", || scratch.read("trace").contains("ending"));
+    // It waits for answers that do not come; signals go to it until it has noticed that its command is gone.
+    let pid = running.pid();
+    let asking = std::thread::spawn(move || {
+        for _ in 0..200 {
+            std::thread::sleep(std::time::Duration::from_millis(20));
+            if nix::sys::signal::kill(pid, Signal::SIGINT).is_err() {
+                return;
+            }
+        }
+    });
+
+    let output = running.end();
+
+    cluster.iter().for_each(Server::thaw);
+    asking.join().expect("no panic");
+    assert_eq!(code(&output), 3, "{output:?}");
+}
+
+/// What the command leaves behind is said, and with --wait-for-all the lock is kept for it.
+#[test]
+fn the_lock_can_be_kept_for_what_is_left() {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (go, trace) = (scratch.path("go"), scratch.path("trace"));
+    let script = "(setsid sh -c 'echo up >> $1; while [ -e $1 -a ! -e $0 ]; do sleep 0.01; done' $0 $1 >/dev/null 2>&1 &); exit 4";
+    let args = [go.to_str().expect("a path"), trace.to_str().expect("a path")];
+    let left = spawn(cli(&cluster, &["run", "one", "--", "sh", "-c", script, args[0], args[1]]));
+    let output = left.end();
+    assert_eq!(code(&output), 4);
+    assert!(err(&output).contains("--wait-for-all"), "{}", err(&output));
+
+    std::fs::write(&trace, "").expect("write a file");
+    let kept =
+        spawn(cli(&cluster, &["run", "--wait-for-all", "two", "--", "sh", "-c", script, args[0], args[1]]));
+    eventually("the daemon is up", || scratch.read("trace").contains("up"));
+    // The command itself has long ended then.
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    assert!(cluster.iter().all(|server| server.exists("two")));
+    std::fs::write(&go, "").expect("write a file");
+    assert_eq!(code(&kept.end()), 4);
+}
+
+/// Invariant: once only a daemon is left to wait for, it gets the requests to end.
+#[test]
+#[cfg(target_os = "linux")]
+fn what_is_left_is_asked_to_end() {
+    let (cluster, scratch) = (Cluster::start(1), Scratch::new());
+    let daemon = "trap 'echo asked >> $0; exit' TERM; while [ -d /proc/$1 ]; do sleep 0.01; done; \
+                  echo up >> $0; while :; do sleep 0.01; done";
+    let script = "(setsid sh -c \"$1\" $0 $$ >/dev/null 2>&1 &); exit 4";
+    let trace = scratch.path("trace");
+    let mut command = cli(&cluster, &["run", "--wait-for-all", "job", "--", "sh", "-c", script]);
+    command.arg(&trace).arg(daemon);
+    let mut running = spawn(command);
+    eventually("the daemon is up", || scratch.read("trace").contains("up"));
+
+    running.signal(Signal::SIGTERM);
+
+    assert!(running.ends_within(TIMEOUT), "it waits for the daemon");
+    assert_eq!((code(&running.end()), scratch.read("trace").as_str()), (4, "up\nasked\n"));
+}
+
+/// Invariant: children of the tool that are not its command's are neither awaited nor ended. A shell that became the tool leaves it
+/// such children, and their orphans.
+#[test]
+#[cfg(target_os = "linux")]
+fn children_of_others_are_left_alone() {
+    let cluster = Cluster::start(3);
+    let runs = std::env::var("REDQUORUM_STRANGERS").map_or(10, |runs| runs.parse().expect("a number"));
+    for run in 0..runs {
+        let scratch = Scratch::new();
+        let (agent, orphan, gone) = (scratch.path("agent"), scratch.path("orphan"), scratch.path("gone"));
+        // An agent of the shell's, and an orphan that one of the agents leaves behind while the command runs.
+        let before = "orphan=$1; shift; sleep 77 >/dev/null 2>&1 & echo $! > $0; \
+                      (sleep 0.2; setsid sleep 78 & echo $! > $orphan) >/dev/null 2>&1 & exec \"$@\"";
+        let lost = run % 2 == 1;
+        let script = match lost {
+            true => "trap '' TERM; (setsid sleep 79 >/dev/null 2>&1 & echo $! > $0); sleep 30; sleep 30",
+            false => "(setsid sh -c 'sleep 0.5; exit' >/dev/null 2>&1 & echo $! > $0); sleep 0.3",
+        };
+        let program = env!("CARGO_BIN_EXE_redquorum");
+        let hold = if lost { "700ms" } else { "30s" };
+        let mut command = std::process::Command::new("sh");
+        command.args(["-c", before]).arg(&agent).arg(&orphan).arg(program);
+        command.args([
+            "--no-restart-delay",
+            "run",
+            "--wait-for-all",
+            "--ttl",
+            "5s",
+            "--max-hold",
+            hold,
+            "job",
+        ]);
+        command.args(["--", "sh", "-c", script]).arg(&gone);
+        command.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+        command.stdin(Stdio::null());
+        let output = spawn(command).end();
+
+        assert_eq!(code(&output), if lost { 124 } else { 0 }, "{output:?}");
+        let lives = |name: &str| {
+            let text = scratch.read(name);
+            let pid: i32 = text.trim().parse().unwrap_or_else(|_| panic!("no number in {name}: {text:?}"));
+            let pid = nix::unistd::Pid::from_raw(pid);
+            (pid, is_alive(pid))
+        };
+        let (agent, orphan, daemon) = (lives("agent"), lives("orphan"), lives("gone"));
+        assert!(agent.1 && orphan.1, "run {run}: a stranger was ended: {agent:?} {orphan:?} {output:?}");
+        assert!(!daemon.1, "run {run}: the command's daemon is left: {daemon:?}");
+        for (stranger, _) in [agent, orphan] {
+            let _ = nix::sys::signal::kill(stranger, Signal::SIGKILL);
+        }
+    }
+}
+
+/// Invariant: a daemon of the command that changes its title, and so writes over its mark, is the command's: the lock is kept for it,
+/// and it is killed.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_daemon_with_a_title_is_the_commands() {
+    let (cluster, scratch) = (Cluster::start(1), Scratch::new());
+    let daemon =
+        "exit if fork; setsid; $0 = 'worker: busy'; open F, '>', $ARGV[0]; print F $$; close F; sleep 20";
+    // The tool has a child that is not the command's.
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", "sleep 5 >/dev/null 2>&1 & exec \"$@\"", "sh", env!("CARGO_BIN_EXE_redquorum")]);
+    command.args(["--no-restart-delay", "run", "--wait-for-all", "--max-hold", "1s", "job", "--"]);
+    command.args(["perl", "-MPOSIX", "-e", daemon]).arg(scratch.path("pid")).stdin(Stdio::null());
+    command.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+
+    let output = spawn(command).end();
+
+    assert_eq!(code(&output), 124, "{output:?}");
+    let daemon = nix::unistd::Pid::from_raw(scratch.read("pid").parse().expect("a number"));
+    assert!(!is_alive(daemon), "it is left");
+}
+
+/// Invariant: addresses, which hold passwords, are not the command's to know, unless it is told to pass them on.
+#[test]
+fn addresses_are_passed_on_when_told_to() {
+    let cluster = Cluster::start(1);
+    let script = "echo [$REDQUORUM_NODES]; env | grep -c ^REDQUORUM_RUN=";
+    let run = |flags: &[&str]| {
+        let args = [&["run"], flags, &["job", "--", "sh", "-c", script]].concat();
+        out(&run_to_end(cli(&cluster, &args)))
+    };
+    assert_eq!(run(&[]), "[]\n1\n");
+    assert_eq!(run(&["--pass-nodes"]), format!("[{}]\n1\n", cluster.urls()[0]));
+
+    let nested = [env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay", "run", "inner", "--", "true"];
+    let inner = |flags: &[&str]| {
+        let args = [&["run"], flags, &["outer", "--"], &nested[..]].concat();
+        let mut command = cli(&cluster, &args);
+        command.env("XDG_CONFIG_HOME", "/nonexistent");
+        run_to_end(command)
+    };
+    let without = inner(&[]);
+    assert!(code(&without) != 0 && err(&without).contains("--pass-nodes"), "{without:?}");
+    assert_eq!(code(&inner(&["--pass-nodes"])), 0);
+}
+
+/// Invariant: the tool knows passwords, and no dump of it has them, even if it crashes while dumps are on.
+#[cfg(target_os = "linux")]
+#[test]
+fn no_dump_has_passwords() {
+    use std::os::unix::process::ExitStatusExt as _;
+    use std::process::Command;
+
+    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().expect("a folder"));
+    let with_dumps = |program: &str, args: &[&str]| {
+        let mut command = Command::new("sh");
+        let script = "ulimit -c unlimited 2>/dev/null; exec \"$@\"";
+        command.args(["-c", script, "sh", program]).args(args).current_dir(folder.path());
+        command.env("REDQUORUM_NODES", cluster.urls().join(","));
+        command
+    };
+    let crash = with_dumps("sh", &["-c", "kill -ABRT $$"]).status().expect("a shell");
+    if !crash.core_dumped() {
+        return println!("skipped: this machine makes no dumps");
+    }
+    let args = ["--no-restart-delay", "run", "job", "--", "sleep", "60"];
+    let mut child = with_dumps(env!("CARGO_BIN_EXE_redquorum"), &args).spawn().expect("the tool runs");
+    eventually("it holds the lock", || cluster[0].exists("job"));
+
+    let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
+    nix::sys::signal::kill(pid, Signal::SIGABRT).expect("a signal");
+
+    let ended = child.wait().expect("it ends");
+    assert_eq!((ended.signal(), ended.core_dumped()), (Some(Signal::SIGABRT as i32), false));
+}
+
+/// A command that outlives the longest hold is stopped.
+#[test]
+fn the_longest_hold_stops_the_command() {
+    let cluster = Cluster::start(3);
+    let output = run_to_end(cli(
+        &cluster,
+        &[
+            "--json",
+            "run",
+            "--ttl",
+            "3s",
+            "--max-hold",
+            "4s",
+            "job",
+            "--",
+            "sh",
+            "-c",
+            "trap '' TERM; while :; do sleep 0.1; done",
+        ],
+    ));
+    assert_eq!(code(&output), 124, "{output:?}");
+    let left = event(&output, "gone")["validity_ms"].as_f64().expect("a number");
+    assert!(left > 0.0, "{output:?}");
+}
+
+/// Invariant: a time to wait also covers nodes that are down when the wait begins, and is over when it is over.
+#[test]
+fn a_wait_covers_nodes_that_are_down() {
+    let cluster = Cluster::start(3);
+    cluster.iter().for_each(Server::freeze);
+    let waiting = spawn(cli(&cluster, &["run", "--wait", "forever", "job", "--", "true"]));
+    // Longer than an attempt to connect may take.
+    std::thread::sleep(Duration::from_millis(2_500));
+    cluster.iter().for_each(Server::thaw);
+    let output = waiting.end();
+    assert_eq!(code(&output), 0, "{output:?}");
+    assert!(err(&output).contains("0 of 3 nodes answered"), "it says what it waits for: {output:?}");
+
+    cluster.iter().for_each(Server::freeze);
+    let began = Instant::now();
+    let output = run_to_end(cli(&cluster, &["run", "--wait", "2s", "job", "--", "true"]));
+    let took = began.elapsed();
+    cluster.iter().for_each(Server::thaw);
+    assert_eq!(code(&output), 69, "{output:?}");
+    let message = regex::Regex::new("gave up after [2-9]").expect("a pattern");
+    assert!(message.is_match(&err(&output)), "it tells the whole time: {output:?}");
+    assert!(took > Duration::from_millis(1_900) && took < Duration::from_secs(10), "{took:?}");
+}
+
+/// Invariant: the command runs for as long as it may, not less, whatever the TTL; and it is told which limit ended it.
+#[test]
+fn the_longest_hold_is_not_shortened_by_the_grace() {
+    let cluster = Cluster::start(3);
+    let began = Instant::now();
+    let output = run_to_end(cli(
+        &cluster,
+        &["run", "--ttl", "20s", "--max-hold", "1500ms", "job", "--", "sleep", "60"],
+    ));
+    let took = began.elapsed();
+    assert_eq!(code(&output), 124, "{output:?}");
+    assert!(took >= Duration::from_millis(1_500) && took < Duration::from_secs(10), "{took:?}");
+    assert!(err(&output).contains("--max-hold allows") && !err(&output).contains("lost"), "{output:?}");
+    assert!(cluster.iter().all(|server| !server.exists("job")), "it is released at once");
+}
+
+/// A held lock is one line. With -v it has the nodes, with -q there is the exit code alone.
+#[test]
+fn a_held_lock_is_reported_as_loudly_as_wanted() {
+    let cluster = Cluster::start(3);
+    for server in cluster.iter() {
+        server.command(&["SET", "job", "somebody"]);
+    }
+    let message = |flags: &[&str], expected: i32| {
+        let output =
+            run_to_end(cli(&cluster, &[&["run", "--wait", "0"], flags, &["job", "--", "true"]].concat()));
+        assert_eq!(code(&output), expected, "{output:?}");
+        err(&output)
+    };
+    let usual = message(&[], 75);
+    assert_eq!(usual, "redquorum: lock \"job\" is held by another: \"somebody\"\n");
+    assert_eq!(message(&["-q", "-E", "0"], 0), "");
+    let port = cluster[0].port().to_string();
+    assert!(message(&["-v"], 75).contains(&port) && !usual.contains(&port));
+}
+
+/// A key may be anything, also what looks like a flag; and one that is missing is told.
+#[test]
+fn a_key_may_begin_with_a_dash() {
+    let cluster = Cluster::start(1);
+    let run = |args: &[&str]| run_to_end(cli(&cluster, &[&["run"], args].concat()));
+    let output = run(&["--", "-key", "--", "sh", "-c", "echo $REDQUORUM_KEY $0 $1", "--", "-x"]);
+    assert_eq!((code(&output), out(&output).as_str()), (0, "-key -- -x\n"), "{output:?}");
+    assert_eq!(code(&run_to_end(cli(&cluster, &["status", "--free", "--", "-key"]))), 0);
+    for args in [&["--", "true"][..], &["--", "key", "--"], &["--", "key", "true", "--"]] {
+        let output = run(args);
+        assert!(
+            code(&output) == 64 && err(&output).contains("name of the lock is missing"),
+            "{args:?}: {output:?}"
+        );
+    }
+}
+
+/// Invariant: a request to stop for the tool alone stops the tool and its command, and no other process of its group.
+#[test]
+fn a_stop_for_the_tool_stops_no_other() {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    // The tool in a job with another process, under a shell that could let it go on.
+    let inner = cli(&cluster, &["run", "--ttl", "60s", "job", "--", "sleep", "60"]);
+    let script = "set -m; (sh -c 'while :; do date +%s%N > $0; sleep 0.01; done' $0/beat & exec \"$@\") & echo $! > $0/pid; \
+                  while [ -e $0/pid ]; do sleep 0.05; done";
+    let mut shell = std::process::Command::new("bash");
+    shell.args(["-c", script]).arg(scratch.dir()).arg(inner.get_program()).args(inner.get_args());
+    shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+    let shell = spawn(shell);
+    eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+    let pid = nix::unistd::Pid::from_raw(scratch.read("pid").trim().parse().expect("a number"));
+    let state = || {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next())
+    };
+
+    nix::sys::signal::kill(pid, Signal::SIGTSTP).expect("it is there");
+    eventually("the tool is stopped", || state() == Some('T'));
+    let before = scratch.read("beat");
+    eventually("the other one goes on", || scratch.read("beat") != before);
+
+    nix::sys::signal::kill(pid, Signal::SIGCONT).expect("it is there");
+    eventually("the tool goes on", || state() != Some('T'));
+    nix::sys::signal::killpg(pid, Signal::SIGTERM).expect("it is there");
+    std::fs::remove_file(scratch.path("pid")).expect("it is there");
+    let _ = shell.end();
+}
+
+/// Invariant: a TTL or grace that leaves no time is refused with the numbers that were given; all others work.
+#[test]
+fn short_times_are_refused_or_right() {
+    let cluster = Cluster::start(3);
+    for (flags, refused) in [
+        (&["--ttl", "60ms"][..], Some("60ms")),
+        (&["--ttl", "1s", "--grace", "700ms"], Some("700ms")),
+        (&["--ttl", "300ms"], None),
+        (&["--ttl", "1s", "--grace", "0"], None),
+    ] {
+        let run = || run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "sleep", "0.7"]].concat()));
+        match refused {
+            Some(number) => {
+                let output = run();
+                assert!(code(&output) == 64 && err(&output).contains(number), "{flags:?}: {output:?}")
+            }
+            // A busy machine may let the tool stand still for so short a time.
+            None => eventually(&format!("{flags:?} works"), || code(&run()) == 0),
+        }
+    }
+}
+
+/// Invariant: a call inside of a run's command is told at once if it would wait for itself: if that run holds the lock, or one around
+/// it. It gets another lock, and the same name on other nodes.
+#[test]
+fn a_run_does_not_wait_for_itself() {
+    let (cluster, others, scratch) = (Cluster::start(3), Cluster::start(1), Scratch::new());
+    let program = [env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay"];
+    let run =
+        |key: &'static str| [&program[..], &["run", "--pass-nodes", "--wait", "forever", key, "--"]].concat();
+    let nested = |inner: &[&str]| {
+        let began = Instant::now();
+        let output = run_to_end(cli(&cluster, &[&["run", "--pass-nodes", "job", "--"], inner].concat()));
+        assert!(began.elapsed() < Duration::from_secs(10), "{output:?}");
+        output
+    };
+    let parts = scratch.path("parts");
+    let acquire = ["acquire", "job", "--wait", "forever", "--parts", parts.to_str().expect("a path")];
+    for own in [
+        [run("job"), vec!["true"]].concat(),
+        [run("another"), run("job"), vec!["true"]].concat(),
+        [&program[..], &acquire].concat(),
+    ] {
+        let output = nested(&own);
+        assert!(code(&output) == 75 && err(&output).contains("wait for itself"), "{output:?}");
+    }
+    assert_eq!(code(&nested(&[run("another"), vec!["true"]].concat())), 0);
+    let other = others[0].url();
+    let elsewhere = [&program[..], &["--nodes", &other, "run", "job", "--", "true"]].concat();
+    assert_eq!(code(&nested(&elsewhere)), 0);
+}
+
+/// Invariant: a command that ran for too long has its whole grace: the lock is held meanwhile.
+#[test]
+fn the_grace_after_the_longest_hold_is_whole() {
+    let cluster = Cluster::start(3);
+    for (grace, expected) in [("0", 0.0), ("300ms", 300.0), ("500ms", 500.0), ("3s", 3_000.0)] {
+        let flags = ["--json", "run", "--ttl", "20s", "--max-hold", "50ms", "--grace", grace];
+        let output = run_to_end(cli(&cluster, &[&flags[..], &["job", "--", "sleep", "60"]].concat()));
+        assert_eq!(code(&output), 124, "{output:?}");
+        let stopping = event(&output, "stopping");
+        assert_eq!(stopping["kill_in_ms"].as_f64(), Some(expected), "--grace {grace}: {stopping}");
+    }
+}
+
+/// Waiting alone does not help if nodes are in trouble, too: they are named beside the restart delay.
+#[test]
+fn the_restart_delay_hides_no_node_in_trouble() {
+    let cluster = Cluster::start(3);
+    cluster[0].kill9();
+    let mut command = cli_without_nodes(&["run", "--ttl", "10m", "--wait", "0", "job", "--", "true"]);
+    command.env("REDQUORUM_NODES", cluster.urls().join(","));
+    let output = run_to_end(command);
+    let (message, port) = (err(&output), cluster[0].port().to_string());
+    assert!(code(&output) == 69 && message.contains("restart delay"), "{output:?}");
+    assert!(message.contains(&port) && message.contains("redquorum doctor"), "{output:?}");
+}
+
+/// A longer TTL helps against outages. It does not help if another client deletes or overwrites the key.
+#[test]
+fn what_to_do_after_a_loss_fits_its_cause() {
+    let cluster = Cluster::start(3);
+    for (spoil, expected) in [(&["SET", "job", "thief"][..], "prefix"), (&["DEL", "job"], "deleted")] {
+        let run = spawn(cli(&cluster, &["run", "--ttl", "3s", "job", "--", "sleep", "60"]));
+        eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+        cluster.iter().for_each(|server| drop(server.command(spoil)));
+        let output = run.end();
+        cluster.iter().for_each(|server| drop(server.command(&["DEL", "job"])));
+        assert_eq!(code(&output), 76, "{output:?}");
+        assert!(err(&output).contains(expected) && !err(&output).contains("--ttl"), "{spoil:?}: {output:?}");
+    }
+}
+
+/// Invariant: a command that runs as another user cannot be stopped. The tool says that it goes on, and leaves the lock to its TTL.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_command_of_another_user_keeps_its_lock() {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt as _;
+    use std::path::Path;
+    use std::process::Command;
+
+    const NOBODY: [&str; 4] = ["--reuid=65534", "--regid=65534", "--clear-groups", "--"];
+    const ROOT: [&str; 4] = ["--reuid=0", "--regid=0", "--clear-groups", "--"];
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    // As `sudo` does: a program with the rights of its owner, who is root.
+    let becomes_root = scratch.path("setpriv");
+    let program = becomes_root.to_str().expect("a path");
+    let may = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).is_ok();
+    let is_made = fs::copy("/usr/bin/setpriv", &becomes_root).is_ok()
+        && may(scratch.dir(), 0o755)
+        && may(&becomes_root, 0o4755);
+    let as_nobody = |words: &[&str]| {
+        let mut command = Command::new("/usr/bin/setpriv");
+        command.args(NOBODY).args(words);
+        command
+    };
+    let id = as_nobody(&[&[program][..], &ROOT, &["id", "-u"]].concat()).output();
+    let may_run = as_nobody(&[env!("CARGO_BIN_EXE_redquorum"), "--version"]).output();
+    if !is_made || id.is_ok_and(|id| out(&id).trim() != "0") || !may_run.is_ok_and(|run| run.status.success())
+    {
+        return println!(
+            "skipped: this needs root, setpriv, and a place from which every user may run programs"
+        );
+    }
+
+    let mut run = as_nobody(&[env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay", "run", "--ttl", "4s"]);
+    run.args(["--max-hold", "300ms", "--grace", "100ms", "job", "--", program])
+        .args(ROOT)
+        .args(["sleep", "3"]);
+    run.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+    let run = run_to_end(run);
+
+    assert!(code(&run) == 124 && err(&run).contains("could not be stopped, and goes on"), "{run:?}");
+    assert!(cluster.iter().all(|server| server.exists("job")), "the command still acts");
+    eventually("the TTL frees it", || cluster.iter().all(|server| !server.exists("job")));
+}
+
+/// On a terminal, Ctrl-C goes to the command, which has the terminal to itself, and gives it back.
+#[test]
+fn the_terminal_is_lent_to_the_command() {
+    let cluster = Cluster::start(3);
+    let script = "trap \"echo caught; exit 9\" INT; echo ready; read line; echo read $line; while :; do sleep 0.01; done";
+    let Some(terminal) = Terminal::open(cli(&cluster, &["run", "job", "--", "sh", "-c", script])) else {
+        println!("skipped: no tmux");
+        return;
+    };
+    terminal.shows("ready");
+    terminal.type_in("word");
+    terminal.type_in("Enter");
+    terminal.shows("read word");
+    terminal.type_in("C-c");
+    terminal.shows("ended 9");
+    assert!(terminal.screen().contains("caught"));
+}

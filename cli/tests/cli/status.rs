@@ -1,0 +1,225 @@
+//! `status` and `nodes`: what they show, to people and to machines.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use regex::Regex;
+use serde_json::Value;
+
+use crate::support::*;
+use harness::{Cluster, Server};
+
+#[track_caller]
+fn json(output: &std::process::Output) -> Value {
+    serde_json::from_str(&out(output)).unwrap_or_else(|error| panic!("{error}: {output:?}"))
+}
+
+/// A lock is free, then held with a holder and a remaining time; both are told, and --free tells by the code.
+#[test]
+fn status_tells_free_from_held() {
+    let cluster = Cluster::start(3);
+    let free = run_to_end(cli(&cluster, &["status", "--free", "job"]));
+    assert_eq!(code(&free), 0, "{free:?}");
+    assert!(out(&free).contains("free"), "{}", out(&free));
+
+    let holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
+    eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+    let waiter = spawn(cli(&cluster, &["run", "job", "--", "true"]));
+    eventually("it waits in the queue", || {
+        cluster.iter().any(|server| server.exists("{job}:redquorum:line"))
+    });
+
+    let held = run_to_end(cli(&cluster, &["--json", "status", "job"]));
+    assert_eq!(code(&held), 0);
+    let value = json(&held);
+    assert_eq!((&value["held"], &value["waiting"]), (&true.into(), &1.into()), "{value}");
+    let left = value["remaining_ms"].as_f64().expect("a number");
+    assert!(left > 1_000.0 && left <= 10_000.0, "{value}");
+    assert_eq!(value["nodes"].as_array().map(Vec::len), Some(3));
+    assert_eq!(code(&run_to_end(cli(&cluster, &["status", "--free", "job"]))), 75);
+    let shown = out(&run_to_end(cli(&cluster, &["status", "job"])));
+    assert!(shown.contains("held by") && shown.contains("1 waiting"), "{shown}");
+
+    holder.signal(nix::sys::signal::Signal::SIGTERM);
+    assert_eq!(code(&waiter.end()), 0);
+}
+
+/// Invariant: a node that refuses locks is told, also beside clients that run. They are not waited for.
+#[test]
+fn a_refusal_shows_beside_running_clients() {
+    let (cluster, is_over) = (Cluster::start(3), AtomicBool::new(false));
+    let _holder = spawn(cli(&cluster, &["run", "--ttl", "2s", "job", "--", "sleep", "60"]));
+    let list = "redquorum:lists";
+    eventually("a client has written down its nodes", || cluster.iter().all(|server| server.exists(list)));
+    cluster[0].command(&["CONFIG", "SET", "maxmemory", "1mb"]);
+    // A service that goes on to take locks says again and again which nodes it has.
+    let renew = |server: &Server| {
+        let renewed = "local now = redis.call('TIME') for _, entry in ipairs(redis.call('ZRANGE', KEYS[1], 0, -1)) do \
+                       redis.call('ZADD', KEYS[1], now[1] * 1000000 + now[2], entry) end";
+        server.command(&["EVAL", renewed, "1", list]);
+    };
+    let began = Instant::now();
+    let shown = thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                cluster.iter().skip(1).for_each(renew);
+                thread::sleep(Duration::from_millis(200));
+            }
+        });
+        let shown = run_to_end(cli(&cluster, &["nodes"]));
+        is_over.store(true, Ordering::Relaxed);
+        out(&shown)
+    });
+
+    assert_eq!(shown.matches("OOM").count(), 1, "{shown}");
+    assert!(began.elapsed() < Duration::from_secs(5), "after {:?}", began.elapsed());
+}
+
+/// Invariant: a lock is called free or held only if a majority of the nodes says so whose word counts. Else it is not known, with null
+/// and a code of its own.
+#[test]
+fn free_is_said_only_if_it_is_known() {
+    let cluster = Cluster::start(5);
+    let asked = |flags: &[&str]| {
+        let output = run_to_end(cli(&cluster, &[flags, &["--json", "status", "--free", "job"]].concat()));
+        (code(&output), json(&output))
+    };
+    let assert_is = |state: &str, held: Value, expected: i32| {
+        let (code, value) = asked(&[]);
+        assert_eq!((&value["state"], &value["held"], code), (&state.into(), &held, expected), "{value:#}");
+    };
+    assert_is("free", false.into(), 0);
+    // Two for each, as when two clients ask at once.
+    let put = |node: usize, holder: &str| drop(cluster[node].command(&["SET", "job", holder]));
+    [(0, "one"), (1, "one"), (2, "other"), (3, "other")]
+        .into_iter()
+        .for_each(|(node, holder)| put(node, holder));
+    assert_is("unknown", Value::Null, 69);
+    put(4, "one");
+    assert_is("held", true.into(), 75);
+    // The one that is away may have been the third.
+    cluster[4].kill9();
+    assert_is("unknown", Value::Null, 69);
+    cluster.iter().take(4).for_each(|server| drop(server.command(&["DEL", "job"])));
+    assert_is("free", false.into(), 0);
+    cluster[0].kill9();
+    cluster[1].kill9();
+    assert_is("unknown", Value::Null, 69);
+
+    // Nodes that may have forgotten the lock are no proof that it is free.
+    let young = Cluster::start(3);
+    let mut command = cli_without_nodes(&["--json", "status", "--free", "job"]);
+    command.env("REDQUORUM_NODES", young.urls().join(","));
+    let output = run_to_end(command);
+    assert_eq!((code(&output), &json(&output)["held"]), (69, &Value::Null), "{output:?}");
+}
+
+/// A key that never expires is told as such, on a majority and on one node alone, with the command that frees it.
+#[test]
+fn a_key_without_an_end_is_reported_with_its_remedy() {
+    let cluster = Cluster::start(3);
+    let scratch = Scratch::new();
+    for nodes in [3, 1] {
+        let key = "it's *mine*\u{7}";
+        cluster.iter().take(nodes).for_each(|server| drop(server.command(&["SET", key, "somebody"])));
+        let shown = out(&run_to_end(cli(&cluster, &["status", key])));
+        assert!(shown.contains("never expires") && !shown.contains('\u{7}'), "{shown}");
+        let commands: Vec<_> = shown.lines().filter(|line| line.trim().starts_with("redis-cli")).collect();
+        assert_eq!(commands.len(), nodes, "{shown}");
+        std::fs::write(scratch.path("mend"), commands.join("\n")).expect("a file");
+        let deleted = || {
+            let mut shell = std::process::Command::new("sh");
+            shell.arg(scratch.path("mend"));
+            out(&run_to_end(shell)).lines().filter(|line| *line == "1").count()
+        };
+        assert_eq!(deleted(), nodes);
+        // Pasted again, the same commands leave the lock of the next holder alone.
+        let next = |server: &Server| drop(server.command(&["SET", key, "next", "PX", "60000"]));
+        cluster.iter().take(nodes).for_each(next);
+        assert_eq!(deleted(), 0);
+        cluster.iter().for_each(|server| drop(server.command(&["DEL", key])));
+        assert!(out(&run_to_end(cli(&cluster, &["status", key]))).contains("free"));
+    }
+}
+
+/// An application's data under a lock's name is no lock, and no command deletes it.
+#[test]
+fn data_that_is_no_lock_is_not_deleted() {
+    let cluster = Cluster::start(3);
+    cluster.iter().for_each(|server| drop(server.command(&["LPUSH", "job", "work"])));
+    let shown = out(&run_to_end(cli(&cluster, &["status", "job"])));
+    assert!(shown.contains("data that is no lock") && !shown.contains("redis-cli"), "{shown}");
+}
+
+/// One server under two addresses has one vote: that is shown, with the restart delay and without. It has an exit code if the
+/// rest is no quorum.
+#[test]
+fn one_server_twice_is_shown() {
+    let cluster = Cluster::start(2);
+    let twice = vec![cluster[0].url(), format!("redis://localhost:{}", cluster[0].port())];
+    let three = [twice.clone(), vec![cluster[1].url()]].concat();
+    for guard in [&["--no-restart-delay"][..], &[]] {
+        for (urls, enough) in [(&three, !guard.is_empty()), (&twice, false)] {
+            let call = |args: &[&str]| {
+                let mut command = cli_without_nodes(guard);
+                command.args(args).env("REDQUORUM_NODES", urls.join(","));
+                run_to_end(command)
+            };
+            let shown = call(&["nodes"]);
+            let text = out(&shown).split_whitespace().collect::<Vec<_>>().join(" ");
+            assert!(text.contains("none: same server"), "{text}");
+            assert_eq!(code(&shown), if enough { 0 } else { 69 }, "{shown:?}");
+            let refused = "n2 is the same server as n1";
+            assert!(err(&shown).contains(refused), "{}", err(&shown));
+            let value = json(&call(&["--json", "nodes"]));
+            assert_eq!(value["nodes"][1]["vote"], "same_server", "{value:#}");
+        }
+    }
+}
+
+/// Servers tell for how many whole seconds they have been up, and no more is shown.
+#[test]
+fn uptimes_are_whole_seconds() {
+    let cluster = Cluster::start(1);
+    let shown = out(&run_to_end(cli(&cluster, &["nodes"])));
+    let row = Regex::new(r"(?m)^n1 .* [0-9]+ s +[0-9.]+ (µs|ms)$").expect("a pattern");
+    assert!(row.is_match(&shown), "{shown}");
+}
+
+/// Nodes that are away are shown with the others. Without a quorum there is an exit code.
+#[test]
+fn nodes_that_are_away_are_shown() {
+    let cluster = Cluster::start(3);
+    let well = run_to_end(cli(&cluster, &["--json", "nodes"]));
+    assert_eq!(code(&well), 0, "{well:?}");
+    let value = json(&well);
+    for node in value["nodes"].as_array().expect("nodes") {
+        assert_eq!(
+            (&node["state"], &node["vote"], &node["role"]),
+            (&"up".into(), &"counts".into(), &"primary".into())
+        );
+        assert!(node["round_trip_ms"].as_f64().is_some_and(|time| time > 0.0), "{node}");
+    }
+
+    cluster[2].kill9();
+    let one_less = run_to_end(cli(&cluster, &["nodes"]));
+    assert_eq!(code(&one_less), 0);
+    let shown = out(&one_less);
+    assert!(shown.contains("down") && shown.contains("counts"), "{shown}");
+    assert!(shown.lines().any(|line| line == "n3  Connection refused"), "why it is down: {shown}");
+    cluster[1].kill9();
+    let few = run_to_end(cli(&cluster, &["--json", "nodes"]));
+    assert_eq!(code(&few), 69);
+    assert_eq!(json(&few)["voting"], 1);
+    let failure: Value = serde_json::from_str(&err(&few)).expect("an error for machines");
+    assert_eq!((&failure["error"], &failure["code"]), (&"no_quorum".into(), &69.into()));
+    assert_eq!(code(&run_to_end(cli(&cluster, &["status", "job"]))), 69);
+}
+
+/// An address of IPv6 is shown as it is written in a URL: else its port looks like a part of it.
+#[test]
+fn addresses_of_ipv6_have_their_brackets() {
+    let output = run_to_end(cli_without_nodes(&["nodes", "--nodes", "redis://[::1]:1"]));
+    assert!(out(&output).contains(" [::1]:1 "), "{output:?}");
+}
