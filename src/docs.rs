@@ -1,42 +1,45 @@
-//! The longer documents, as they are in the repository under `docs/`. These modules exist only in this documentation,
-//! and have nothing to call.
+//! The manual, from `docs/` in the repository. Start with the [guide].
 //!
-//! | to | read |
-//! | --- | --- |
-//! | use it | [recipes], [testing_your_service], [migrating], [limits], [waiting], [fencing], [cli] |
-//! | operate it | [operations], [security], [cli], [benchmarks] |
-//! | review it | [safety], [security], [limits], [design], [testing], [track_record] |
-//! | change it | [design], [testing], [changelog] |
-//!
-//! The front page is `README.md` in the repository. `RedlockBuilder` has the table of all defaults. Diagrams are shown
-//! as their source text.
+//! These modules exist only in the documentation. Diagrams appear as their source text.
 
-// The documents link to each other by file name, for readers of the repository. Each has a list of these links at its end. In
-// Markdown the first definition of a link counts. So the definitions here, put before a document, make the same links lead to
-// the modules. Rewriting the text instead would need a build script.
+// Pages link to each other by reference labels that resolve to file names. The first definition of a label wins in
+// Markdown, so these definitions redirect the links to modules without a build script.
 macro_rules! document {
     ($(#[doc = $summary:literal] $name:ident $file:literal)*) => {$(
         #[doc = $summary]
         ///
         /// [benchmarks.md]: crate::docs::benchmarks
+        /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
         /// [cli.md]: crate::docs::cli
+        /// [cli.md#bench]: crate::docs::cli#bench
+        /// [defaults.md]: crate::docs::defaults
         /// [design.md]: crate::docs::design
+        /// [design.md#2-rules]: crate::docs::design#2-rules
+        /// [design.md#detecting-data-loss]: crate::docs::design#detecting-data-loss
         /// [fencing.md]: crate::docs::fencing
+        /// [fencing.md#algorithm]: crate::docs::fencing#algorithm
         /// [fencing.md#exactly-once]: crate::docs::fencing#exactly-once
-        /// [limits.md]: crate::docs::limits
+        /// [fencing.md#implausible-counters]: crate::docs::fencing#implausible-counters
+        /// [fencing.md#the-guarantee]: crate::docs::fencing#the-guarantee
+        /// [guide.md]: crate::docs::guide
+        /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
         /// [migrating.md]: crate::docs::migrating
         /// [operations.md]: crate::docs::operations
         /// [operations.md#access]: crate::docs::operations#access
+        /// [operations.md#alerts]: crate::docs::operations#alerts
         /// [operations.md#change-the-nodes]: crate::docs::operations#change-the-nodes
-        /// [operations.md#a-client-that-is-left-behind]: crate::docs::operations#a-client-that-is-left-behind
+        /// [operations.md#keys]: crate::docs::operations#keys
         /// [operations.md#restarts]: crate::docs::operations#restarts
-        /// [recipes.md]: crate::docs::recipes
+        /// [operations.md#server-settings]: crate::docs::operations#server-settings
+        /// [operations.md#without-scripts]: crate::docs::operations#without-scripts
         /// [safety.md]: crate::docs::safety
+        /// [safety.md#assumptions]: crate::docs::safety#assumptions
+        /// [safety.md#cancellation]: crate::docs::safety#cancellation
+        /// [safety.md#data-loss-on-a-node]: crate::docs::safety#data-loss-on-a-node
+        /// [safety.md#transferring-a-lock]: crate::docs::safety#transferring-a-lock
+        /// [safety.md#undetected-cases]: crate::docs::safety#undetected-cases
         /// [security.md]: crate::docs::security
         /// [testing.md]: crate::docs::testing
-        /// [testing-your-service.md]: crate::docs::testing_your_service
-        /// [track-record.md]: crate::docs::track_record
-        /// [waiting.md]: crate::docs::waiting
         ///
         #[doc = include_str!($file)]
         pub mod $name {}
@@ -44,34 +47,28 @@ macro_rules! document {
 }
 
 document! {
-    /// The cost of a lock, compared with the bare `redis` crate and with other clients.
+    /// Measurements and their method.
     benchmarks "../docs/benchmarks.md"
-    /// What changed, version by version.
+    /// Changes and upgrade steps.
     changelog "../CHANGELOG.md"
-    /// The command line tool.
+    /// The command line.
     cli "../docs/cli.md"
-    /// How it is built, and why.
+    /// Settings and fixed limits.
+    defaults "../docs/defaults.md"
+    /// Layers, rules and wire format.
     design "../docs/design.md"
-    /// Fencing tokens, and what a resource has to do with them.
+    /// Using fencing tokens, and why they rise.
     fencing "../docs/fencing.md"
-    /// What this lock does not do, and the criticism of its pattern.
-    limits "../docs/limits.md"
-    /// From another client to this one.
+    /// Requests, waiting, errors, recipes, and testing your service.
+    guide "../docs/guide.md"
+    /// Comparison and coexistence with other clients.
     migrating "../docs/migrating.md"
-    /// How to run the nodes: settings, restarts, access rules, metrics, alerts.
+    /// Server settings, restarts, reconfiguration, ACLs and metrics.
     operations "../docs/operations.md"
-    /// Short answers to questions that come up with locks.
-    recipes "../docs/recipes.md"
-    /// What holds under which assumption, and which test shows it.
+    /// The guarantee, its assumptions and the undetected cases.
     safety "../docs/safety.md"
-    /// Who can do what to a lock, to the client and to other data, and how to harden an installation.
+    /// Trust model, hardening and TLS.
     security "../docs/security.md"
-    /// How it is tested.
+    /// How the project is tested.
     testing "../docs/testing.md"
-    /// How to test code that uses locks, without servers.
-    testing_your_service "../docs/testing-your-service.md"
-    /// Every fault that was found in the protocol, and what shows it again.
-    track_record "../docs/track-record.md"
-    /// Waiting in the queue.
-    waiting "../docs/waiting.md"
 }

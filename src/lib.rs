@@ -17,84 +17,56 @@
 //!
 //! # What a held lock means
 //!
-//! Until `LockGuard::remaining` is zero, no other client of the same nodes acquires the lock. This needs two things.
-//! The clients must notice every node that loses a key early, and the speeds of clocks must differ by less than the
-//! drift allowance. A lock does **not** promise that
+//! Until `LockGuard::remaining` is zero, no other client of the same nodes holds the lock, under
+//! [assumptions](docs::safety) about clocks and data loss.
 //!
-//! - **your code stops when its lock ends.** A process that was paused goes on after its lock has ended. Check
-//!   `LockGuard::is_valid` before each step that matters, or wait for `LockGuard::lost` beside the work. If two holders
-//!   at once would do harm, let the resource (your database, for example) refuse the late one by its fencing token
-//!   (`LockRequest::fenced`);
-//! - **the client notices every loss of data.** If a node restarts empty, it does not vote for the longest TTL
-//!   (`RedlockBuilder::restart_delay`). [The page on safety](docs::safety) lists the losses that the client cannot
-//!   notice;
-//! - **waiters always get the lock in order.** A new client may get it in the round trip between a release and the next
-//!   waiter's claim.
+//! - **A lock cannot stop your code.** A paused process resumes after its lock has expired. Watch `LockGuard::lost`, and
+//!   if a late write would do harm, let the resource check a [fencing token](docs::fencing).
+//! - **Restarted nodes do not vote immediately.** A node that may have lost data waits for the longest TTL
+//!   (`RedlockBuilder::restart_delay`). [Some losses](docs::safety#undetected-cases) cannot be detected.
+//! - **Waiting is FIFO, with [exceptions](docs::guide#waiting).** A newcomer can win during a hand-over.
 //!
 //! # How it works
 //!
-//! 1. The client makes an owner, 128 random bits, and reads the clock. It sends `SET key owner NX PX ttl` to every node
-//!    at once.
-//! 2. The client holds the lock when a majority has granted it. The validity is the TTL, minus the time since step 1,
-//!    minus the drift allowance. If too many nodes refuse or fail, the attempt ends at once.
-//! 3. An extension gives the key another TTL on nodes that still have it with this owner. It, too, needs a majority.
-//! 4. One task of the client extends all locks that are kept alive.
-//! 5. A release deletes the key, if it still has this owner, on every node that may have set it. After a failed
-//!    attempt, the client does the same.
-//! 6. If a deletion gets no usable answer, the client repeats it in the background until the node answers or the key
-//!    expires.
+//! 1. The client reads its clock and sends `SET key owner NX PX ttl` to all nodes, with a random owner.
+//! 2. It holds the lock once a majority grants it, for the TTL minus the elapsed time and a drift allowance.
+//! 3. An extension renews the TTL where the key still has this owner, and also needs a majority.
+//! 4. A release or a failed attempt deletes the key wherever it has this owner.
+//! 5. Unanswered deletions are retried in the background until the node replies or the key expires.
 //!
 //! # Choosing a TTL
 //!
-//! With a short TTL, other clients wait less after a holder has crashed. With a long TTL, a slow holder loses its lock
-//! less often.
+//! A short TTL frees a crashed holder's lock sooner; a long one tolerates longer pauses.
 //!
-//! | TTL | drift allowance | longest validity | reply timeout | shortest validity of a new lock |
-//! | --- | --- | --- | --- | --- |
-//! | 100 ms | 3 ms | 97 ms | 10 ms | 10 ms |
-//! | 1 s | 12 ms | 988 ms | 20 ms | 100 ms |
-//! | 10 s (default) | 102 ms | 9.898 s | 200 ms | 1 s |
-//! | 60 s | 602 ms | 59.398 s | 500 ms | 6 s |
+//! | TTL | Drift allowance | Maximum validity | Minimum validity |
+//! | --- | --- | --- | --- |
+//! | 100 ms | 3 ms | 97 ms | 10 ms |
+//! | 1 s | 12 ms | 988 ms | 100 ms |
+//! | 10 s (default) | 102 ms | 9.898 s | 1 s |
+//! | 60 s | 602 ms | 59.398 s | 6 s |
 //!
-//! Use ten times the longest normal duration of the work, and at least fifty round trips. If the duration is unknown,
-//! use some seconds and keep the lock alive (`LockRequest::keep_alive`, `Redlock::with_lock`). The client then extends
-//! it after each third of the TTL, and repeats a failed extension some twenty times before the lock is lost. A request
-//! may use a shorter TTL than the client's. For a longer one, raise `RedlockBuilder::max_ttl`.
+//! For work of unknown length, keep the default and renew the lock with `Redlock::with_lock` or
+//! `LockRequest::keep_alive`. A TTL above the client's needs `RedlockBuilder::max_ttl`.
 //!
 //! # Cancellation and shutdown
 //!
-//! You may drop every future at any `await`. If you drop an acquire, the client deletes its keys. If you drop a
-//! release, the client goes on with it. You may drop a guard anywhere, even on a plain thread or while unwinding: the
-//! client releases the lock in the background. If the runtime has ended, the TTL frees the lock. Threads and spawned
-//! tasks do not stop with the future that started them, so they have to check the lock themselves.
+//! Any future may be dropped at any `await`, and a guard on any thread: the client cleans up in the background. Call
+//! `Redlock::close` before the runtime ends, or remaining keys are left to their TTL.
 //!
-//! Call `Redlock::close` when your service ends. It ends all waits, waits until held locks are released and their keys
-//! deleted, and closes the connections.
+//! A `tracing` subscriber or metrics recorder that panics in a background task closes the client.
 //!
 //! # Features
 //!
-//! | feature | when |
+//! | Feature | Enables |
 //! | --- | --- |
-//! | `runtime` (default) | always: it is the client |
-//! | `blocking` | for code without async: the same interface for threads and scripts |
-//! | `tls` | for `rediss://` addresses: rustls, with the root certificates of the platform |
-//! | `serde` | to send a held lock to another process, as `LockParts` |
-//! | `metrics` | to count and measure through the `metrics` crate |
-//! | `testing` | in the tests of your own code: nodes in memory that fail on command |
+//! | `runtime` (default) | The client |
+//! | `blocking` | The same API without async |
+//! | `tls` | `rediss://` addresses, through rustls |
+//! | `serde` | Serializing `LockParts`, to pass a lock to another process |
+//! | `metrics` | Reporting through the `metrics` crate |
+//! | `testing` | In-memory nodes with fault injection |
 //!
-//! # Longer documents
-//!
-//! They are in [`docs`], and in the repository under `docs/`:
-//!
-//! - to use it: [recipes](docs::recipes), [from another client](docs::migrating), [what it does not do](docs::limits),
-//!   [waiting in the queue](docs::waiting), [fencing tokens](docs::fencing), [tests of your own
-//!   service](docs::testing_your_service), [the command line tool](docs::cli);
-//! - to operate it: [nodes, restarts, access rules, metrics](docs::operations), [security](docs::security), [what it
-//!   costs](docs::benchmarks);
-//! - to review it: [what holds under which assumption](docs::safety), [how it is built, and why](docs::design), [how it
-//!   is tested](docs::testing).
-//!
-//! `RedlockBuilder` has the table of all defaults.
+//! The manual is in [`docs`]; start with the [guide](docs::guide).
 
 #[cfg(feature = "blocking")]
 pub mod blocking;
@@ -136,22 +108,23 @@ pub use protocol::message::Key;
 #[cfg(feature = "runtime")]
 pub use runtime::loss::Lost;
 
-/// The examples of the README are tests.
+/// Runs the manual's code blocks as doctests.
 #[cfg(all(doctest, feature = "runtime"))]
-#[doc = include_str!("../README.md")]
-struct Readme;
+mod manual {
+    #[doc = include_str!("../README.md")]
+    struct Readme;
 
-/// So are those of the page on other clients.
-#[cfg(all(doctest, feature = "runtime"))]
-#[doc = include_str!("../docs/migrating.md")]
-struct Migrating;
+    #[doc = include_str!("../docs/fencing.md")]
+    struct Fencing;
 
-/// And those of the recipes.
-#[cfg(all(doctest, feature = "testing", feature = "tls"))]
-#[doc = include_str!("../docs/recipes.md")]
-struct Recipes;
+    #[cfg(feature = "testing")]
+    #[doc = include_str!("../docs/guide.md")]
+    struct Guide;
 
-/// And those of the guide to testing.
-#[cfg(all(doctest, feature = "testing"))]
-#[doc = include_str!("../docs/testing-your-service.md")]
-struct TestingYourService;
+    #[doc = include_str!("../docs/migrating.md")]
+    struct Migrating;
+
+    #[cfg(feature = "tls")]
+    #[doc = include_str!("../docs/security.md")]
+    struct Security;
+}

@@ -216,7 +216,7 @@ impl RedlockBuilder {
     ///
     /// Use it if the client may create no keys except those of its locks. All clients of a lock should use the same
     /// setting. If they do not, locks are still correct, but slower and less fair. See
-    /// [`docs::waiting`](crate::docs::waiting).
+    /// [the guide](crate::docs::guide#waiting).
     pub fn without_wait_queue(mut self) -> Self {
         self.config.in_queue = false;
         self
@@ -240,18 +240,19 @@ impl RedlockBuilder {
         self
     }
 
-    /// The time for which a node does not vote after it may have forgotten a lock. It must be the longest TTL that
-    /// *any* client uses on these nodes, under any prefix. This client refuses longer TTLs. Default: the client's
-    /// longest TTL.
+    /// The time for which a node does not vote after it may have forgotten a lock. It must cover the longest TTL
+    /// that *anyone* uses for the names that this client locks; services with disjoint names need no agreement. This
+    /// client refuses longer TTLs. Default: the client's longest TTL.
     ///
     /// A node may have forgotten a lock after a restart without durable writes, a flush, a promotion, or a change of
-    /// its clock. During the delay, plus drift and 2 ms, its grants do not count when a client acquires a lock. They
-    /// still count when a client extends one. See [`docs::operations`](crate::docs::operations#restarts).
+    /// its clock. During the delay, plus drift and 2 ms, its grants do not count when a client acquires a lock. It
+    /// still confirms extensions of locks that it never lost.
+    /// See [`docs::operations`](crate::docs::operations#restarts).
     ///
     /// ```
     /// # use std::time::Duration;
     /// # use redquorum::Redlock;
-    /// // Another service takes locks of up to a minute on these nodes.
+    /// // Another service locks the same names for up to a minute.
     /// let builder = Redlock::builder().ttl(Duration::from_secs(5)).restart_delay(Duration::from_secs(60));
     /// ```
     pub fn restart_delay(mut self, longest_ttl: Duration) -> Self {

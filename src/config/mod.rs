@@ -88,7 +88,7 @@ impl KeepAlive {
     }
 }
 
-/// The restart delay: the longest TTL that any client uses on the nodes.
+/// The restart delay: the longest TTL that anyone uses for the names that this client locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Delay {
     /// The client's own longest TTL.

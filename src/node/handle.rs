@@ -3,6 +3,9 @@
 //! The admission is shared by all callers and knows three things: whether there is a connection (and which), whether the
 //! node is suspect, and how many calls are inside. It decides "not sent" without waiting for anything. The inbox is the
 //! other side of the admission, held by the node's task alone.
+//!
+//! Calls pass through that task so that they outlive a cancelled caller and can be pipelined. Writing to the connection
+//! directly would need a lock, and lowers throughput under load.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};

@@ -164,7 +164,7 @@ impl Shared {
                 ?remaining,
                 delay = ?delay.least(),
                 "a lock lives longer than the restart delay of this client: set restart_delay to the longest TTL that any \
-                 client uses on these nodes, or a node that restarts may give the lock to a second holder"
+                 client uses for this name, or a node that restarts may give the lock to a second holder"
             );
         }
     }

@@ -20,7 +20,7 @@
 //! # }
 //! ```
 //!
-//! [Testing your own service](crate::docs::testing_your_service) is the guide: faults, paused time, suspended machines.
+//! [The guide](crate::docs::guide#testing-your-service) covers faults and paused time.
 //! As a template, `tests/memory/users_service.rs` in the repository has a small service with all its tests.
 
 use std::fmt;

@@ -197,8 +197,7 @@ fn targets_exist() {
 fn files_exist() {
     let named =
         found(r"`((?:src|cli|tests|docs|benches|examples|scripts|\.ci)/[^`\s*]*)`", |page| page.text.clone());
-    // The sources of clients in other languages are an exception.
-    all(named, |file| file.ends_with(".ts") || top().join(file).exists());
+    all(named, |file| top().join(file).exists());
 }
 
 /// Every program of tests, example, package and feature that a command names is there.
@@ -233,7 +232,7 @@ fn tests_exist() {
         .flat_map(|text| word.find_iter(&text).map(|word| word.as_str().to_owned()).collect::<Vec<_>>())
         .collect();
     let mut named = found(r"(?:^|[^a-zA-Z0-9_.:])([a-z][a-z0-9]*(?:_[a-z0-9]+){2,})\b", Page::prose);
-    // This page names the functions of other clients.
-    named.retain(|(path, _)| !path.ends_with("migrating.md"));
+    // These pages name identifiers of other clients and of earlier releases.
+    named.retain(|(path, _)| !path.ends_with("migrating.md") && !path.ends_with("CHANGELOG.md"));
     all(named, |name| known.contains(name));
 }

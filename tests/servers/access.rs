@@ -634,9 +634,8 @@ fn is_documented(right: &str, lost: &BTreeSet<&str>) -> bool {
     let text = include_str!("../../docs/operations.md").replace("\\|", "/");
     let right = format!("`{}`", right.replace('|', "/"));
     let of_line = ["`z", "`h"].iter().any(|start| right.starts_with(start));
-    let (_, table) = text.split_once("| without | what is lost |").expect("the table");
-    let rows = table.lines().filter_map(|line| line.strip_prefix("| ")?.split_once(" | "));
-    let rows = rows.take_while(|(left, _)| !left.starts_with("what"));
+    let (_, table) = text.split_once("| Without | What is lost |").expect("the table");
+    let rows = table.lines().skip(1).map_while(|line| line.strip_prefix("| ")?.split_once(" | "));
     let mentioned = |(left, _): &(&str, &str)| {
         left.contains(&right) || (of_line && left.contains("sorted sets and hashes"))
     };
@@ -650,14 +649,14 @@ fn is_documented(right: &str, lost: &BTreeSet<&str>) -> bool {
     }
     let each = [
         ("fenced", fenced.contains(&right)),
-        ("line", told("the line")),
-        ("woken", told("wake-ups") || told("the line")),
-        ("run", told("the run")),
-        ("fsync", told("the run") || told("writes before it answers")),
-        ("marker", told("the date of its memory")),
-        ("named", told("nothing but convenience")),
+        ("line", told("The queue")),
+        ("woken", told("Wake-ups") || told("The queue")),
+        ("run", told("The run ID")),
+        ("fsync", told("The run ID") || told("durable nodes")),
+        ("marker", told("The marker")),
+        ("named", told("Diagnostics only")),
         ("told", told("a flush is")),
-        ("beat", told("an older state")),
+        ("beat", told("a rollback")),
     ];
     // The client has to report some missing rights although this test cannot show what is lost. The right to the database is
     // an exception: the text tells of it.

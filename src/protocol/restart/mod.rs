@@ -41,7 +41,7 @@ pub struct RestartDelay {
 }
 
 impl RestartDelay {
-    /// `delay` is the longest TTL that any client uses on these nodes.
+    /// `delay` is the longest TTL that anyone uses for the names that this client locks.
     pub fn new(delay: Ttl, drift: Drift) -> Self {
         Self { least: delay.duration().saturating_add(drift.allowance(delay)), drift }
     }

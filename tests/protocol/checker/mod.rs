@@ -4,7 +4,7 @@
 //! happen next, in each situation, the nearest situations first. What holds then, holds in all of the scope; and the
 //! history that breaks a law is a shortest one.
 //!
-//! `docs/testing.md` says what the scopes cover, and how to read a story.
+//! `docs/testing.md` says how to run it and what the scopes leave out.
 
 mod calm;
 mod client;

@@ -338,7 +338,7 @@ pub fn all_debts_end(world: &World) -> Finding {
     require(debts == 0, || format!("{debts} debts are open for ever"))
 }
 
-/// Rule 4 and section 9: when all leases and debts have ended, a node has a key of ours only if the debt was left to the
+/// Rule 4: when all leases and debts have ended, a node has a key of ours only if the debt was left to the
 /// TTL. Once the TTL has passed, no node has one.
 pub fn no_leftovers(world: &mut World, ttl_has_passed: bool) -> Finding {
     for (index, node) in world.nodes.iter_mut().enumerate() {

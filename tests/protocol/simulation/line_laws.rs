@@ -1,5 +1,5 @@
 //! The laws of waiting in the queue, each with a checker. Like those of `laws.rs` they look at what really happened. The
-//! queue is only advice, so mutual exclusion does not depend on these laws. `docs/waiting.md` has the promises.
+//! queue is only advice, so mutual exclusion does not depend on these laws. `docs/guide.md` has the promises.
 //!
 //! Some are checked only in *calm* histories: no message is lost, no client stands still, none polls.
 

@@ -6,6 +6,15 @@
 //!
 //! - `REDQUORUM_SEEDS`: the number of seeds of the ordinary run. `REDQUORUM_FROM`: the first of them.
 //! - `REDQUORUM_SEED`: replays this one seed with its trace, with `REDQUORUM_BROKEN` under that switch.
+//!
+//! The model must respect these points, or it reports violations that the protocol does not have:
+//!
+//! - A resumed node executes buffered commands before those still in flight on the same connection.
+//! - A cleanup's deadline is judged by the send that took effect, not by the last one.
+//! - An owner is not settled while one of its queue polls is in flight.
+//! - A node that reserves its key for the same waiter twice has given one vote.
+//! - A node between the two commands of a fenced set has not closed that connection.
+//! - No client can notice a foreign delete between those two commands.
 
 pub mod broken;
 mod client;
