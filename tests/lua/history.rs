@@ -19,6 +19,8 @@ use redquorum::protocol::validity::Ttl;
 use redquorum::protocol::wait_queue::rank::MOST_QUEUED;
 use redquorum::testing::script_command;
 
+mod legacy;
+
 use crate::lives::{BLIND, Nature, natures};
 use crate::rights::{DENIED, DENIED_ERROR, Denied};
 
@@ -213,6 +215,11 @@ pub fn draw(seed: u64, compares: bool) -> History {
         (Theme::Line, 1) => drawn.meets_the_dead(by_release),
         (Theme::Line, _) => drawn.wakes_nobody(by_release),
         (Theme::Fencing, _) => drawn.lengthens_a_counter(),
+    }
+    match theme {
+        Theme::Line => drawn.serves_a_legacy_waiter(by_release),
+        Theme::Fencing => drawn.meets_a_legacy_counter(),
+        Theme::Lives => {}
     }
     drawn.history
 }

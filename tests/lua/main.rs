@@ -14,6 +14,7 @@ mod crowd;
 mod equivalent;
 mod history;
 mod lives;
+mod lua54;
 mod rights;
 
 use std::collections::BTreeSet;

@@ -6,14 +6,13 @@
 -- Answers the counter if done, 0 if the counter is at its end or not a counter, or { found value, remaining ms } like
 -- claim.lua.
 local call, owner = redis.call, ARGV[1]
-local stored = redis.pcall('ZSCORE', KEYS[2], 'n')
-if type(stored) == 'table' then
+local number = read_counter(KEYS[2])
+if type(number) == 'table' then
     -- A key of another type is not a counter. A key that may not be read is an error.
-    if string.find(stored.err, 'WRONGTYPE') then return 0 end
-    return stored
+    if string.find(number.err, 'WRONGTYPE') then return 0 end
+    return number
 end
-local number = tonumber(stored or 0)
-local next = ARGV[5] and math.max(number, ARGV[5]) or math.max(number + 1, ARGV[4])
+local next = ARGV[5] and math.max(number, tonumber(ARGV[5])) or math.max(number + 1, tonumber(ARGV[4]))
 -- Close to 2^53, after which numbers are no longer exact.
 if next >= 9e15 then return 0 end
 

@@ -3,5 +3,4 @@
 -- Answers 1 if done, and otherwise as ours.lua says.
 local other = refusal(KEYS[1], ARGV[1])
 if other then return other end
-lift(redis.call, KEYS[2], ARGV[2], ARGV[3])
-return 1
+return lift(redis.call, KEYS[2], ARGV[2], ARGV[3])

@@ -1,0 +1,47 @@
+//! The scripts behave the same in Lua 5.4, which some Redis-compatible servers embed in place of 5.1.
+//!
+//! A real server runs each script and records its commands, their replies and its result. Lua 5.4 then runs the script against
+//! the recorded replies, and must issue the same commands and return the same result.
+
+use std::process::Command;
+
+use harness::Server;
+use redis::FromRedisValue;
+
+use crate::history::{self, Sent};
+
+const RECORDER: &[u8] = include_bytes!("lua54.lua");
+
+/// Trailing arguments that a history adds for the fault injection of `bench.rs`.
+const INJECTED: usize = 9;
+
+#[test]
+fn scripts_behave_the_same_in_lua_5_4() {
+    let is_5_4 = |name: &&str| Command::new(name).arg("-v").output().is_ok_and(|it| it.stdout.starts_with(b"Lua 5.4"));
+    let Some(lua) = ["lua5.4", "lua"].into_iter().find(is_5_4) else { return harness::skip("needs Lua 5.4") };
+    let server = Server::start();
+    let (mut program, mut runs) = (RECORDER.to_vec(), 0);
+    for seed in 0..48 {
+        server.command(&["FLUSHALL"]);
+        for step in history::draw(seed, false).steps {
+            match step.sent {
+                Sent::Foreign(commands) => commands.iter().for_each(|words| drop(server.command(words))),
+                Sent::Pass(_) => {}
+                Sent::Script { mut words, .. } => {
+                    words.truncate(words.len() - INJECTED);
+                    let script = [b"function(redis, KEYS, ARGV)\n", &words[1][..], b"\nend"].concat();
+                    words[1] = [RECORDER, b"return record(", &script, b")"].concat();
+                    let recording = Vec::<u8>::from_redis_value(server.command(&words)).expect("a recording");
+                    program.extend([b"replay(", &script[..], b", ", &recording, b")\n"].concat());
+                    runs += 1;
+                }
+            }
+        }
+    }
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, program).expect("written");
+
+    let output = Command::new(lua).arg(file.path()).output().expect("Lua runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(runs > 1_000, "only {runs} script runs");
+}
