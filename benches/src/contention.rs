@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::bars::N;
 use crate::locker::Locker;
+use crate::nodes::N;
 use crate::nodes::Nodes;
 use crate::ours::{How, Ours};
 use crate::results::{Contention, OURS, Turns, median};
@@ -28,14 +28,6 @@ pub const HOLD: Duration = Duration::from_millis(1);
 pub const LINE: &str = OURS;
 /// This library's rounds without its queue: between them, it pauses like a client that has no queue.
 pub const RETRY: &str = "redquorum, retrying";
-/// `rslock`, with the pauses that this library makes if there is no queue.
-pub const RSLOCK: &str = "rslock, 20 ms";
-/// `rslock`, with its own default pauses.
-pub const RSLOCK_DEFAULT: &str = "rslock, 200 ms";
-/// `redlock`, with pauses up to 20 ms.
-pub const REDLOCK: &str = "redlock, 20 ms";
-/// `distributed-lock`, which does not wait by itself: it is asked again after up to 20 ms.
-pub const DISTRIBUTED_LOCK: &str = "distributed-lock, 20 ms";
 
 /// The argument that makes this program a contender. See [`worker`].
 pub const WORKER: &str = "contender";
@@ -223,7 +215,12 @@ impl Contention {
 }
 
 /// A contender. The program runs this if its first argument is [`WORKER`].
-pub fn worker(arguments: &[String]) -> Result<(), String> {
+///
+/// `other` runs a client that this crate does not know, given its name and the addresses of the nodes.
+pub fn worker(
+    arguments: &[String],
+    other: impl AsyncFnOnce(&str, &[String], &Shift) -> Result<Vec<String>, String>,
+) -> Result<(), String> {
     let [who, urls, key, numbers @ ..] = arguments else { return Err("too few arguments".to_owned()) };
     let numbers: Vec<u64> = numbers.iter().map_while(|number| number.parse().ok()).collect();
     let [tasks, first, hold, start, end] = numbers[..] else {
@@ -247,18 +244,7 @@ pub fn worker(arguments: &[String]) -> Result<(), String> {
                 ours.close().await;
                 Ok(notes)
             }
-            #[cfg(feature = "peers")]
-            RSLOCK => Ok(shift.work(crate::peers::Rslock::connect(&urls, Some(20))).await),
-            #[cfg(feature = "peers")]
-            RSLOCK_DEFAULT => Ok(shift.work(crate::peers::Rslock::connect(&urls, Some(200))).await),
-            #[cfg(feature = "peers")]
-            REDLOCK => Ok(shift.work(crate::peers::OldRedlock::connect(&urls, Some(20))).await),
-            #[cfg(feature = "peers")]
-            DISTRIBUTED_LOCK => {
-                let once = crate::peers::DistributedLock::connect(&urls).await?;
-                Ok(shift.work(Retrying { once, least_ms: 20, most_ms: 20 }).await)
-            }
-            other => Err(format!("{other}: no such contender, or built without it")),
+            name => other(name, &urls, &shift).await,
         }
     })?;
     let mut out = std::io::stdout().lock();
@@ -270,7 +256,7 @@ pub fn worker(arguments: &[String]) -> Result<(), String> {
 }
 
 /// The settings of one contender.
-struct Shift {
+pub struct Shift {
     key: String,
     tasks: u64,
     first: u64,
@@ -281,7 +267,7 @@ struct Shift {
 
 impl Shift {
     /// The notes of all tasks, a line each: task, asked, granted, released. A task that still waits has only the first two.
-    async fn work<L: Locker>(&self, locker: L) -> Vec<String> {
+    pub async fn work<L: Locker>(&self, locker: L) -> Vec<String> {
         let (start, end, hold) = (self.start, self.end, self.hold);
         let tasks = (self.first..self.first + self.tasks).map(|task| {
             let (locker, key) = (locker.clone(), self.key.clone());
@@ -321,10 +307,13 @@ impl Shift {
 /// Waits as a client without a queue does: it asks again after a random pause, which doubles from the shortest to the
 /// longest.
 #[derive(Clone)]
-struct Retrying<L> {
-    once: L,
-    least_ms: u64,
-    most_ms: u64,
+pub struct Retrying<L> {
+    /// A client that makes one attempt.
+    pub once: L,
+    /// The first pause.
+    pub least_ms: u64,
+    /// The longest pause.
+    pub most_ms: u64,
 }
 
 impl<L: Locker> Locker for Retrying<L> {

@@ -1,27 +1,19 @@
-//! Measures redquorum beside the *floor*, and beside other clients, on real servers.
+//! Measures redquorum beside the *baseline*, and beside other clients, on real servers.
 //!
 //! It uses only the public interface of the library, as a service would. The one exception is `protocol.rs`, which times the
 //! protocol by itself. The benchmark measures by itself how long each step took and which task held a lock: it does not ask
 //! the libraries.
 //!
-//! The floor is what the `redis` crate itself costs: see [`floor`]. Clients that are compared are measured in turn, in the
+//! The baseline is what the `redis` crate itself costs: see [`baseline`]. Clients that are compared are measured in turn, in the
 //! same process, on the same servers, round after round. So a busy moment of the machine slows both sides. A figure is the
 //! median over the rounds. A ratio is the median of the ratios within each round.
 
-pub mod bars;
+pub mod baseline;
 pub mod contention;
-pub mod document;
-pub mod floor;
-#[cfg(feature = "peers")]
-pub mod leftovers;
 pub mod locker;
-pub mod machine;
 pub mod measure;
 pub mod nodes;
 pub mod ours;
-#[cfg(feature = "peers")]
-pub mod peers;
-pub mod plot;
 pub mod results;
 pub mod settings;
 pub mod table;

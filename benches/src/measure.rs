@@ -5,6 +5,7 @@
 //! requests that would have been slow too. The figures say what a cycle costs, and not how long a service with a fixed rate
 //! of requests would wait.
 
+use std::error::Error;
 use std::fmt::Write;
 use std::future::Future;
 use std::pin::Pin;
@@ -19,8 +20,8 @@ use tokio::task::JoinSet;
 
 use crate::locker::Locker;
 use crate::nodes::Nodes;
-use crate::results::{Latency, Round, Row, median};
-use crate::settings::Settings;
+use crate::results::{Latency, RUNTIMES, Round, Row, median};
+use crate::settings::{Settings, step};
 
 /// How much longer than its time a client may take before it is given up: far more than any timeout of a peer.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -59,6 +60,26 @@ impl Entrant {
         let stuck = AtomicBool::new(false);
         Self { who: who.to_owned(), situation: situation.to_owned(), nodes, run: Box::new(run), stuck }
     }
+}
+
+/// Measures the entrants that `connect` returns, on each runtime with fresh nodes, for each number of tasks.
+pub fn compare(
+    tasks: &[usize],
+    settings: &Settings,
+    connect: impl AsyncFn(&Nodes) -> Result<Vec<Entrant>, Box<dyn Error>>,
+) -> Result<Vec<Row>, Box<dyn Error>> {
+    let mut rows = Vec::new();
+    for kind in RUNTIMES {
+        // The nodes end first: a runtime waits for blocking calls, which may wait for a frozen node.
+        let tokio = runtime(kind);
+        let nodes = Nodes::start()?;
+        let entrants = tokio.block_on(connect(&nodes))?;
+        for &tasks in tasks {
+            step(&format!("{kind}, {tasks} at a time"));
+            rows.extend(tokio.block_on(interleave(&nodes, kind, &entrants, tasks, settings)));
+        }
+    }
+    Ok(rows)
 }
 
 /// Measures all entrants in turn, round after round.

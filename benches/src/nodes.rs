@@ -1,10 +1,12 @@
 //! The servers of a run. The test harness stops them when this process ends, however it ends.
 
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use harness::{Cluster, Server, server_binary};
+use harness::{Cluster, Server, ServerBuilder, server_binary};
+
+/// The number of nodes in most scenarios.
+pub const N: usize = 5;
 
 /// The most nodes that are measured.
 pub const MOST: usize = 7;
@@ -20,19 +22,16 @@ impl Nodes {
     /// Starts them all, or says why it cannot.
     pub fn start() -> Result<Self, String> {
         version()?;
-        Ok(Self { healthy: Cluster::start(MOST), frozen: Server::start(), dead: Server::start() })
+        Ok(Self::start_with(Server::builder))
     }
 
-    /// Starts them as the newest Valkey that `scripts/servers.sh matrix` left here, if there is one.
-    pub fn start_valkey() -> Option<Self> {
-        let list = std::fs::read_to_string(harness::top().join("target/servers/matrix.txt")).ok()?;
-        let named = list.lines().filter_map(|line| line.strip_prefix("valkey-")?.split_once(' '));
-        let (_, program) = named
-            .max_by_key(|(version, _)| version.split('.').flat_map(str::parse::<u32>).collect::<Vec<_>>())?;
-        let program = PathBuf::from(program);
-        let server = || Server::builder().binary(&program);
-        let healthy = Cluster::start_with(MOST, |_| server());
-        Some(Self { healthy, frozen: server().start(), dead: server().start() })
+    /// Starts servers of another kind.
+    pub fn start_with(server: impl Fn() -> ServerBuilder) -> Self {
+        Self {
+            healthy: Cluster::start_with(MOST, |_| server()),
+            frozen: server().start(),
+            dead: server().start(),
+        }
     }
 
     /// What all servers together used of the processors so far. Zero on systems that do not say.

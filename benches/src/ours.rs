@@ -59,6 +59,12 @@ impl Ours {
     }
 }
 
+impl From<Redlock> for Ours {
+    fn from(redlock: Redlock) -> Self {
+        Self { redlock, how: How::Plain, kept: Arc::default() }
+    }
+}
+
 impl Locker for Ours {
     type Held = LockGuard;
 
@@ -74,7 +80,7 @@ impl Locker for Ours {
     }
 
     async fn release(&self, held: LockGuard) {
-        // Counted as a cycle, however the release ended: the bars are about its time.
+        // Counted as a cycle, however the release ended: only its time matters.
         let _ = held.release().await;
     }
 }

@@ -1,43 +1,25 @@
-//! The figures of a run. They are written to `target/bench/`, and read again for tables and plots.
+//! The figures of a run.
 //!
 //! Times are in microseconds, rates in events a second.
 
-use std::path::PathBuf;
-use std::{fs, io};
-
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::Machine;
-
 /// The client with which all others are compared.
-pub const FLOOR: &str = "floor";
+pub const BASELINE: &str = "baseline";
 /// This library.
 pub const OURS: &str = "redquorum";
 
 /// The runtimes that are measured.
 pub const RUNTIMES: [&str; 2] = ["multi-thread", "current-thread"];
 
-/// A whole run of one program.
-#[derive(Serialize, Deserialize, Debug)]
-pub struct Run {
-    /// The machine and the day.
-    pub machine: Machine,
-    /// How many rounds the figures are medians of.
-    pub rounds: usize,
-    /// Seconds that each client was measured for in each round.
-    pub section: f64,
-    /// The same for processes that contend.
-    pub contention_section: f64,
-    /// Whether it was only to show that everything works.
-    pub quick: bool,
-    /// Uncontended cycles.
-    pub rows: Vec<Row>,
-    /// Processes that contend for one lock.
-    pub contention: Vec<Contention>,
-    /// Keys that stayed behind.
-    pub leftovers: Vec<Leftover>,
-}
+/// All nodes are up, and the locks are plain.
+pub const HEALTHY: &str = "healthy";
+/// One node's process is stopped, with its connections still open.
+pub const HUNG: &str = "one node hung";
+/// One node's process is killed.
+pub const DEAD: &str = "one node dead";
+/// Each lock has a fencing token.
+pub const FENCED: &str = "fenced";
 
 /// One client in one situation: what an acquire and a release cost.
 #[derive(Serialize, Deserialize, Debug)]
@@ -138,42 +120,6 @@ pub struct Turns {
     pub waiting: u64,
 }
 
-/// Keys that one client left behind.
-#[derive(Serialize, Deserialize, Debug)]
-pub struct Leftover {
-    /// Which client.
-    pub who: String,
-    /// What happened before the count.
-    pub after: String,
-    /// How many attempts. Zero if this client cannot be brought into the situation.
-    pub attempts: usize,
-    /// How many of its keys were still on the nodes.
-    pub keys: usize,
-}
-
-/// What a cycle allocates on the heap, on five nodes.
-#[derive(Clone, Copy, Serialize, Deserialize, Debug)]
-pub struct Allocations {
-    /// The `redis` crate alone: the ten commands one after the other.
-    pub redis: f64,
-    /// The bare fan-out.
-    pub floor: f64,
-    /// This library.
-    pub ours: f64,
-    /// This library, with a fencing token.
-    pub fenced: f64,
-}
-
-impl Run {
-    /// The row of a client in a situation.
-    pub fn row(&self, who: &str, situation: &str, runtime: &str, nodes: usize, tasks: usize) -> Option<&Row> {
-        self.rows.iter().find(|row| {
-            (row.who.as_str(), row.situation.as_str(), row.runtime.as_str()) == (who, situation, runtime)
-                && (row.nodes, row.tasks) == (nodes, tasks)
-        })
-    }
-}
-
 /// The median of one figure over the rounds.
 pub fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_by(f64::total_cmp);
@@ -188,25 +134,4 @@ pub fn median(mut figures: Vec<f64>) -> f64 {
 /// The median of the ratios of two clients, each within a round.
 pub fn ratio(one: &Row, other: &Row, of: impl Fn(&Round) -> f64) -> f64 {
     median(one.rounds.iter().zip(&other.rounds).map(|(one, other)| of(one) / of(other)).collect())
-}
-
-/// The folder of the runs' results.
-pub fn folder() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../target/bench")
-}
-
-/// Writes one run.
-pub fn write(name: &str, run: &impl Serialize) -> io::Result<()> {
-    fs::create_dir_all(folder())?;
-    let mut text = serde_json::to_string(run)?;
-    text.push('\n');
-    fs::write(folder().join(name), text)
-}
-
-/// Reads the results of a run. If there are none, the error says which command makes them.
-pub fn read<T: DeserializeOwned>(name: &str, made_by: &str) -> Result<T, String> {
-    let text = fs::read_to_string(folder().join(name))
-        .map_err(|error| format!("target/bench/{name}: {error}; `{made_by}` makes it"))?;
-    serde_json::from_str(&text)
-        .map_err(|error| format!("target/bench/{name}: {error}; `{made_by}` makes it anew"))
 }

@@ -5,8 +5,7 @@ use std::fmt;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, Table as Drawn};
 
-use crate::bars::Bar;
-use crate::results::{Allocations, Contention, FLOOR, Leftover, OURS, RUNTIMES, Row, Run, ratio};
+use crate::results::{BASELINE, Contention, HEALTHY, Round, Row, ratio};
 
 /// Heads and cells; the first column is left-aligned.
 pub struct Table {
@@ -15,12 +14,14 @@ pub struct Table {
 }
 
 impl Table {
-    fn new<const N: usize>(heads: [&str; N]) -> Self {
-        Self { heads: heads.map(str::to_owned).to_vec(), rows: Vec::new() }
+    /// An empty table.
+    pub fn new<'a>(heads: impl IntoIterator<Item = &'a str>) -> Self {
+        Self { heads: heads.into_iter().map(str::to_owned).collect(), rows: Vec::new() }
     }
 
-    fn push<const N: usize>(&mut self, row: [String; N]) {
-        self.rows.push(row.to_vec());
+    /// Adds a row.
+    pub fn push(&mut self, row: impl IntoIterator<Item = String>) {
+        self.rows.push(row.into_iter().collect());
     }
 
     /// As Markdown.
@@ -44,68 +45,48 @@ impl fmt::Display for Table {
     }
 }
 
-/// The targets, and the measured values.
-pub fn bars(bars: &[Bar]) -> Table {
-    let mut table = Table::new(["figure, N = 5", "measured", "bar", "reached"]);
-    for bar in bars {
-        let reached = match bar.reached {
-            Some(true) => "yes",
-            Some(false) => "no",
-            None => "not measured",
-        };
-        table.push([bar.figure.clone(), bar.measured.clone(), bar.bar.clone(), reached.to_owned()]);
-    }
-    table
-}
-
-/// What a cycle costs: all rows for which `shown` is true, each beside the floor with the same nodes and tasks.
-pub fn cycles(run: &Run, shown: impl Fn(&Row) -> bool) -> Table {
+/// What a cycle costs. Each row is compared with the baseline of the same runtime, nodes and tasks, if `rows` has one.
+pub fn cycles(rows: &[Row]) -> Table {
     let mut table = Table::new([
-        "runtime, nodes, tasks",
         "client",
-        "acquire µs: p50 / p99 / p99.9 / max",
-        "release µs: p50 / p99 / p99.9 / max",
-        "cycle µs: p50 / p99 / p99.9 / max",
+        "runtime, nodes, tasks",
+        "acquire µs\np50 / p99",
+        "cycle µs\np50 / p99",
         "cycles/s",
-        "CPU µs: client / servers",
-        "p50 to the floor",
-        "rate to the floor",
+        "CPU µs\nclient / servers",
+        "ratio to baseline\np50 / rate / CPU",
     ]);
-    for row in run.rows.iter().filter(|row| shown(row)) {
-        let floor = floor_of(run, row).filter(|floor| !std::ptr::eq(*floor, row));
-        let to_floor = |of: fn(&crate::results::Round) -> f64| {
-            floor.map_or(String::new(), |floor| format!("{:.2}", ratio(row, floor, of)))
-        };
-        let mut cells = [
-            format!("{}, {}, {}", row.runtime, row.nodes, row.tasks),
+    for row in rows {
+        let ratios =
+            baseline_of(rows, row).filter(|_| row.who != BASELINE && row.cycles > 0).map(|baseline| {
+                let figures: [fn(&Round) -> f64; 3] = [|it| it.cycle.p50, |it| it.rate, |it| it.cpu];
+                figures.map(|figure| format!("{:.2}", ratio(row, baseline, figure))).join(" / ")
+            });
+        table.push([
             client(row),
-            latency(row.acquire.p50, row.acquire.p99, row.acquire.p999, row.acquire.max),
-            latency(row.release.p50, row.release.p99, row.release.p999, row.release.max),
-            latency(row.cycle.p50, row.cycle.p99, row.cycle.p999, row.cycle.max),
+            format!("{}, {}, {}", row.runtime, row.nodes, row.tasks),
+            format!("{:.0} / {:.0}", row.acquire.p50, row.acquire.p99),
+            format!("{:.0} / {:.0}", row.cycle.p50, row.cycle.p99),
             count(row.rate),
             format!("{:.0} / {:.0}", row.cpu, row.served),
-            to_floor(|round| round.cycle.p50),
-            to_floor(|round| round.rate),
-        ];
-        if row.cycles == 0 {
-            for cell in &mut cells[2..] {
-                *cell = "none".to_owned();
-            }
-        }
-        table.push(cells);
+            ratios.unwrap_or_default(),
+        ]);
     }
     table
 }
 
-/// The floor with which a row is compared: in the same situation, or else on healthy nodes.
-fn floor_of<'a>(run: &'a Run, row: &Row) -> Option<&'a Row> {
-    let floor = |situation: &str| run.row(FLOOR, situation, &row.runtime, row.nodes, row.tasks);
-    floor(&row.situation).or_else(|| floor(crate::bars::ALL_HEALTHY))
+/// The baseline with which a row is compared: in the same situation, or else on healthy nodes.
+pub fn baseline_of<'a>(rows: &'a [Row], row: &Row) -> Option<&'a Row> {
+    [&row.situation, HEALTHY].into_iter().find_map(|situation| {
+        let wanted = (BASELINE, situation, &row.runtime, row.nodes, row.tasks);
+        rows.iter().find(|it| (&*it.who, &*it.situation, &it.runtime, it.nodes, it.tasks) == wanted)
+    })
 }
 
-fn client(row: &Row) -> String {
+/// The name of a row, with its failures.
+pub fn client(row: &Row) -> String {
     let situation = match row.situation.as_str() {
-        crate::bars::HEALTHY => String::new(),
+        HEALTHY => String::new(),
         other => format!(", {other}"),
     };
     let trouble = match (row.stuck, row.failures) {
@@ -116,103 +97,34 @@ fn client(row: &Row) -> String {
     format!("{}{situation}{trouble}", row.who)
 }
 
-/// The median and the rate beside the floor, for every N and number of tasks.
-pub fn ratios(run: &Run) -> Table {
-    let mut table = Table::new([
-        "runtime, tasks",
-        "p50 to the floor, N = 1 / 3 / 5 / 7",
-        "cycles/s to the floor, N = 1 / 3 / 5 / 7",
-        "CPU to the floor, N = 1 / 3 / 5 / 7",
-    ]);
-    for runtime in RUNTIMES {
-        for tasks in crate::bars::TASKS {
-            let over_nodes = |of: fn(&crate::results::Round) -> f64| {
-                let ratios = crate::bars::NODES.map(|nodes| {
-                    let row = |who| run.row(who, crate::bars::HEALTHY, runtime, nodes, tasks);
-                    row(OURS)
-                        .zip(row(FLOOR))
-                        .map_or("".into(), |(ours, floor)| format!("{:.2}", ratio(ours, floor, of)))
-                });
-                ratios.join(" / ")
-            };
-            table.push([
-                format!("{runtime}, {tasks}"),
-                over_nodes(|round| round.cycle.p50),
-                over_nodes(|round| round.rate),
-                over_nodes(|round| round.cpu),
-            ]);
-        }
-    }
-    table
-}
-
 /// Processes that contend.
 pub fn contention(contentions: &[Contention]) -> Table {
     let mut table = Table::new([
         "client",
-        "processes × tasks",
-        "hold",
-        "per second",
-        "gap p50",
-        "gap p99",
+        "locks/s",
+        "hand-over p50",
         "wait p50",
         "wait p99",
-        "longest",
-        "Jain, tasks",
-        "Jain, processes",
-        "commands each",
-        "two at once",
+        "longest wait",
+        "fairness (Jain)",
+        "commands per lock",
+        "overlaps",
     ]);
     for contention in contentions {
         let of = |of: fn(&crate::results::Turns) -> f64| contention.median(of);
         table.push([
             contention.who.clone(),
-            format!("{} × {}", contention.processes, contention.tasks),
-            tick(contention.hold as f64),
             count(of(|turns| turns.rate)),
             time(of(|turns| turns.gap_p50)),
-            time(of(|turns| turns.gap_p99)),
             time(of(|turns| turns.wait_p50) * 1e3),
             time(of(|turns| turns.wait_p99) * 1e3),
             time(of(|turns| turns.longest) * 1e3),
             format!("{:.3}", of(|turns| turns.jain)),
-            format!("{:.3}", of(|turns| turns.jain_processes)),
             format!("{:.1}", of(|turns| turns.commands)),
             contention.rounds.iter().map(|turns| turns.overlaps).sum::<u64>().to_string(),
         ]);
     }
     table
-}
-
-/// Keys that stayed behind.
-pub fn leftovers(leftovers: &[Leftover]) -> Table {
-    let mut table = Table::new(["client", "after", "attempts", "keys left"]);
-    for leftover in leftovers {
-        let (attempts, keys) = match leftover.attempts {
-            0 => ("not possible".to_owned(), String::new()),
-            attempts => (attempts.to_string(), leftover.keys.to_string()),
-        };
-        table.push([leftover.who.clone(), leftover.after.clone(), attempts, keys]);
-    }
-    table
-}
-
-/// What a cycle allocates.
-pub fn allocations(counted: &Allocations) -> Table {
-    let mut table =
-        Table::new(["heap allocations for a cycle, N = 5", "count", "beyond the `redis` crate alone"]);
-    let mut row = |what: &str, count: f64| {
-        table.push([what.to_owned(), format!("{count:.1}"), format!("{:.1}", count - counted.redis)]);
-    };
-    row("the `redis` crate alone: ten commands, one after the other", counted.redis);
-    row("the floor", counted.floor);
-    row("redquorum", counted.ours);
-    row("redquorum, fenced", counted.fenced);
-    table
-}
-
-fn latency(p50: f64, p99: f64, p999: f64, max: f64) -> String {
-    [p50, p99, p999, max].map(|micros| format!("{micros:.0}")).join(" / ")
 }
 
 /// Microseconds, printed with the unit that fits. Zero means that nothing was measured.
@@ -250,7 +162,7 @@ pub fn count(number: f64) -> String {
     let mut text = String::new();
     for (place, digit) in digits.chars().enumerate() {
         if place > 0 && (digits.len() - place).is_multiple_of(3) {
-            text.push('\u{202f}');
+            text.push(',');
         }
         text.push(digit);
     }

@@ -24,6 +24,7 @@ pub use alone::alone;
 pub use cluster::Cluster;
 pub use ear::Ear;
 pub use faketime::{faketime, set_clock, stop_clock, with_clock_in};
+pub use port::Port;
 pub use proxy::{Flow, Mode, Proxy, Traffic};
 pub use replies::ReplyFramer;
 pub use server::{Server, ServerBuilder, Version, server_binary};

@@ -30,12 +30,13 @@ impl Port {
         Ok(Self { number, _reservation })
     }
 
+    /// The port number.
     pub fn number(&self) -> u16 {
         self.number
     }
 
     /// Listens on the port. Needs a tokio runtime.
-    pub fn listen(&self) -> io::Result<Listener> {
+    pub(crate) fn listen(&self) -> io::Result<Listener> {
         Ok(Listener(bind(self.number)?.listen(1024)?))
     }
 }

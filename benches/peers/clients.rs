@@ -6,7 +6,16 @@ use distributed_lock_core::traits::{DistributedLock as _, LockHandle as _, LockP
 use distributed_lock_redis::{RedisLockHandle, RedisLockProvider};
 use std::sync::Arc;
 
-use crate::locker::Locker;
+use redquorum_bench::locker::Locker;
+
+/// `rslock`, with the pauses that this library makes if there is no queue.
+pub const RSLOCK: &str = "rslock, 20 ms";
+/// `rslock`, with its own default pauses.
+pub const RSLOCK_DEFAULT: &str = "rslock, 200 ms";
+/// `redlock`, with pauses up to 20 ms.
+pub const REDLOCK: &str = "redlock, 20 ms";
+/// `distributed-lock`, which does not wait by itself: it is asked again after up to 20 ms.
+pub const DISTRIBUTED_LOCK: &str = "distributed-lock, 20 ms";
 
 const TTL: Duration = Duration::from_secs(10);
 

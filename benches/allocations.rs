@@ -1,4 +1,4 @@
-//! Counts what a cycle allocates on the heap, on five nodes, and writes it to `target/bench/allocations.json`.
+//! Counts what a cycle allocates on the heap, on five nodes.
 //!
 //! It is a program of its own, since counting costs time. It uses the current-thread runtime, on which nothing else runs. So
 //! only the client's allocations are counted, with those of its connections.
@@ -6,13 +6,12 @@
 use std::alloc::System;
 use std::process::ExitCode;
 
-use redquorum_bench::bars::N;
-use redquorum_bench::floor::Floor;
+use redquorum_bench::baseline::Baseline;
 use redquorum_bench::locker::Locker;
-use redquorum_bench::nodes::Nodes;
+use redquorum_bench::measure;
+use redquorum_bench::nodes::{N, Nodes};
 use redquorum_bench::ours::{How, Ours};
-use redquorum_bench::results::{self, Allocations};
-use redquorum_bench::{measure, table};
+use redquorum_bench::table::Table;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
 #[global_allocator]
@@ -28,18 +27,24 @@ fn run() -> Result<(), String> {
     let nodes = Nodes::start()?;
     let urls = nodes.urls(N);
     let counted = measure::runtime("current-thread").block_on(async {
-        let floor = Floor::connect(&urls, None).await.map_err(|error| error.to_string())?;
+        let baseline = Baseline::connect(&urls, None).await.map_err(|error| error.to_string())?;
         let ours = Ours::connect(&urls, How::Plain).await.map_err(|error| error.to_string())?;
-        Ok::<_, String>(Allocations {
-            redis: count(async |key| floor.in_turn(key).await.expect("five healthy nodes")).await,
-            floor: count(async |key| cycle(&floor, key).await).await,
-            ours: count(async |key| cycle(&ours, key).await).await,
-            fenced: count(async |key| cycle(&ours.used(How::Fenced), key).await).await,
-        })
+        Ok::<_, String>([
+            (
+                "the redis crate alone, ten commands",
+                count(async |key| baseline.in_turn(key).await.expect("five healthy nodes")).await,
+            ),
+            ("baseline", count(async |key| cycle(&baseline, key).await).await),
+            ("redquorum", count(async |key| cycle(&ours, key).await).await),
+            ("redquorum, fenced", count(async |key| cycle(&ours.used(How::Fenced), key).await).await),
+        ])
     })?;
-    println!("{}", table::allocations(&counted));
-    results::write("allocations.json", &counted)
-        .map_err(|error| format!("target/bench/allocations.json: {error}"))
+    let mut table = Table::new(["client", "allocations per cycle"]);
+    for (client, count) in counted {
+        table.push([client.to_owned(), format!("{count:.1}")]);
+    }
+    println!("{table}");
+    Ok(())
 }
 
 async fn cycle(locker: &impl Locker, key: &str) {

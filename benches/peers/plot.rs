@@ -1,6 +1,6 @@
 //! Figures as plots: SVG, which a browser draws sharp at any size.
 //!
-//! The colours are those of Okabe and Ito, which colour-blind people can tell apart. Dashes and marks say the same as the
+//! The colours are those of Okabe and Ito, which colour-blind people can tell apart. Dashes say the same as the
 //! colours. The legend stands above the plot, so that it covers no data.
 
 use std::error::Error;
@@ -11,11 +11,13 @@ use plotters::element::DashedPathElement;
 use plotters::prelude::*;
 use plotters::style::FontTransform;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
+use redquorum_bench::contention::{LINE, RETRY};
+use redquorum_bench::nodes::N;
+use redquorum_bench::results::{BASELINE, Contention, HEALTHY, OURS, RUNTIMES, Row};
+use redquorum_bench::table::{count, tick, time};
 
-use crate::bars::{HEALTHY, N, NODES, TASKS};
-use crate::contention::{DISTRIBUTED_LOCK, LINE, REDLOCK, RETRY, RSLOCK, RSLOCK_DEFAULT};
-use crate::results::{Contention, FLOOR, OURS, RUNTIMES, Row, Run};
-use crate::table::{count, tick, time};
+use crate::clients::{DISTRIBUTED_LOCK, REDLOCK, RSLOCK, RSLOCK_DEFAULT};
+use crate::run::Run;
 
 const WIDTH: u32 = 960;
 const FONT: &str = "Helvetica, Arial, sans-serif";
@@ -27,28 +29,10 @@ type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Points = Vec<(f64, f64)>;
 type Drawn<T = ()> = Result<T, Box<dyn Error>>;
 
-/// The plots of a run of `make bench`.
-pub fn bench(run: &Run, folder: &Path) -> Result<(), String> {
-    let draw = || -> Drawn {
-        distribution(run, &folder.join("latency.svg"), &[FLOOR, OURS])?;
-        throughput(run, &folder.join("throughput.svg"))?;
-        nodes(run, &folder.join("nodes.svg"))
-    };
-    prepared(folder).and_then(|()| draw()).map_err(|error| format!("drawing: {error}"))
-}
-
-/// The plots of a run of `make bench-peers`.
-pub fn peers(run: &Run, folder: &Path) -> Result<(), String> {
-    let draw = || -> Drawn {
-        let clients = [FLOOR, OURS, "rslock", "redlock", "distributed-lock"];
-        distribution(run, &folder.join("peers.svg"), &clients)?;
-        waits(run, &folder.join("waits.svg"))
-    };
-    prepared(folder).and_then(|()| draw()).map_err(|error| format!("drawing: {error}"))
-}
-
-fn prepared(folder: &Path) -> Drawn {
-    Ok(std::fs::create_dir_all(folder)?)
+/// Draws all plots into a folder.
+pub fn draw(run: &Run, folder: &Path) -> Drawn {
+    distribution(run, &folder.join("peers.svg"), &[BASELINE, OURS, "rslock", "redlock", "distributed-lock"])?;
+    waits(run, &folder.join("waits.svg"))
 }
 
 /// How long a cycle takes, over the share of all cycles.
@@ -80,49 +64,7 @@ fn distribution(run: &Run, file: &Path, clients: &[&str]) -> Drawn {
         let frame = Frame::draw(area, &x, &y, "share of cycles", "time for a cycle")?;
         for (who, row) in drawn.iter().filter_map(|who| Some((who, row(who, runtime)?))) {
             let points = row.distribution.iter().map(|(share, micros)| (nines(*share), *micros)).collect();
-            frame.line(&points, &style(who), false)?;
-        }
-        Ok(())
-    })
-}
-
-/// How many cycles a second, over the number of tasks.
-fn throughput(run: &Run, file: &Path) -> Drawn {
-    let places = TASKS.iter().enumerate().map(|(place, tasks)| (place as f64, tasks.to_string()));
-    let x = Scale { from: -0.15, to: TASKS.len() as f64 - 0.85, log: false, ticks: places.collect() };
-    let rates = run.rows.iter().filter(|row| row.situation == HEALTHY && row.nodes == N).map(|row| row.rate);
-    let y = Scale::from_zero(rates, count);
-    let subtitle = format!("{N} nodes; each task acquires and releases keys of its own, as fast as it can");
-    let drawn = [FLOOR, OURS];
-    panels(file, "Throughput over the number of tasks", &subtitle, &drawn, 400, |runtime, area| {
-        let frame = Frame::draw(area, &x, &y, "tasks at a time", "cycles a second")?;
-        for who in drawn {
-            let rate = |(place, tasks): (usize, &usize)| {
-                run.row(who, HEALTHY, runtime, N, *tasks).map(|row| (place as f64, row.rate))
-            };
-            frame.line(&TASKS.iter().enumerate().filter_map(rate).collect(), &style(who), true)?;
-        }
-        Ok(())
-    })
-}
-
-/// What each further node costs.
-fn nodes(run: &Run, file: &Path) -> Drawn {
-    let x = Scale {
-        from: 0.6,
-        to: 7.4,
-        log: false,
-        ticks: NODES.map(|nodes| (nodes as f64, nodes.to_string())).into(),
-    };
-    let alone = run.rows.iter().filter(|row| row.situation == HEALTHY && row.tasks == 1);
-    let y = Scale::from_zero(alone.map(|row| row.cycle.p50), tick);
-    let drawn = [FLOOR, OURS];
-    let subtitle = "1 task; median time of a cycle, acquire and release";
-    panels(file, "Cost over the number of nodes", subtitle, &drawn, 400, |runtime, area| {
-        let frame = Frame::draw(area, &x, &y, "nodes", "time for a cycle, p50")?;
-        for who in drawn {
-            let p50 = |n: &usize| run.row(who, HEALTHY, runtime, *n, 1).map(|row| (*n as f64, row.cycle.p50));
-            frame.line(&NODES.iter().filter_map(p50).collect(), &style(who), true)?;
+            frame.line(&points, &style(who))?;
         }
         Ok(())
     })
@@ -180,21 +122,20 @@ struct Style {
     colour: RGBColor,
     /// The lengths of dashes and gaps. Empty for a whole line.
     dashes: Option<(i32, i32)>,
-    square: bool,
 }
 
 fn style(who: &str) -> Style {
-    let (colour, dashes, square) = match who {
-        LINE => (RGBColor(0, 114, 178), None, false),
-        FLOOR => (RGBColor(90, 90, 90), Some((7, 4)), true),
-        RETRY => (RGBColor(86, 180, 233), Some((3, 3)), true),
-        "rslock" | RSLOCK => (RGBColor(213, 94, 0), None, true),
-        RSLOCK_DEFAULT => (RGBColor(230, 159, 0), None, true),
-        "redlock" | REDLOCK => (RGBColor(0, 158, 115), Some((12, 3)), true),
-        "distributed-lock" | DISTRIBUTED_LOCK => (RGBColor(170, 90, 140), Some((3, 3)), true),
-        _ => (INK, None, false),
+    let (colour, dashes) = match who {
+        LINE => (RGBColor(0, 114, 178), None),
+        BASELINE => (RGBColor(90, 90, 90), Some((7, 4))),
+        RETRY => (RGBColor(86, 180, 233), Some((3, 3))),
+        "rslock" | RSLOCK => (RGBColor(213, 94, 0), None),
+        RSLOCK_DEFAULT => (RGBColor(230, 159, 0), None),
+        "redlock" | REDLOCK => (RGBColor(0, 158, 115), Some((12, 3))),
+        "distributed-lock" | DISTRIBUTED_LOCK => (RGBColor(170, 90, 140), Some((3, 3))),
+        _ => (INK, None),
     };
-    Style { colour, dashes, square }
+    Style { colour, dashes }
 }
 
 /// A title, what the colours mean, and a panel for each runtime.
@@ -250,12 +191,6 @@ struct Scale {
 }
 
 impl Scale {
-    /// From zero to a little more than the largest of these.
-    fn from_zero(values: impl Iterator<Item = f64>, label: impl Fn(f64) -> String) -> Self {
-        let most = values.filter(|value| value.is_finite()).fold(0.0, f64::max);
-        Self::linear(0.0, if most > 0.0 { most * 1.06 } else { 1.0 }, label)
-    }
-
     /// With four to nine ticks at round numbers.
     fn linear(from: f64, to: f64, label: impl Fn(f64) -> String) -> Self {
         let power = 10_f64.powf((to - from).log10().floor() - 1.0);
@@ -340,17 +275,8 @@ impl<'a, 'b> Frame<'a, 'b> {
         (self.left + x.round() as i32, self.top + y.round() as i32)
     }
 
-    fn line(&self, points: &Points, style: &Style, marked: bool) -> Drawn {
+    fn line(&self, points: &Points, style: &Style) -> Drawn {
         let places: Vec<(i32, i32)> = points.iter().map(|(x, y)| self.place(*x, *y)).collect();
-        stroke(self.area, &places, style)?;
-        for (x, y) in places.into_iter().filter(|_| marked) {
-            let colour = style.colour.filled();
-            if style.square {
-                self.area.draw(&Rectangle::new([(x - 4, y - 4), (x + 4, y + 4)], colour))?;
-            } else {
-                self.area.draw(&Circle::new((x, y), 5, colour))?;
-            }
-        }
-        Ok(())
+        stroke(self.area, &places, style)
     }
 }

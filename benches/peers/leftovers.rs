@@ -7,13 +7,12 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use redquorum_bench::locker::Locker;
+use redquorum_bench::nodes::{N, Nodes};
+use redquorum_bench::settings::Settings;
 use tokio::task::JoinSet;
 
-use crate::bars::N;
-use crate::locker::Locker;
-use crate::nodes::Nodes;
-use crate::results::Leftover;
-use crate::settings::Settings;
+use crate::run::Leftover;
 
 /// How long to wait after all nodes are healthy again: far longer than an undo takes, far shorter than a TTL.
 fn grace(settings: &Settings) -> Duration {

@@ -24,12 +24,12 @@ pub struct Machine {
 }
 
 /// The packages whose versions matter for the figures.
-const PACKAGES: [&str; 6] = ["redquorum", "redis", "tokio", "rslock", "redlock", "distributed-lock-redis"];
+const PACKAGES: [&str; 7] =
+    ["redquorum", "redis", "tokio", "rslock", "redlock", "distributed-lock-redis", "etcd-client"];
 
 impl Machine {
     /// This machine, now.
     pub fn here(server: String) -> Self {
-        let uname = rustix::system::uname();
         let of = |file: &str, name: &str| {
             let text = fs::read_to_string(file).unwrap_or_default();
             let line = text.lines().find_map(|line| line.strip_prefix(name));
@@ -42,7 +42,7 @@ impl Machine {
             processor: of("/proc/cpuinfo", "model name"),
             cores: available_parallelism().map_or(1, Into::into),
             memory: format!("{:.0} GiB", kib / 1_048_576.0),
-            system: format!("{} {}", uname.sysname().to_string_lossy(), uname.release().to_string_lossy()),
+            system: said("uname", &["-sm"]),
             load: load.split(' ').next().unwrap_or("unknown").to_owned(),
             rustc: said("rustc", &["--version"]).split(' ').take(2).collect::<Vec<_>>().join(" "),
             server,
@@ -55,7 +55,7 @@ impl Machine {
 /// need an old one.
 fn locked(package: &str) -> String {
     let name = format!("name = \"{package}\"");
-    let lines = include_str!("../Cargo.lock").lines();
+    let lines = include_str!("Cargo.lock").lines();
     let versions = lines.clone().zip(lines.skip(1)).filter(|(line, _)| *line == name).map(|(_, next)| next);
     let newest = versions.last().and_then(|line| line.strip_prefix("version = "));
     newest.map_or("unknown".into(), |version| version.trim_matches('"').to_owned())

@@ -1,8 +1,8 @@
-//! The floor: the least that an acquire and a release on the `redis` crate cost.
+//! The baseline: the least that an acquire and a release on the `redis` crate cost.
 //!
 //! It uses no code of this project. It sends `SET key value NX PX ttl` to all nodes, then `EVALSHA` of a compare-and-delete
 //! to all nodes. Each of the two ends when a majority has answered. Each command is built once for all nodes. A spawned task
-//! reads the answers that are still missing, since a request that is dropped may never be sent. The floor has no validity,
+//! reads the answers that are still missing, since a request that is dropped may never be sent. The baseline has no validity,
 //! timer, report, undo or record of open requests. So it is only a measure, not a lock to use.
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::locker::Locker;
 
 const TTL_MILLIS: u64 = 10_000;
 
-/// How long the floor waits for a node that hangs: the `redis` crate's own default. Without it, a call to such a node never
+/// How long the baseline waits for a node that hangs: the `redis` crate's own default. Without it, a call to such a node never
 /// ends.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -26,7 +26,7 @@ const COMPARE_AND_DELETE: &str =
 
 /// The bare fan-out, connected to some nodes.
 #[derive(Clone)]
-pub struct Floor {
+pub struct Baseline {
     connections: Arc<[MultiplexedConnection]>,
     script: Arc<str>,
 }
@@ -37,7 +37,7 @@ pub struct Held {
     owner: String,
 }
 
-impl Floor {
+impl Baseline {
     /// Connects to all nodes. Without a `response_timeout` a call costs no timer, and a call to a hung node never ends.
     pub async fn connect(urls: &[String], response_timeout: Option<Duration>) -> RedisResult<Self> {
         let config = AsyncConnectionConfig::new()
@@ -98,7 +98,7 @@ impl Floor {
     }
 }
 
-impl Locker for Floor {
+impl Locker for Baseline {
     type Held = Held;
 
     async fn acquire(&self, key: &str) -> Option<Held> {

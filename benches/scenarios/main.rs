@@ -1,0 +1,59 @@
+//! `cargo bench -- [NAME…|all] [--quick] [SECONDS]` runs scenarios on local servers that it starts. The default is `latency`.
+//!
+//! To add a scenario, write a file with a `run` function and list it in [`SCENARIOS`].
+
+mod contention;
+mod faults;
+mod latency;
+mod options;
+mod scaling;
+
+use std::error::Error;
+use std::process::ExitCode;
+
+use redquorum_bench::contention::{WORKER, worker};
+use redquorum_bench::nodes;
+use redquorum_bench::settings::Settings;
+
+type Outcome = Result<(), Box<dyn Error>>;
+type Scenario = fn(&Settings) -> Outcome;
+
+const SCENARIOS: &[(&str, Scenario)] = &[
+    ("latency", latency::run),
+    ("faults", faults::run),
+    ("options", options::run),
+    ("scaling", scaling::run),
+    ("contention", contention::run),
+];
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let result = match &arguments[..] {
+        [first, rest @ ..] if first == WORKER => {
+            worker(rest, async |name, _, _| Err(format!("unknown client {name}")))
+        }
+        _ => run(arguments),
+    };
+    redquorum_bench::ended("bench", result)
+}
+
+fn run(arguments: Vec<String>) -> Result<(), String> {
+    // Cargo adds --bench.
+    let arguments = arguments.into_iter().filter(|argument| argument != "--bench");
+    let (names, options): (Vec<_>, Vec<_>) = arguments.partition(|it| it.starts_with(char::is_alphabetic));
+    let settings = Settings::read(options.into_iter())?;
+    let known: Vec<_> = SCENARIOS.iter().map(|(name, _)| *name).chain(["all"]).collect();
+    if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
+        return Err(format!("unknown scenario {name:?}; choose from {}", known.join(", ")));
+    }
+    let is_chosen =
+        |name| names.iter().any(|it| it == name || it == "all") || names.is_empty() && name == "latency";
+    for (name, scenario) in SCENARIOS.iter().filter(|(name, _)| is_chosen(*name)) {
+        println!("\n{name}, on {}", nodes::version()?);
+        scenario(&settings).map_err(|error| format!("{name}: {error}"))?;
+    }
+    if names.is_empty() {
+        println!("More with `cargo bench -- NAME`: {}", known[1..].join(", "));
+    }
+    Ok(())
+}
