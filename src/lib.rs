@@ -76,6 +76,8 @@ mod client;
 mod clock;
 #[cfg(feature = "runtime")]
 mod config;
+#[cfg(feature = "runtime")]
+mod deprecated;
 // Only in the documentation: the module is not part of the interface, and its code blocks are not tests.
 #[cfg(all(doc, not(doctest)))]
 pub mod docs;

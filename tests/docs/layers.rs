@@ -15,6 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["runtime"],
     &["client"],
     &["blocking", "testing"],
+    &["deprecated"],
 ];
 
 /// Files that are tests as a whole, by their names.
