@@ -5,23 +5,34 @@ help: ## Show these targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: test
-test: ## Run every check: format, lints, tests, docs, features, dependencies, compose
+test: ## Run all tests, after fetching the servers and tools that they need
 	@scripts/test.sh
+
+.PHONY: lint
+lint: ## Check format, clippy, rustdoc, features, dependencies, Rust 1.88, Windows, macOS and scripts
+	@scripts/lint.sh
+
+.PHONY: compat
+compat: ## Test the API, the CLI and mixed fleets against earlier releases
+	@scripts/compat.sh
+
+.PHONY: package
+package: ## Package both crates, and take a lock with each outside the checkout
+	@scripts/package.sh
 
 .PHONY: test-matrix
 test-matrix: ## Run the tests against each supported server version
-	@scripts/test-matrix.sh
+	@scripts/test.sh matrix
 
 # All of it with the same features, so that nothing is built twice.
 soak_test = cargo test --release --workspace --all-features
 
 .PHONY: test-holders
-test-holders: ## Put each known case of two holders to each server version, 50 times at random moments; RUNS=5 for less: an hour
+test-holders: ## Repeat the mutual exclusion regression tests on each server version (RUNS=50)
 	@scripts/test-holders.sh $(RUNS)
 
 .PHONY: soak
-soak: ## Torture for an hour, and ten minutes while nodes change, every order of the full scopes, then the promised figures in full size, on a quiet machine
-	cargo check --locked --manifest-path benches/Cargo.toml --all-targets --all-features
+soak: ## Run the long torture, model checking and load tests (hours, on an idle machine)
 	@scripts/servers.sh matrix >/dev/null
 	$(soak_test) --test torture -- --ignored long_storm --nocapture
 	$(soak_test) --test torture -- --ignored nodes_change --nocapture
@@ -39,35 +50,15 @@ soak: ## Torture for an hour, and ten minutes while nodes change, every order of
 	REDQUORUM_FUZZ=1000000 $(soak_test) --bin redquorum any_file
 	scripts/compose-test.sh "$(soak_test) --test torture -- --ignored containers --nocapture"
 
-# The version that Cargo.toml states, which rustup gets if it is not there.
-rust_version = $(shell sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-
-.PHONY: msrv
-msrv: ## Build the library and the tool with the least Rust version that is stated
-	rustup toolchain install $(rust_version) --profile minimal --no-self-update
-	CARGO_TARGET_DIR=target/msrv cargo +$(rust_version) check --locked --all-features --package redquorum --package redquorum-cli
-
-# How long each client is measured in each round; QUICK=1 only shows that everything works.
 bench_arguments = $(if $(QUICK),--quick) $(SECONDS)
-bench_run = REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" CARGO_TARGET_DIR=target \
-	cargo run --release --manifest-path benches/Cargo.toml
 
 .PHONY: bench
-bench: ## Measure the library beside the bare redis crate; QUICK=1 for a short run, SECONDS=2 for a longer one
-	@$(bench_run) --bin allocations
-	@$(bench_run) --bin bench -- $(bench_arguments)
+bench: ## Run all benchmark scenarios; QUICK=1 for a short run, SECONDS=2 for a longer one
+	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo bench --package redquorum-bench -- all $(bench_arguments)
 
 .PHONY: bench-peers
-bench-peers: ## Measure it beside other clients; QUICK=1 and SECONDS=2 as above
-	@$(bench_run) --features peers --bin peers -- $(bench_arguments)
-
-.PHONY: bench-contention
-bench-contention: ## Measure only processes that contend for one lock, beside retrying clients
-	@$(bench_run) --features peers --bin peers -- contention $(bench_arguments)
-
-.PHONY: bench-protocol
-bench-protocol: ## Measure the protocol alone, without servers
-	@CARGO_TARGET_DIR=target cargo bench --quiet --manifest-path benches/Cargo.toml --bench protocol
+bench-peers: ## Compare with other Redlock clients and with etcd; QUICK and SECONDS as above
+	@scripts/bench-peers.sh $(bench_arguments)
 
 .PHONY: bench-scripts
 bench-scripts: ## Measure what each operation costs a server, in each supported version
@@ -75,21 +66,22 @@ bench-scripts: ## Measure what each operation costs a server, in each supported 
 	@cargo test --quiet --package redquorum-tests --test lua what_operations_cost -- --ignored --nocapture
 
 .PHONY: bench-docs
-bench-docs: bench bench-peers ## Measure everything, and refresh docs/benchmarks.md and its plots
-	@$(bench_run) --bin report
+bench-docs: bench-peers ## Run that comparison, and refresh docs/benchmarks.md and its plots
+	@scripts/bench-peers.sh report
 
 .PHONY: mutants
-mutants: ## Change the library in small ways and see whether a test notices; PATHS="src/runtime src/node", SAMPLE=200 for a part
-	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" \
-		scripts/mutants.py $(if $(SAMPLE),--sample $(SAMPLE)) $(or $(PATHS),src/protocol)
+mutants: ## Run cargo-mutants on src/protocol, or on FILES='src/runtime/**'; SHARD=0/20 for a part
+	@command -v cargo-mutants >/dev/null || cargo install --locked cargo-mutants
+	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo mutants --package redquorum --output target \
+		--file '$(or $(FILES),src/protocol/**)' $(if $(SHARD),--shard $(SHARD))
 
 .PHONY: mutants-lua
-mutants-lua: ## Change each Lua script in every small way and see whether a test notices: some minutes
+mutants-lua: ## Run mutation tests of the Lua scripts
 	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo test --workspace --all-features --test lua \
 		every_change_is_noticed -- --ignored --nocapture
 
 .PHONY: advisories
-advisories: ## Look the dependencies up in the database of known flaws; without a network, in the copy that is there
+advisories: ## Check the dependencies for security advisories
 	cargo deny fetch db || echo "no new database: looking in the one that is there"
 	cargo deny --workspace --offline check advisories
 
@@ -110,11 +102,4 @@ demo: ## Show what the lock does, on nodes in memory; on real ones with NODES="r
 .PHONY: fmt
 fmt: ## Format the code
 	cargo fmt --all
-
-.PHONY: clippy
-clippy: ## Run the lints, warnings as errors
-	cargo clippy --workspace --all-targets --all-features -- -D warnings
-
-.PHONY: doc
-doc: ## Build the documentation, warnings as errors
-	RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --all-features
+	rustfmt --edition 2024 benches/peers/main.rs

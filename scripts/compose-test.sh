@@ -8,7 +8,7 @@
 #                                      the name of the project in REDQUORUM_PROJECT
 #
 # The image is made on the spot from the redis-server and redis-cli of this machine, so that the test
-# needs no registry; REDQUORUM_IMAGE names another one. Ends with a line "skipped: ..." and success
+# needs no registry; REDQUORUM_IMAGE names another one. Reports a skip, which fails in CI,
 # where there is no Docker engine, no compose, or nothing to make an image from.
 
 set -euo pipefail
@@ -19,7 +19,8 @@ project=redquorum-test-$$
 export REDQUORUM_SERVER=${REDQUORUM_SERVER:-redis-server}
 
 skip() {
-    echo "skipped: $*"
+    [ -z "${REDQUORUM_NO_SKIPS:-}" ] || fail "missing prerequisite: $*"
+    echo "SKIPPED compose: $*" | tee -a "${REDQUORUM_SKIP_LOG:-/dev/null}"
     exit 0
 }
 

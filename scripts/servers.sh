@@ -5,6 +5,8 @@
 #                                names, or one in the PATH, or one that it installs
 #   scripts/servers.sh matrix    obtains one of each supported line, and prints "name path" for each;
 #                                the same lines are left in target/servers/matrix.txt
+#   scripts/servers.sh valkey    prints the path of the newest Valkey
+#   scripts/servers.sh kvrocks   prints the path of Apache Kvrocks
 #
 # The path goes to standard output and everything else to standard error, so that
 #   export REDQUORUM_REDIS_SERVER="$(scripts/servers.sh default)"
@@ -17,6 +19,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 servers=target/servers
+. scripts/tools.sh
 
 # The lines that conda-forge has, the newest last.
 redis_lines="redis-6.2 redis-7.2 redis-7.4 redis-8.8"
@@ -55,22 +58,9 @@ system_server() {
 
 # Obtains the server of the line $1 from conda-forge, and prints its path.
 conda_server() {
-    local line=$1 name=${1%-*} folder=$servers/$1 path conda
-    path=$folder/bin/$name-server
-    if [ "$(line_of "$path")" != "$line" ]; then
-        conda=$(command -v micromamba || command -v mamba || command -v conda) || {
-            say "fetching $line needs micromamba, mamba or conda"
-            return 1
-        }
-        say "fetching $line from conda-forge"
-        rm -rf "$folder"
-        "$conda" create --yes --prefix "$folder" --override-channels --channel conda-forge \
-            "$name-server=${line#*-}" >"$servers/conda.log" 2>&1 || {
-            say "no $line: $(grep -iE 'error|nothing provides' "$servers/conda.log" | tail -n 1)"
-            return 1
-        }
-    fi
-    [ "$(line_of "$path")" = "$line" ] && realpath -s "$path"
+    local line=$1 name=${1%-*} path
+    path=$(conda_prefix "$name-server=${line#*-}")/bin/$name-server || return
+    [ "$(line_of "$path")" = "$line" ] && echo "$path"
 }
 
 default() {
@@ -101,7 +91,7 @@ matrix() {
     : >"$list"
     # The system's own come in whatever version the system has.
     for name in redis-server valkey-server; do
-        if path=$(system_server $name) && line=$(line_of "$path"); then
+        if path=$(command -v $name) && line=$(line_of "$path"); then
             echo "$line $path" >>"$list"
         fi
     done
@@ -122,8 +112,10 @@ matrix() {
 mkdir -p "$servers"
 case "${1:-}" in
 default | matrix) "$1" ;;
+valkey) conda_server "${valkey_lines##* }" ;;
+kvrocks) folder=$(conda_prefix kvrocks=2.14) && echo "$folder/bin/kvrocks" ;;
 *)
-    echo "usage: scripts/servers.sh default|matrix" >&2
+    echo "usage: scripts/servers.sh default|matrix|valkey|kvrocks" >&2
     exit 2
     ;;
 esac

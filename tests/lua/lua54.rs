@@ -17,7 +17,8 @@ const INJECTED: usize = 9;
 
 #[test]
 fn scripts_behave_the_same_in_lua_5_4() {
-    let is_5_4 = |name: &&str| Command::new(name).arg("-v").output().is_ok_and(|it| it.stdout.starts_with(b"Lua 5.4"));
+    let is_5_4 =
+        |name: &&str| Command::new(name).arg("-v").output().is_ok_and(|it| it.stdout.starts_with(b"Lua 5.4"));
     let Some(lua) = ["lua5.4", "lua"].into_iter().find(is_5_4) else { return harness::skip("needs Lua 5.4") };
     let server = Server::start();
     let (mut program, mut runs) = (RECORDER.to_vec(), 0);

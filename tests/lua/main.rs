@@ -119,7 +119,7 @@ fn every_change_is_noticed() {
 fn notice(every: usize) {
     let (started, server) = (Instant::now(), Server::start());
     if !compares(&server) {
-        return println!("skipped: parts of the scripts do nothing on a server before Redis 7.0");
+        return harness::skip("parts of the scripts do nothing on a server before Redis 7.0");
     }
     let histories = histories(&server);
     let scripts = scripts(&histories);

@@ -13,6 +13,10 @@ fn programs() -> &'static Path {
         // target/debug/deps/memory-0123456789abcdef
         let this = std::env::current_exe().expect("this program");
         let built = this.ancestors().nth(2).expect("a folder for this kind of build");
+        // `make test` has just built them.
+        if std::env::var_os("REDQUORUM_EXAMPLES_BUILT").is_some() {
+            return built.join("examples");
+        }
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["build", "--quiet", "--workspace", "--all-features", "--examples"]);
         if !cfg!(debug_assertions) {

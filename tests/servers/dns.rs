@@ -43,7 +43,7 @@ fn a_name_that_moves_is_followed() {
                 (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
             panic!("the run inside failed:\n{out}\n{err}");
         }
-        refused => eprintln!("skipped: no mount namespace here: {refused:?}"),
+        refused => harness::skip(&format!("no mount namespace here: {refused:?}")),
     }
 }
 

@@ -239,7 +239,7 @@ fn a_server_tells_its_version() {
 #[test]
 fn a_server_speaks_tls() {
     if !Server::supports_tls() {
-        eprintln!("skipped: this server program was built without TLS");
+        harness::skip("this server program was built without TLS");
         return;
     }
     let server = Server::builder().tls().start();

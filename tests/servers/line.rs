@@ -291,7 +291,7 @@ async fn the_lines_node_may_die_and_come_back() {
 /// the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_clock_stands_still_keeps_no_line() {
-    let Some(library) = faketime() else { return println!("skipped: libfaketime is not installed") };
+    let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     let folder = tempfile::tempdir().expect("a folder");
     let clock = |index: usize| folder.path().join(index.to_string());
     let cluster = Cluster::start_with(5, |index| {

@@ -148,7 +148,7 @@ fn a_promotion_behind_a_stopped_client_is_noticed() {
     let cluster = Cluster::start(2);
     let (primary, replica) = (&cluster[0], &cluster[1]);
     if !primary.version().at_least((7, 0), (0, 0)) {
-        println!("skipped: Redis 6.2 hands scripts on to replicas");
+        harness::skip("Redis 6.2 hands scripts on to replicas");
         return;
     }
     let address = VirtualAddress::of(primary, false);
@@ -688,12 +688,12 @@ async fn a_lost_sign_is_left_again() {
 fn movable(clock: &Path) -> Option<PathBuf> {
     set_clock(clock, 0.0);
     let Some(library) = faketime() else {
-        println!("skipped: libfaketime is not installed");
+        harness::skip("libfaketime is not installed");
         return None;
     };
     if let Err(log) = Server::builder().clock_in(&library, clock).try_start() {
         assert!(log.contains("libfaketime"), "the server did not start: {log}");
-        println!("skipped: this server does not start with libfaketime");
+        harness::skip("this server does not start with libfaketime");
         return None;
     }
     Some(library)

@@ -41,9 +41,7 @@ fn lines() -> Option<Vec<Line>> {
     if lines.len() >= 2 {
         return Some(lines);
     }
-    let required = std::env::var("REDQUORUM_MIXED").is_ok_and(|value| value == "required");
-    assert!(!required, "fewer than two server lines: run scripts/servers.sh matrix");
-    println!("skipped: fewer than two server lines are here, scripts/servers.sh matrix gets them");
+    harness::skip("fewer than two server lines are here, scripts/servers.sh matrix gets them");
     None
 }
 
@@ -167,7 +165,7 @@ async fn a_refusal_names_the_holder_where_some_nodes_cannot() {
     let Some(lines) = lines() else { return };
     let (able, unable): (Vec<_>, Vec<_>) = lines.iter().partition(|line| line.names_holders());
     let (Some(unable), true) = (unable.first(), !able.is_empty()) else {
-        return println!("skipped: no line here answers a SET without the value found");
+        return harness::skip("no line here answers a SET without the value found");
     };
     // Three refusals decide, so at least one of them is from a node that can tell.
     let of = |i: usize| if i < 2 { unable } else { able[i % able.len()] };

@@ -4,11 +4,12 @@
 use std::future::IntoFuture;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::time::Duration;
 
 use clients::{SOON, builder, ms};
 use futures::future::join_all;
-use harness::{Cluster, Server, eventually};
+use harness::{Cluster, Server, Version, eventually, server_binary, server_where};
 use redquorum::{AcquireError, Redlock, RedlockBuilder, Scripts};
 
 /// How scripts are refused.
@@ -23,11 +24,12 @@ enum Refused {
 
 const WAYS: [Refused; 4] = [Refused::Renamed, Refused::Forbidden, Refused::Unknown, Refused::ByProxy];
 
-fn servers(way: Refused) -> Cluster {
+fn servers(program: &Path, way: Refused) -> Cluster {
     Cluster::start_with(3, |_| match way {
         Refused::Renamed => Server::builder()
+            .binary(program)
             .args(["EVAL", "EVALSHA", "SCRIPT"].iter().flat_map(|name| ["--rename-command", name, ""])),
-        Refused::Forbidden | Refused::Unknown | Refused::ByProxy => Server::builder(),
+        Refused::Forbidden | Refused::Unknown | Refused::ByProxy => Server::builder().binary(program),
     })
 }
 
@@ -120,8 +122,8 @@ fn numbers() -> (usize, usize) {
     (read("REDQUORUM_NO_SCRIPTS_CYCLES", 30), read("REDQUORUM_NO_SCRIPTS_KEPT", 20))
 }
 
-fn able(cluster: &Cluster) -> bool {
-    cluster[0].version().at_least((8, 4), (8, 1))
+fn has_set_ifeq(version: Version) -> bool {
+    version.at_least((8, 4), (8, 1))
 }
 
 async fn clean(cluster: &Cluster) {
@@ -134,12 +136,11 @@ async fn clean(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_do_without_scripts() {
     let (cycles, kept) = numbers();
+    let Some(program) = server_where(has_set_ifeq) else {
+        return harness::skip("needs Redis 8.4 or Valkey 8.1");
+    };
     for way in WAYS {
-        let cluster = servers(way);
-        if !able(&cluster) {
-            println!("skipped: this server has nothing in place of scripts");
-            return;
-        }
+        let cluster = servers(&program, way);
         let redlock = client(&cluster, way).build().await.expect("nodes");
         clients::all_vote(&redlock).await;
         for node in redlock.nodes() {
@@ -205,12 +206,11 @@ async fn refused_before_a_set(cluster: &Cluster, redlock: &Redlock) {
 /// Law: if the server has no such commands, a lock is refused before the first SET, and the error names the missing right.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_could_not_be_released_is_not_set() {
+    let Some(program) = server_where(|version| !has_set_ifeq(version)) else {
+        return harness::skip("needs a server without SET IFEQ");
+    };
     for way in WAYS {
-        let cluster = servers(way);
-        if able(&cluster) {
-            println!("skipped: this server has commands in place of scripts");
-            return;
-        }
+        let cluster = servers(&program, way);
         let redlock = client(&cluster, way).build().await.expect("nodes");
         let known = || redlock.nodes().iter().all(|node| node.scripts == Some(Scripts::Missing));
         eventually(SOON, "the nodes say so", known).await;
@@ -222,7 +222,7 @@ async fn what_could_not_be_released_is_not_set() {
 /// Law: one node without scripts takes part as far as it can. Its missing rights change nothing for the other nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_without_scripts_is_one_of_three() {
-    let cluster = servers(Refused::Forbidden);
+    let cluster = servers(&server_binary(), Refused::Forbidden);
     let mut urls = urls(&cluster, Refused::Forbidden);
     urls[1] = cluster[1].url();
     urls[2] = cluster[2].url();

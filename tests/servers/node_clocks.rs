@@ -48,7 +48,7 @@ async fn without(proxies: &[Proxy], away: usize, redlock: &Redlock) {
 /// client has seen one node with the right clock, the other nodes do not hold its tokens back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_though_the_granting_nodes_are_behind() {
-    let Some(library) = faketime() else { return println!("skipped: libfaketime is not installed") };
+    let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = Cluster::start_with(3, |index| match index {
         0 | 1 => late(&library, folder.path()),
@@ -79,7 +79,7 @@ async fn tokens_rise_though_the_granting_nodes_are_behind() {
 /// Law: if a client's clock is years ahead, tokens are at most ten seconds ahead of the latest clock of all nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_foremost_node_holds_a_client_back() {
-    let Some(library) = faketime() else { return println!("skipped: libfaketime is not installed") };
+    let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = Cluster::start_with(3, |index| match index {
         0 | 1 => late(&library, folder.path()),
@@ -98,7 +98,7 @@ async fn the_foremost_node_holds_a_client_back() {
 /// Law: tokens rise when clients change to nodes whose clocks are a minute behind. The clocks of the earlier nodes still count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_over_a_change_to_nodes_that_are_behind() {
-    let Some(library) = faketime() else { return println!("skipped: libfaketime is not installed") };
+    let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = Cluster::start_with(6, |index| match index {
         0..3 => Server::builder(),

@@ -9,7 +9,7 @@ use redquorum::{AcquireError, BuildError, Health, NodeAddress};
 fn tls_is_there() -> bool {
     let there = Server::supports_tls();
     if !there {
-        eprintln!("skipped: this server program was built without TLS");
+        harness::skip("this server program was built without TLS");
     }
     there
 }
@@ -134,7 +134,7 @@ async fn tls_1_2_is_the_least() {
     redlock.lock("k").wait(SOON).await.expect("acquired").release().await.expect("released");
 
     // Many builds of the server do not have such old versions.
-    let Ok(old) = with("TLSv1.1").try_start() else { return println!("skipped: no server with TLS 1.1") };
+    let Ok(old) = with("TLSv1.1").try_start() else { return harness::skip("no server with TLS 1.1") };
     let refused = builder([trusting(&old)]).connect_timeout(ms(500)).build().await;
     assert!(matches!(refused, Err(BuildError::NotConnected { .. })), "{refused:?}");
 }

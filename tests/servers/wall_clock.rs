@@ -67,7 +67,7 @@ fn real_micros() -> u64 {
 /// never a second holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stepped_wall_clock_changes_nothing() {
-    let Some(library) = faketime() else { return println!("skipped: libfaketime is not installed") };
+    let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     let cluster = Cluster::start(3);
     let folder = tempfile::tempdir().expect("a folder");
     let child = child("steps_its_clock", &cluster.urls(), folder.path(), Some(&library), 0);
@@ -130,7 +130,7 @@ async fn tokens_rise_over_processes_while_nodes_are_wiped() {
 /// Law: the same with one process's clock ten years ahead. Tokens are never more than ten seconds ahead of the time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_ten_years_ahead_moves_tokens_by_ten_seconds() {
-    let Some(library) = faketime() else { return println!("skipped: libfaketime is not installed") };
+    let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     tokens_rise(300, 2, Some(&library)).await;
 }
 

@@ -1,8 +1,8 @@
 //! Torture: several client processes use five real servers, with faults of all kinds between them. An independent checker
 //! then reads the clients' notes.
 //!
-//! `make soak` runs a storm of an hour, or of `REDQUORUM_STORM_SECONDS`. Each storm leaves a page with pictures in
-//! `target/torture`. `REDQUORUM_STORM_SEED` repeats the faults of another storm, but not their exact moments.
+//! `make soak` runs a storm of an hour, or of `REDQUORUM_STORM_SECONDS`.
+//! `REDQUORUM_STORM_SEED` repeats the faults of another storm, but not their exact moments.
 //! `REDQUORUM_STORM_KINDS` names the kinds of faults to make, as in `FlushedAll,Promoted`. With `REDQUORUM_STORM_UNGUARDED`
 //! set, clients have no restart delay, and the checker should find broken laws.
 
@@ -14,7 +14,6 @@ mod history;
 mod known;
 mod looks;
 mod nodes;
-mod page;
 mod servers;
 mod storm;
 mod time;
@@ -26,7 +25,6 @@ use std::time::Duration;
 use checker::{Findings, check};
 use history::{Kind, Request};
 use nodes::Nodes;
-use page::Figure;
 use storm::Aftermath;
 
 /// The longest TTL of all clients. A node that was wiped does not vote for about as long.
@@ -51,7 +49,7 @@ fn laws_hold_in_a_long_storm() {
 }
 
 /// The same on the five nodes of docker-compose.yml, which are paused, killed and cut off their network.
-/// `make torture-containers` starts them first.
+/// `make soak` starts them first.
 #[test]
 #[ignore = "needs the nodes of docker-compose.yml"]
 fn laws_hold_on_containers() {
@@ -86,7 +84,7 @@ fn client() {
     runtime.block_on(worker::run(nodes, &folder));
 }
 
-/// `name` is the name of the page. Only a long storm on an otherwise idle machine says something about rates.
+/// Only a long storm on an otherwise idle machine says something about rates.
 fn storm(nodes: Nodes, length: Duration, name: &str) {
     let (long, changing) = (name == "long", name == "changing");
     let seed = std::env::var("REDQUORUM_STORM_SEED").ok();
@@ -121,12 +119,6 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
     for request in &findings.available.1 {
         explain(request, &aftermath, folder.path());
     }
-    let target = harness::top().join("target/torture");
-    std::fs::create_dir_all(&target).expect("a folder for the page");
-    let file = target.join(format!("{name}.html"));
-    std::fs::write(&file, page::page(&aftermath, &requests, &findings, &figures, seed))
-        .expect("the page is written");
-    println!("seed {seed}; the page: {}", file.display());
 
     let mut broken = findings.broken();
     broken.extend(aftermath.failed.iter().cloned());
@@ -171,6 +163,14 @@ fn explain(request: &Request, aftermath: &Aftermath, folder: &std::path::Path) {
     for (at, what) in history::remarks(folder, request.process, from, to + BEFORE / 2) {
         println!("    {:+.3} s: {what}", ago(at));
     }
+}
+
+/// A measured value and its requirement.
+struct Figure {
+    what: &'static str,
+    value: String,
+    bar: &'static str,
+    met: bool,
 }
 
 /// The requirements, and the measured figures.

@@ -59,7 +59,7 @@ impl Kind {
 fn packages() -> Option<PathBuf> {
     let packages = python::packages();
     if packages.is_none() {
-        println!("skipped: the Python clients are not here, scripts/languages.sh gets them");
+        harness::skip("the Python clients are not here, scripts/languages.sh gets them");
     }
     packages
 }

@@ -1,0 +1,84 @@
+#!/usr/bin/env bash
+# Static checks. `scripts/lint.sh clippy msrv` runs only the named ones.
+
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
+. scripts/tools.sh
+
+published=(--package redquorum --package redquorum-cli)
+
+check_format() {
+    cargo fmt --all --check
+    rustfmt --check --edition 2024 benches/peers/main.rs
+}
+
+check_clippy() {
+    cargo clippy --locked --workspace --all-targets --all-features --keep-going -- -D warnings
+}
+
+check_rustdoc() {
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --all-features --package redquorum
+}
+
+# Each feature alone, and none: then the protocol must build with nothing but std.
+check_features() {
+    local feature
+    for feature in "" $(sed -nE '/^\[features/,/^\[dep/ s/^([a-z-]+) = .*/\1/p' Cargo.toml | grep -vxE 'default|cli'); do
+        cargo clippy --locked --package redquorum --no-default-features --features "$feature" -- -D warnings
+    done
+}
+
+# Advisories change without a commit, so they have a target of their own.
+check_dependencies() {
+    need cargo-deny
+    cargo deny --log-level error --workspace check bans licenses sources
+}
+
+# with_rust VERSION PACKAGES COMMAND...: runs a command with another toolchain.
+with_rust() {
+    local prefix packages
+    read -ra packages <<<"$2"
+    prefix=$(conda_prefix "rust=$1" "${packages[@]}")
+    PATH=$prefix/bin:$PATH CARGO_TARGET_DIR=target/rust-$1 "${@:3}"
+}
+
+check_msrv() {
+    with_rust "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)" "" cargo check --locked --all-features "${published[@]}"
+}
+
+# Without TLS, because ring needs a C compiler for the target.
+check_platforms() {
+    local targets=(x86_64-pc-windows-msvc aarch64-apple-darwin)
+    with_rust 1.96 "${targets[*]/#/rust-std-}" cargo check --locked --keep-going "${published[@]}" "${targets[@]/#/--target=}" \
+        --no-default-features --features redquorum/blocking,redquorum/metrics
+}
+
+check_scripts() {
+    need shellcheck
+    need ruff
+    need actionlint
+    shellcheck --external-sources .ci/run scripts/{bench-peers,compat,image-test,lint,package,test,tools}.sh
+    ruff check --no-cache --extend-select ANN --line-length 120 scripts tests/compat
+    actionlint
+}
+
+check_deploy() {
+    need promtool prometheus
+    promtool test rules deploy/prometheus/alerts.test.yml
+}
+
+[ $# != 0 ] || set -- format clippy rustdoc features dependencies msrv platforms scripts deploy
+summary='' status=0
+for check; do
+    printf '\n== %s\n' "$check"
+    SECONDS=0
+    # Not the condition of an `if`, which would disable `set -e`.
+    (set -e && "check_$check")
+    case $? in
+    0) result=ok ;;
+    *) result=FAILED status=1 ;;
+    esac
+    summary+="$result $check ($SECONDS s)"$'\n'
+done
+printf '\n== summary\n%s' "$summary"
+[ "$status" = 0 ]
