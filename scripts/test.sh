@@ -64,7 +64,7 @@ case ${1:-} in
     ;;
 matrix)
     while read -r -u 3 name program; do
-        REDQUORUM_REDIS_SERVER=$program step "$name" nextest -E 'binary(/^(servers|lua|tool|torture)$/)'
+        REDQUORUM_REDIS_SERVER=$program step "$name" nextest -E 'binary(/^(servers|lua|cli|torture)$/)'
     done 3<target/servers/matrix.txt
     ;;
 *) step "selected tests" nextest "$@" ;;
