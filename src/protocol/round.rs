@@ -494,6 +494,21 @@ mod tests {
         assert!(whole.majority_holder().is_some(), "all have answered, and three name one");
     }
 
+    /// With two lists, pending nodes do not count for a holder, or two first waiters would defer to each other forever.
+    #[test]
+    fn one_refusal_shows_no_holder_on_two_lists() {
+        let list = |nodes: &[usize]| nodes.iter().copied().map(NodeId::new).collect();
+        let quorum = Quorum::joint(list(&[0, 1]), list(&[2, 3, 4])).unwrap();
+        let (mut round, ours) = (Round::new(quorum, Instant::default()), NodeId::new(4));
+
+        record(&mut round, 0, held_by(1));
+        assert_eq!(round.verdict(), Verdict::OutOfReach);
+        assert!(!round.shows_a_holder(ours));
+
+        record(&mut round, 1, held_by(1));
+        assert!(round.shows_a_holder(ours));
+    }
+
     /// Keys are endless if all refusing nodes have owners, and none tells a life.
     #[test]
     fn keys_without_an_end_are_recognised() {

@@ -458,6 +458,18 @@ mod tests {
         assert_eq!(holder(&mut store, at(3)), None);
     }
 
+    /// An abandoned entry of a live client never polls, so anyone's poll must hand it a free key to pass on.
+    #[test]
+    fn any_poll_hands_a_free_key_to_the_first_waiter() {
+        let mut store = held();
+        queue(&mut store, 1, 1, at(9_900));
+
+        let expired = at(10_100);
+        assert!(matches!(queue(&mut store, 2, 2, expired), Reply::Queued(_)));
+        assert_eq!(holder(&mut store, expired), Some(HolderValue::Owner(owner(1))));
+        assert_eq!(store.take_wake_ups()[0].owner, owner(1));
+    }
+
     /// A dead client's channel has no listener: all its entries are skipped at once.
     #[test]
     fn dead_clients_are_skipped() {

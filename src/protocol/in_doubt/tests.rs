@@ -102,6 +102,17 @@ fn leaving_the_line_shortens_a_debt() {
     assert_eq!(ledger.ends(first.debt), Some(at(1_610 + 500 + 7 + 1_000)));
 }
 
+/// A waiter may be given the key long after its last poll, so its cleanup lasts as long as its queue entry.
+#[test]
+fn a_waiters_cleanup_outlasts_its_queue_entry() {
+    let hand_over = Ttl::unchecked(Duration::from_millis(500));
+    let mut doubt = Doubt::default();
+    doubt.looked(C1, at(0), hand_over, Duration::from_secs(60));
+    doubt.answered(C1, &Reply::Voted, at(1));
+
+    assert_eq!(debt(doubt, 1).ends(), at(61_000));
+}
+
 /// A release that found a waiter leaves its debt open, however clear the rest is: what settles it is the hand-over.
 #[test]
 fn a_release_that_found_a_waiter_owes_the_hand_over() {
