@@ -75,7 +75,7 @@ mod on {
             Reply::CounterExhausted => "tokens_exhausted",
             Reply::Held(_) => "held",
             Reply::Absent | Reply::NotOurs => "not_ours",
-            Reply::Queued(_) | Reply::QueueFull | Reply::Found(_) | Reply::Each(_) => "told",
+            Reply::Queued(_) | Reply::QueueFull | Reply::Found(_) | Reply::Data(_) | Reply::Each(_) => "told",
             Reply::Refused(_) | Reply::Forbidden(_) => "refused",
             Reply::NotSent(_) => "not_sent",
             Reply::Unknown(_) => "unknown",

@@ -16,6 +16,7 @@ pub mod lease;
 pub mod lists_in_use;
 pub mod message;
 mod per_node;
+pub mod primitives;
 pub mod quorum;
 pub mod reconnect;
 pub mod renewal;

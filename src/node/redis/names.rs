@@ -6,11 +6,13 @@
 
 use smallvec::SmallVec;
 
+use crate::protocol::message::write_auxiliary_key;
+
 /// Ends the name of the sorted set that is the line for a key.
 const LINE: &[u8] = b":redquorum:line";
 
 /// Ends the name of the hash of last looks that belongs to a line.
-const LIVES: &[u8] = b":redquorum:lives";
+pub(super) const LIVES: &[u8] = b":redquorum:lives";
 
 /// Ends the name of a key's fencing counter.
 const COUNTER: &[u8] = b":redquorum:fence";
@@ -33,27 +35,7 @@ pub(super) fn with_line(key: &[u8], prefix: &[u8], with: impl FnOnce(&[u8], &[u8
 }
 
 fn push<A: smallvec::Array<Item = u8>>(names: &mut SmallVec<A>, key: &[u8], prefix: &[u8], suffix: &[u8]) {
-    if has_tag(key) {
-        names.extend_from_slice(key);
-        // Otherwise `{k}` and `k` would share a helper.
-        let colons = key.iter().rev().take_while(|byte| **byte == b':').count();
-        if key[..key.len() - colons].ends_with(b"}") {
-            names.push(b':');
-        }
-    } else {
-        names.extend_from_slice(prefix);
-        names.push(b'{');
-        names.extend_from_slice(key);
-        names.push(b'}');
-    }
-    names.extend_from_slice(suffix);
-}
-
-/// Whether the key has a hash tag, from which a cluster computes its slot: the text between the first `{` and the next `}`,
-/// unless it is empty.
-fn has_tag(key: &[u8]) -> bool {
-    let Some(open) = key.iter().position(|byte| *byte == b'{') else { return false };
-    key[open + 1..].iter().position(|byte| *byte == b'}').is_some_and(|length| length > 0)
+    write_auxiliary_key(key, prefix, suffix, |part| names.extend_from_slice(part));
 }
 
 /// The beginning of the name of a client's wake-up channel. Each release needs it, so with a short prefix it takes no

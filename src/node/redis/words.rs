@@ -9,7 +9,7 @@ use std::sync::Arc;
 use redis::Value;
 
 use super::address::Address;
-use crate::protocol::message::{Operation, Owner, ServerMessage};
+use crate::protocol::message::{Auxiliary, Operation, Owner, ServerMessage};
 
 /// The longest line that is shown, in characters before any is escaped.
 const LONGEST_LINE: usize = 240;
@@ -55,7 +55,12 @@ fn is_harmful(character: char) -> bool {
 /// The answer to an operation, with texts that may be shown: without the node's password, which a server knows and may say.
 /// What the client reads is left as it is.
 pub(super) fn without_password(operation: &Operation, mut answer: Value, address: &Address) -> Value {
-    if address.has_password() {
+    // A scan returns a cursor and keys, which the client sends back.
+    let is_scan = matches!(operation, Operation::Auxiliary { request: Auxiliary::Scan { .. }, .. });
+    if let (true, Value::Array(parts)) = (is_scan, &mut answer) {
+        let shown = parts.iter_mut().skip(1).enumerate().filter(|(index, _)| index % 5 != 0);
+        shown.for_each(|(_, part)| redact(part, 0, address));
+    } else if address.has_password() {
         // A place in a queue begins with four numbers, one of them as text.
         redact(&mut answer, if matches!(operation, Operation::Queue { .. }) { 4 } else { 0 }, address);
     }

@@ -4,8 +4,10 @@
 //! the server's time as an argument. Knows nothing of connections, faults or tasks: the in-memory node and the
 //! simulation add those.
 
+mod auxiliary;
 mod counters;
 mod queue;
+mod readers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use std::time::Duration;
 use self::queue::{Ask, WaitQueue};
 use crate::protocol::fencing::{Carry, Counter, Fence};
 use crate::protocol::message::{
-    ClientId, Extension, Found, Holder, HolderValue, Key, Operation, Owner, Reply,
+    ClientId, Extension, Found, Holder, HolderValue, Key, Operation, Owner, READERS, Reply,
 };
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
@@ -28,6 +30,8 @@ pub struct Store {
     entries: BTreeMap<Key, Stored>,
     queues: BTreeMap<Key, WaitQueue>,
     counters: BTreeMap<Key, Counter>,
+    /// Each record with its last millisecond.
+    records: BTreeMap<Key, (Arc<[u8]>, u64)>,
     /// Who listens on its channel, with how many connections.
     subscribers: BTreeMap<ClientId, usize>,
     may_publish: bool,
@@ -42,6 +46,7 @@ impl Default for Store {
             entries: BTreeMap::new(),
             queues: BTreeMap::new(),
             counters: BTreeMap::new(),
+records: BTreeMap::new(),
             subscribers: BTreeMap::new(),
             may_publish: true,
             most_queued: MOST_QUEUED,
@@ -62,6 +67,7 @@ struct Stored {
 enum StoredValue {
     Owner(Owner),
     Foreign(Arc<[u8]>),
+    Readers(readers::Members),
     OtherType,
 }
 
@@ -107,6 +113,8 @@ impl Store {
                     Ask { owner, client, polls: *polls, earlier: *rename_from, score: *score, hand_over };
                 self.queue(key, &ask, now)
             }
+Operation::Reader { key, owner, action } => self.reader(key, *owner, action, now),
+Operation::Auxiliary { key, request } => self.auxiliary(key, request, now),
             Operation::Inspect { key } => {
                 let waiting = self.waiting(key, now) as u32;
                 Reply::Found(Found { holder: self.holder(key, now), waiting })
@@ -191,6 +199,13 @@ impl Store {
         self.entries.keys().cloned().collect()
     }
 
+    /// Sets the TTL of a key, even to a shorter one, as `PEXPIRE` does.
+    pub fn set_ttl(&mut self, key: &Key, ttl: Duration, now: Instant) {
+        if let Some(entry) = self.live(key, now) {
+            entry.expires = Some(millis(now.after(ttl)));
+        }
+    }
+
     /// Forgets one key, as an eviction or an administrator does. Returns whether it was there.
     pub fn remove(&mut self, key: &Key) -> bool {
         self.entries.remove(key).is_some()
@@ -201,6 +216,7 @@ impl Store {
         self.entries.clear();
         self.queues.clear();
         self.counters.clear();
+self.records.clear();
     }
 
     fn insert(&mut self, key: &Key, value: StoredValue, ttl: Option<Duration>, now: Instant) {
@@ -224,6 +240,7 @@ impl Stored {
         match &self.value {
             StoredValue::Owner(owner) => HolderValue::Owner(*owner),
             StoredValue::Foreign(value) => HolderValue::read(value),
+StoredValue::Readers(_) => HolderValue::read(READERS),
             StoredValue::OtherType => HolderValue::NotALock,
         }
     }

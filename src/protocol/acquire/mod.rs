@@ -41,6 +41,17 @@ pub enum Wait {
     Unlimited,
 }
 
+impl Wait {
+    /// When a wait that began at `started` ends.
+    pub fn deadline(self, started: Instant) -> Instant {
+        match self {
+            Self::No => started,
+            Self::AtMost(limit) => started.after(limit),
+            Self::Unlimited => Instant::FAR_FUTURE,
+        }
+    }
+}
+
 /// The rules of an acquisition.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
@@ -170,11 +181,7 @@ impl Acquisition {
     /// An acquisition that begins at `now`.
     pub fn new(rules: Rules, now: Instant) -> Self {
         let Rules { quorum, wait, backoff, queues, contended } = rules;
-        let deadline = match wait {
-            Wait::No => now,
-            Wait::AtMost(limit) => now.after(limit),
-            Wait::Unlimited => Instant::FAR_FUTURE,
-        };
+        let deadline = wait.deadline(now);
         let at_once = queues && contended && deadline > now;
         Self {
             quorum,

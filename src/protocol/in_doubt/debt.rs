@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::message::{ClientId, ConnectionId, Key, Operation, Owner, Reply};
+use crate::protocol::message::{ClientId, ConnectionId, Key, Operation, Owner, ReaderAction, Reply};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
@@ -26,6 +26,8 @@ pub struct Debt {
     pub key: Key,
     /// The owner to be cleared.
     pub owner: Owner,
+    /// The owner is among the key's readers, where a compare-and-delete would not find it.
+    pub is_reader: bool,
     /// If the node may keep a queue: the client that owes it, and the length of a hand-over.
     queue: Option<(ClientId, Ttl)>,
     doubt: Doubt,
@@ -49,7 +51,7 @@ impl Debt {
         let longest = Ttl::unchecked(ttl.duration().max(doubt.longest));
         let life = longest.duration().saturating_add(drift.allowance(longest)).saturating_add(MARGIN);
         let late_until = Instant::default();
-        Self { node, key, owner, queue: None, doubt, ends, late_until, life, heard: false }
+        Self { node, key, owner, is_reader: false, queue: None, doubt, ends, late_until, life, heard: false }
     }
 
     /// The same on a node that may keep a queue for the key: what settles it also hands over, and leaves the queue.
@@ -117,6 +119,7 @@ impl Debt {
         // What is left is the hand-over.
         if *reply == Reply::Awaited && self.doubt.is_settled_by(connection, &Reply::Granted) {
             self.doubt.handle_deleted();
+            self.is_reader = false;
         }
         if reply.answers_release() {
             self.doubt.stands_until = Instant::default();
@@ -131,6 +134,7 @@ impl Debt {
     pub fn operation(&self) -> Operation {
         let (key, owner) = (self.key.clone(), self.owner);
         match self.queue {
+queue if self.is_reader => Operation::Reader { key, owner, action: ReaderAction::Release { asks: queue.is_some() } },
             Some((client, hand_over)) => Operation::HandOver { key, owner, client, hand_over },
             None => Operation::Release { key, owner, asks: false },
         }

@@ -14,6 +14,7 @@
 mod extending;
 mod fenced;
 mod patience;
+mod reader;
 mod releasing;
 #[cfg(test)]
 mod tests;
@@ -266,6 +267,9 @@ pub struct Lease {
     surrenders: bool,
     patience: Option<Box<Patience>>,
     fencing: Option<Box<Fencing>>,
+    reader: Option<Box<reader::Reader>>,
+    /// The end of the minimum hold.
+    hold_until: Instant,
 }
 
 impl Lease {
@@ -309,6 +313,8 @@ impl Lease {
             voted_by,
             looks,
             surrenders: false,
+            reader: None,
+            hold_until: Instant::default(),
             patience: patient.map(|_| Box::new(Patience::new(terms.quorum, now, deadline))),
             fencing: options
                 .fence
@@ -321,7 +327,7 @@ impl Lease {
         let node = self.next_unsent()?;
         let (key, owner) = (self.key.clone(), self.owner);
         let (ttl, carry) = (self.terms.ttl, self.carry());
-        let operation = match self.request {
+        let mut operation = match self.request {
             Purpose::Acquire(asking) => match &self.fencing {
                 None if asking == Asking::Set || self.is_expected_free(node) => {
                     Operation::Set { key, owner, ttl }
@@ -350,6 +356,9 @@ impl Lease {
                 }
             }
         };
+        if let Some(reader) = &self.reader {
+            operation = self.for_reader(reader, operation);
+        }
         let (call, debt) = match self.request {
             Purpose::Release => (self.call, self.debt(node)),
             Purpose::Undo => (UNDO, self.debt(node)),

@@ -31,13 +31,25 @@ impl Lease {
     }
 
     /// Like [`Lease::release`], but without an event: for a dropped future or guard. Nothing is sent twice, so it may be
-    /// called in any state.
+    /// called in any state. During a minimum hold the keys are left to expire.
     pub fn abandon(&mut self, now: Instant) {
-        if self.end().is_none() {
+        if self.release_postponed(now).is_some() {
+            self.hand_on();
+        } else if self.end().is_none() {
             self.start_release(now);
         } else if let (true, Some(node)) = (std::mem::take(&mut self.surrenders), self.voted_by) {
             self.unsent.insert(node);
         }
+    }
+
+    /// Keeps the keys of a held lease until then, as far as its present validity reaches.
+    pub fn hold_until(&mut self, until: Instant) {
+        self.hold_until = self.validity().map_or(Instant::default(), |validity| until.min(validity.until()));
+    }
+
+    /// The end of the minimum hold, if the lease must not be released at `now`.
+    pub fn release_postponed(&self, now: Instant) -> Option<Instant> {
+        (now < self.hold_until && self.end().is_none()).then_some(self.hold_until)
     }
 
     /// The undo goes out with the failure, on the same ordered connections as the sets before it.
@@ -83,7 +95,8 @@ impl Lease {
         if doubt.is_clear() {
             return None;
         }
-        let debt = Debt::new(node, self.key.clone(), self.owner, doubt, self.longest, self.terms.drift);
+        let mut debt = Debt::new(node, self.key.clone(), self.owner, doubt, self.longest, self.terms.drift);
+        debt.is_reader = self.reader.is_some();
         let queues = self.queues.filter(|queues| queues.nodes.contains(node));
         Some(match queues {
             Some(queues) => debt.in_queue(queues.client, self.hand_over()),

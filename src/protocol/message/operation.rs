@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::protocol::fencing::{Carry, Fence, Retention};
 use crate::protocol::validity::Ttl;
 
-use super::{ClientId, Key, Owner};
+use super::{Auxiliary, ClientId, Key, Owner};
 
 /// One lease's part in an extension of many.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,6 +48,28 @@ impl Extensions {
     fn first(&self) -> &Extension {
         &self.0[0]
     }
+}
+
+/// What a reader does with the key that it shares.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ReaderAction {
+    /// Join the readers, unless the key has another value. The key is created or lengthened.
+    Claim {
+        /// How long the reader stays.
+        ttl: Ttl,
+        /// Refuse if a writer holds this gate.
+        gate: Option<Key>,
+    },
+    /// Stay longer, if the owner is still a reader.
+    Extend {
+        /// How long the reader stays.
+        ttl: Ttl,
+    },
+    /// Leave. The last reader deletes the key.
+    Release {
+        /// As in [`Operation::Release`].
+        asks: bool,
+    },
 }
 
 /// One operation on one node.
@@ -156,6 +178,22 @@ pub enum Operation {
         /// The life of the vote.
         hand_over: Ttl,
     },
+    /// A command of a reader's lease.
+    Reader {
+        /// The key.
+        key: Key,
+        /// The reader.
+        owner: Owner,
+        /// What it does.
+        action: ReaderAction,
+    },
+    /// A request outside any lease.
+    Auxiliary {
+        /// The key.
+        key: Key,
+        /// What is asked.
+        request: Auxiliary,
+    },
     /// Who holds the key, and how many wait for it.
     Inspect {
         /// The key.
@@ -166,7 +204,12 @@ pub enum Operation {
 impl Operation {
     /// Whether this operation can create a key, so that a lost reply leaves a doubt.
     pub fn creates(&self) -> bool {
-        matches!(self, Self::Set { .. } | Self::SetFenced { .. } | Self::Claim { .. } | Self::Queue { .. })
+        matches!(self, Self::Set { .. } | Self::SetFenced { .. } | Self::Claim { .. } | Self::Queue { .. } | Self::Reader { action: ReaderAction::Claim { .. }, .. } | Self::Auxiliary { request: Auxiliary::WriteRecord { .. }, .. })
+    }
+
+    /// Whether it extends one lease.
+    pub fn extends(&self) -> bool {
+        matches!(self, Self::Extend { .. } | Self::Reader { action: ReaderAction::Extend { .. }, .. })
     }
 
     /// The key it is about: the first of several.
@@ -180,7 +223,7 @@ impl Operation {
             | Self::Release { key, .. }
             | Self::HandOver { key, .. }
             | Self::Queue { key, .. }
-            | Self::Inspect { key } => key,
+            | Self::Reader { key, .. } | Self::Auxiliary { key, .. } | Self::Inspect { key } => key,
             Self::ExtendAll { extensions } => &extensions.first().key,
         }
     }
@@ -195,8 +238,8 @@ impl Operation {
             | Self::Raise { owner, .. }
             | Self::Release { owner, .. }
             | Self::HandOver { owner, .. }
-            | Self::Queue { owner, .. } => Some(*owner),
-            Self::Inspect { .. } | Self::ExtendAll { .. } => None,
+            | Self::Reader { owner, .. } | Self::Queue { owner, .. } => Some(*owner),
+            Self::Inspect { .. } | Self::Auxiliary { .. } | Self::ExtendAll { .. } => None,
         }
     }
 
@@ -210,7 +253,7 @@ impl Operation {
 
     /// Whether it removes its owner from the node. After it, no command that creates a key may be sent for that owner.
     pub fn releases(&self) -> bool {
-        matches!(self, Self::Release { .. } | Self::HandOver { .. })
+        matches!(self, Self::Release { .. } | Self::HandOver { .. } | Self::Reader { action: ReaderAction::Release { .. }, .. })
     }
 
     /// Its name in logs.
@@ -226,6 +269,12 @@ impl Operation {
             Self::HandOver { .. } => "hand over",
             Self::Queue { .. } => "queue",
             Self::Inspect { .. } => "inspect",
+Self::Reader { action: ReaderAction::Claim { .. }, .. } => "claim",
+Self::Reader { action: ReaderAction::Extend { .. }, .. } => "extend",
+Self::Reader { action: ReaderAction::Release { .. }, .. } => "release",
+Self::Auxiliary { request: Auxiliary::WriteRecord { .. }, .. } => "record",
+Self::Auxiliary { request: Auxiliary::Revoke(_), .. } => "revoke",
+Self::Auxiliary { .. } => "inspect",
         }
     }
 }

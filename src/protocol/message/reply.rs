@@ -8,7 +8,7 @@ use crate::protocol::fencing::FencingToken;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
 
-use super::Owner;
+use super::{Data, Owner, READERS, TOMBSTONE};
 
 /// How one operation ended on one node. In a round this is the node's vote (rule 5).
 ///
@@ -44,6 +44,8 @@ pub enum Reply {
     QueueFull,
     /// The state of the key (inspect).
     Found(Found),
+    /// The result of an auxiliary request.
+    Data(Data),
     /// The server refused *before* executing, for now: it is busy, loading, or a replica.
     Refused(ServerMessage),
     /// The server refused *before* executing, and will refuse again: the user lacks the right, or there is no such command.
@@ -92,6 +94,9 @@ impl fmt::Display for Reply {
             Self::Each(replies) => write!(f, "{} answers", replies.len()),
             Self::Queued(place) => write!(f, "in the queue, behind {}", place.before),
             Self::QueueFull => f.write_str("the queue is full"),
+Self::Data(Data::Revoked(_)) => f.write_str("revoked"),
+Self::Data(Data::PageTooLarge) => f.write_str("the keys are too long for one reply"),
+Self::Data(_) => f.write_str("replied"),
             Self::Found(found) => write!(f, "{} waiting", found.waiting),
             Self::Refused(message) | Self::Forbidden(message) => write!(f, "refused: {message}"),
             Self::NotSent(why) => why.fmt(f),
@@ -197,6 +202,17 @@ impl HolderValue {
             Some(owner) => Self::Owner(owner),
             None => Self::Foreign(value[..value.len().min(KEPT)].into()),
         }
+    }
+
+    /// Whether readers share the key.
+    pub fn is_shared(&self) -> bool {
+        matches!(self, Self::Foreign(value) if **value == *READERS)
+    }
+
+    /// The former value, if this is a tombstone.
+    pub fn revoked(&self) -> Option<Self> {
+        let Self::Foreign(value) = self else { return None };
+        value.strip_prefix(TOMBSTONE).map(Self::read)
     }
 
     /// The value with all digits of an owner, which `Display` cuts.

@@ -13,7 +13,7 @@ use super::server_error::ServerError;
 use super::words::shown;
 use crate::protocol::fencing::{Carry, END, Fence, FencingToken, Retention};
 use crate::protocol::message::{
-    Extension, Found, Holder, HolderValue, Operation, Owner, OwnerHex, Place, Reply, ServerMessage, Unknown,
+    Extension, Found, Holder, HolderValue, Operation, Owner, OwnerHex, Place, ReaderAction, Reply, ServerMessage, Unknown,
 };
 use crate::protocol::wait_queue::rank::{MOST_PASSED, MOST_QUEUED};
 
@@ -25,6 +25,8 @@ macro_rules! script {
         })
     };
 }
+
+mod primitives;
 
 static CLAIM: LazyLock<Source> = script!("found", "lengthen", "claim");
 static FENCED_CLAIM: LazyLock<Source> = script!("found", "lengthen", "keep", "fenced_claim");
@@ -88,6 +90,8 @@ impl Abilities {
             | Operation::Raise { .. }
             | Operation::Extend { carry: Some(_), .. } => "a fenced lock needs scripts",
             Operation::Queue { .. } => "the wait queue needs scripts",
+Operation::Reader { .. } => "a read lock needs scripts",
+Operation::Auxiliary { request, .. } => primitives::source(request).and(Some("this request needs them"))?,
             Operation::Inspect { .. } | Operation::ExtendAll { .. } => return None,
             Operation::Release { .. } | Operation::HandOver { .. } if self.delete.is_some() => return None,
             _ if self.set_ifeq => return None,
@@ -142,6 +146,8 @@ pub(super) enum Form {
     SetIfEq,
     /// `GET`.
     Get,
+    /// `SET … PX` or `GETRANGE` of a record.
+    Record,
     /// A script by its digest.
     Digest,
     /// A script by its text.
@@ -194,7 +200,8 @@ pub(super) fn form(operation: &Operation, abilities: Abilities) -> Form {
         Operation::SetFenced { .. } => Form::SetAndCount { get: abilities.set_get },
         Operation::Release { asks: true, .. } => abilities.delete.map_or(Form::Digest, Form::DeleteAndAsk),
         Operation::Release { asks: false, .. } => abilities.delete.map_or(Form::Digest, Form::Delete),
-        Operation::Claim { .. }
+        Operation::Auxiliary { request, .. } if primitives::source(request).is_none() => Form::Record,
+        Operation::Claim { .. } | Operation::Reader { .. } | Operation::Auxiliary { .. }
         | Operation::Extend { .. }
         | Operation::ExtendAll { .. }
         | Operation::Raise { .. }
@@ -231,12 +238,13 @@ pub(super) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &
         }
         Form::Get => drop(cmd.arg("GET").arg(key)),
         Form::ReleaseAlone => encode_script_delete(cmd, key, &owner[..]),
-        Form::Digest | Form::Text => {
-            let source = source(operation);
+        Form::Digest | Form::Text | Form::Record => {
+            if let Some(source) = source(operation) {
             match form {
                 Form::Digest => cmd.arg("EVALSHA").arg(source.digest.as_str()),
                 _ => cmd.arg("EVAL").arg(source.code),
             };
+            }
             script_arguments(cmd, operation, &owner, prefix);
         }
     }
@@ -395,6 +403,8 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
                 .arg(&names::channels(prefix)[..])
                 .arg(MOST_PASSED);
         }
+Operation::Reader { key, action, .. } => primitives::encode_reader(cmd, key, owner, action, prefix),
+Operation::Auxiliary { key, request } => primitives::encode(cmd, key, request, prefix),
         Operation::Inspect { key } => names::with_line(key.as_bytes(), prefix, |line, _| {
             cmd.arg(2).arg(key.as_bytes()).arg(line);
         }),
@@ -411,8 +421,8 @@ fn ttl(operation: &Operation) -> Option<u64> {
     }
 }
 
-fn source(operation: &Operation) -> &'static Source {
-    match operation {
+fn source(operation: &Operation) -> Option<&'static Source> {
+    Some(match operation {
         Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. } => &FENCED_CLAIM,
         Operation::Set { .. } | Operation::Claim { .. } => &CLAIM,
         Operation::Raise { .. } => &RAISE,
@@ -421,7 +431,9 @@ fn source(operation: &Operation) -> &'static Source {
         Operation::HandOver { .. } => &HAND_OVER,
         Operation::Queue { .. } => &QUEUE,
         Operation::Inspect { .. } => &INSPECT,
-    }
+Operation::Reader { .. } => &primitives::READER,
+Operation::Auxiliary { request, .. } => return primitives::source(request),
+    })
 }
 
 /// The form to try instead, if an error is about this form of the operation and not its answer. It also withdraws the
@@ -464,7 +476,8 @@ pub(super) fn release_alone(
     abilities: &Abilities,
 ) -> Option<Form> {
     let names_queue = matches!(form, Form::Digest | Form::Text | Form::DeleteAndAsk(_));
-    (operation.releases() && names_queue && error.code == "CROSSSLOT")
+    let is_exclusive = !matches!(operation, Operation::Reader { .. });
+(operation.releases() && is_exclusive && names_queue && error.code == "CROSSSLOT")
         .then(|| abilities.delete.map_or(Form::ReleaseAlone, Form::Delete))
 }
 
@@ -556,6 +569,7 @@ pub(super) fn decode_error(form: Form, error: &ServerError) -> Reply {
         | Form::SetAndCount { .. }
         | Form::SetIfEq
         | Form::Get
+        | Form::Record
         | Form::Delete(_)
         | Form::DeleteAndAsk(_) => {
             let known = ["unknown command", "syntax error", "wrong number of arguments", "invalid expire"];
@@ -635,13 +649,15 @@ pub(super) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
             let holder = Holder { value: HolderValue::read(found), remaining: None };
             Reply::Found(Found { holder: Some(holder), waiting: 0 })
         }
-        (Form::Digest | Form::Text | Form::ReleaseAlone, value) => decode_script(operation, value),
+        (Form::Digest | Form::Text | Form::ReleaseAlone | Form::Record, value) => decode_script(operation, value),
         _ => garbled(value),
     }
 }
 
 fn decode_script(operation: &Operation, value: &Value) -> Reply {
     match (operation, value) {
+(Operation::Auxiliary { request, .. }, _) => primitives::decode(request, value).unwrap_or_else(|| garbled(value)),
+(Operation::Reader { action: ReaderAction::Release { asks: true }, .. }, Value::Int(2)) => Reply::Awaited,
         (Operation::ExtendAll { extensions }, Value::Array(answers)) => {
             let each = extensions.as_slice();
             if answers.len() != each.len() {

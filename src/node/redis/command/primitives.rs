@@ -1,0 +1,102 @@
+//! The commands of readers and of auxiliary requests, and their replies.
+//!
+//! Most clients never use these scripts, so the handshake does not load them. The first use on a server sends the text.
+
+use std::sync::LazyLock;
+
+use redis::{Cmd, Value};
+
+use super::{Source, holder, names, remaining};
+use crate::protocol::message::{
+    Auxiliary, Data, Found, Key, MAX_READERS, MAX_RECORD, OwnerHex, ReaderAction, Reply, Scanned, auxiliary_key,
+};
+
+pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "reader");
+static REVOKE: LazyLock<Source> = script!("found", "revoke");
+static PROBE: LazyLock<Source> = script!("probe");
+static SCAN: LazyLock<Source> = script!("scan");
+
+/// The script of a request. Records use plain commands.
+pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
+    match request {
+        Auxiliary::WriteRecord { .. } | Auxiliary::ReadRecord => None,
+        Auxiliary::CountReaders => Some(&READER),
+        Auxiliary::Revoke(_) => Some(&REVOKE),
+        Auxiliary::Probe(_) => Some(&PROBE),
+        Auxiliary::Scan { .. } => Some(&SCAN),
+    }
+}
+
+/// Adds the arguments of a reader's script.
+pub(super) fn encode_reader(cmd: &mut Cmd, key: &Key, owner: &OwnerHex, action: &ReaderAction, prefix: &[u8]) {
+    let (name, ttl, third) = match action {
+        ReaderAction::Claim { ttl, gate } => ("claim", ttl.as_millis(), gate.clone()),
+        ReaderAction::Extend { ttl } => ("extend", ttl.as_millis(), None),
+        ReaderAction::Release { asks } => ("release", 0, asks.then(|| auxiliary_key(key, prefix, names::LIVES))),
+    };
+    reader_keys(cmd, key, third.as_deref(), prefix).arg(name).arg(&owner[..]).arg(ttl).arg(MAX_READERS);
+}
+
+fn reader_keys<'c>(cmd: &'c mut Cmd, key: &Key, third: Option<&[u8]>, prefix: &[u8]) -> &'c mut Cmd {
+    let readers = auxiliary_key(key, prefix, b":redquorum:readers");
+    cmd.arg(2 + usize::from(third.is_some())).arg(key.as_bytes()).arg(readers.as_bytes()).arg(third)
+}
+
+/// Adds the whole command for a record, and otherwise the arguments of the script.
+pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8]) {
+    match request {
+        Auxiliary::WriteRecord { value, ttl } => {
+            cmd.arg("SET").arg(key.as_bytes()).arg(&value[..]).arg("PX").arg(ttl.as_millis())
+        }
+        Auxiliary::ReadRecord => cmd.arg("GETRANGE").arg(key.as_bytes()).arg(0).arg(MAX_RECORD - 1),
+        Auxiliary::CountReaders => reader_keys(cmd, key, None, prefix).arg("count").arg("").arg(0).arg(MAX_READERS),
+        Auxiliary::Revoke(value) => cmd.arg(1).arg(key.as_bytes()).arg(&value[..]),
+        Auxiliary::Probe(keys) => keys.iter().fold(cmd.arg(keys.len()), |cmd, key| cmd.arg(key.as_bytes())),
+        Auxiliary::Scan { pattern, cursor, count } => {
+            let glob: Vec<u8> = escaped(key, b"\\[]*?").chain(escaped(pattern, b"\\[]")).collect();
+            cmd.arg(0).arg(cursor).arg(glob).arg(count).arg(key.as_bytes()).arg(MAX_RECORD - 1)
+        }
+    };
+}
+
+fn escaped(text: &[u8], special: &[u8]) -> impl Iterator<Item = u8> {
+    text.iter().flat_map(|byte| special.contains(byte).then_some(b'\\').into_iter().chain([*byte]))
+}
+
+/// The meaning of a reply; `None` if it has the wrong shape.
+pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
+    let data = match (request, value) {
+        (Auxiliary::WriteRecord { .. }, Value::Okay) => return Some(Reply::Granted),
+        (Auxiliary::ReadRecord, Value::BulkString(record)) if !record.is_empty() => Data::Record(record[..].into()),
+        (Auxiliary::ReadRecord, Value::BulkString(_) | Value::Nil) | (Auxiliary::Revoke(_), Value::Int(0)) => {
+            return Some(Reply::Absent);
+        }
+        (Auxiliary::CountReaders, Value::Int(count)) => Data::Readers(u32::try_from(*count).ok()?),
+        (Auxiliary::Revoke(_), Value::Array(parts)) => match parts.as_slice() {
+            [Value::Int(left)] => Data::Revoked(remaining(*left)?),
+            parts => return holder(parts)?.map(Reply::Held),
+        },
+        (Auxiliary::Probe(keys), Value::Array(parts)) if parts.len() == keys.len() => {
+            Data::Taken(parts.iter().map(|part| *part != Value::Int(0)).collect())
+        }
+        (Auxiliary::Scan { .. }, Value::Int(0)) => Data::PageTooLarge,
+        (Auxiliary::Scan { .. }, Value::Array(parts)) => {
+            let [Value::BulkString(cursor), locks @ ..] = parts.as_slice() else { return None };
+            let cursor = str::from_utf8(cursor).ok()?.parse().ok()?;
+            Data::Page { cursor, locks: locks.chunks(5).map(scanned).collect::<Option<_>>()? }
+        }
+        _ => return None,
+    };
+    Some(Reply::Data(data))
+}
+
+fn scanned(parts: &[Value]) -> Option<Scanned> {
+    let [Value::BulkString(key), held @ .., Value::Int(waiting), Value::BulkString(record)] = parts else {
+        return None;
+    };
+    Some(Scanned {
+        key: Key::new(&key[..]),
+        found: Found { holder: holder(held)?, waiting: u32::try_from(*waiting).ok()? },
+        record: (!record.is_empty()).then(|| record[..].into()),
+    })
+}

@@ -1,0 +1,12 @@
+-- Replace a value with its tombstone, and keep the key's expiry.
+-- KEYS: key. ARGV: value.
+-- Replies { remaining ms } if the key has the tombstone, 0 if it is absent, or { found value, -1 }.
+local key, tombstone = KEYS[1], 'revoked:' .. ARGV[1]
+local held, failed = found(key)
+if failed then return failed end
+local left = redis.call('PTTL', key)
+if not held or left == -2 then return 0 end
+if left == -1 or held ~= ARGV[1] and held ~= tombstone then return { held, -1 } end
+-- Without XX, a key that expired during this script would come back without an expiry.
+if not redis.call('SET', key, tombstone, 'XX', 'KEEPTTL') then return 0 end
+return { left }

@@ -1,0 +1,74 @@
+//! Records, revocation, probes and scans.
+
+use std::sync::Arc;
+
+use super::{Store, StoredValue, millis};
+use crate::protocol::message::{
+    Auxiliary, Data, Found, HOLDER_SUFFIX, Holder, HolderValue, Key, Reply, Scanned, TOMBSTONE, auxiliary_key,
+};
+use crate::protocol::time::Instant;
+
+impl Store {
+    pub(super) fn auxiliary(&mut self, key: &Key, request: &Auxiliary, now: Instant) -> Reply {
+        match request {
+            Auxiliary::WriteRecord { value, ttl } => {
+                self.records.insert(key.clone(), (value.clone(), millis(now.after(ttl.duration()))));
+                Reply::Granted
+            }
+            Auxiliary::ReadRecord => self.stored_record(key, now).map(Data::Record).map_or(Reply::Absent, Reply::Data),
+            Auxiliary::CountReaders => Reply::Data(Data::Readers(self.readers(key, now).len() as u32)),
+            Auxiliary::Revoke(value) => self.revoke(key, value, now),
+            Auxiliary::Probe(keys) => {
+                Reply::Data(Data::Taken(keys.iter().map(|key| self.live(key, now).is_some()).collect()))
+            }
+            Auxiliary::Scan { pattern, .. } => {
+                let mut keys = self.keys(now);
+                keys.retain(|each| each.strip_prefix(key.as_bytes()).is_some_and(|name| matches(pattern, name)));
+                let locks = keys.into_iter().filter_map(|each| self.scanned(each, key, now)).collect();
+                Reply::Data(Data::Page { cursor: 0, locks })
+            }
+        }
+    }
+
+    fn stored_record(&self, key: &Key, now: Instant) -> Option<Arc<[u8]>> {
+        let (value, expires) = self.records.get(key)?;
+        (millis(now) <= *expires).then(|| value.clone())
+    }
+
+    fn revoke(&mut self, key: &Key, value: &[u8], now: Instant) -> Reply {
+        let Some(entry) = self.live(key, now) else { return Reply::Absent };
+        let (held, tombstone) = (entry.holder(), [TOMBSTONE, value].concat());
+        match entry.remaining(now) {
+            Some(remaining) if [value, &tombstone].map(HolderValue::read).contains(&held) => {
+                entry.value = StoredValue::Foreign(tombstone.into());
+                Reply::Data(Data::Revoked(remaining))
+            }
+            _ => Reply::Held(Holder { value: held, remaining: None }),
+        }
+    }
+
+    fn scanned(&mut self, key: Key, prefix: &[u8], now: Instant) -> Option<Scanned> {
+        let holder = self.holder(&key, now).filter(|Holder { value, .. }| {
+            matches!(value, HolderValue::Owner(_)) || value.is_shared() || value.revoked().is_some()
+        })?;
+        let found = Found { holder: Some(holder), waiting: self.waiting(&key, now) as u32 };
+        let record = self.stored_record(&auxiliary_key(&key, prefix, HOLDER_SUFFIX), now);
+        Some(Scanned { key, found, record })
+    }
+}
+
+/// Whether a name matches a pattern with the wildcards `*` and `?`.
+fn matches(pattern: &[u8], name: &[u8]) -> bool {
+    // Whether the pattern so far matches each prefix of the name, by its length.
+    let mut matched: Vec<_> = (0..=name.len()).map(|length| length == 0).collect();
+    for symbol in pattern {
+        if *symbol == b'*' {
+            let first = matched.iter().position(|matched| *matched).unwrap_or(matched.len());
+            matched[first..].fill(true);
+        } else {
+            let longer = name.iter().zip(&matched).map(|(byte, matched)| *matched && [*byte, b'?'].contains(symbol));
+            matched = [false].into_iter().chain(longer).collect();
+        }
+    }
+    matched[name.len()]
+}

@@ -1,0 +1,118 @@
+//! Keys beside a lock, and the operations that belong to no lease. None of them can grant or free a lock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Found, Key};
+use crate::protocol::validity::Ttl;
+
+/// The value of a key that readers share.
+pub const READERS: &[u8] = b"redquorum:readers";
+
+/// Precedes the former value of a revoked key.
+pub const TOMBSTONE: &[u8] = b"revoked:";
+
+/// The most readers of one key.
+pub const MAX_READERS: usize = 10_000;
+
+/// The most bytes that are read of a record.
+pub const MAX_RECORD: usize = 640;
+
+/// Ends the name of the lock that orders the readers and writers of a key.
+pub const GATE_SUFFIX: &[u8] = b":redquorum:gate";
+
+/// Ends the name of the record that describes a key's holder.
+pub const HOLDER_SUFFIX: &[u8] = b":redquorum:holder";
+
+/// A request outside any lease. It needs no cleanup if its reply is lost.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Auxiliary {
+    /// Store a record: an expiring string that is not empty.
+    WriteRecord {
+        /// The content.
+        value: Arc<[u8]>,
+        /// How long it is kept.
+        ttl: Ttl,
+    },
+    /// Read a record.
+    ReadRecord,
+    /// Count the readers of the key.
+    CountReaders,
+    /// Replace this value with its tombstone, and keep the key's expiry.
+    Revoke(Arc<[u8]>),
+    /// Tell which of these keys exist.
+    Probe(Arc<[Key]>),
+    /// Find locks in one part of the database. The operation's key is the client's prefix.
+    Scan {
+        /// What follows the prefix, with the wildcards `*` and `?`.
+        pattern: Arc<[u8]>,
+        /// Where to continue; 0 at the start.
+        cursor: u64,
+        /// About how many keys to examine.
+        count: u32,
+    },
+}
+
+/// The result of an [`Auxiliary`] request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Data {
+    /// The content of a record.
+    Record(Arc<[u8]>),
+    /// The number of readers.
+    Readers(u32),
+    /// The key has the tombstone, and expires after this time.
+    Revoked(Duration),
+    /// For each probed key, whether it exists.
+    Taken(Arc<[bool]>),
+    /// One step of a scan.
+    Page {
+        /// Where to continue; 0 at the end.
+        cursor: u64,
+        /// The locks found.
+        locks: Arc<[Scanned]>,
+    },
+    /// The step of a scan found more than fits into one reply.
+    PageTooLarge,
+}
+
+/// A lock that a scan found on one node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Scanned {
+    /// Its key.
+    pub key: Key,
+    /// Its holder and waiters.
+    pub found: Found,
+    /// Its holder record.
+    pub record: Option<Arc<[u8]>>,
+}
+
+/// The key that belongs to `key` under this suffix.
+pub fn auxiliary_key(key: &Key, prefix: &[u8], suffix: &[u8]) -> Key {
+    let mut name = Vec::new();
+    write_auxiliary_key(key, prefix, suffix, |part| name.extend_from_slice(part));
+    Key::new(name)
+}
+
+/// The same in parts. The name begins with the client's prefix, so that an ACL pattern covers it. It shares the cluster
+/// slot of `key`, unless that has a `}` but no hash tag. `scan.lua` derives the same names.
+pub fn write_auxiliary_key(key: &[u8], prefix: &[u8], suffix: &[u8], mut write: impl FnMut(&[u8])) {
+    if has_tag(key) {
+        write(key);
+        // Otherwise `{k}` and `k` would share their auxiliary keys.
+        if key.iter().rfind(|byte| **byte != b':') == Some(&b'}') {
+            write(b":");
+        }
+    } else {
+        write(prefix);
+        write(b"{");
+        write(key);
+        write(b"}");
+    }
+    write(suffix);
+}
+
+/// Whether the key has a hash tag: text between the first `{` and the next `}`.
+fn has_tag(key: &[u8]) -> bool {
+    let Some(open) = key.iter().position(|byte| *byte == b'{') else { return false };
+    key[open + 1..].iter().position(|byte| *byte == b'}').is_some_and(|length| length > 0)
+}

@@ -1,0 +1,97 @@
+//! Who holds a lock, as an observer sees it: the value on a quorum, and the record that describes it.
+
+use super::nodes_where;
+use crate::protocol::fencing::FencingToken;
+use crate::protocol::message::{HolderValue, Owner, Reply};
+use crate::protocol::quorum::Quorum;
+
+/// The most bytes of metadata.
+pub const MAX_METADATA: usize = 512;
+
+/// What an inspection of all nodes proves.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Occupancy {
+    /// A majority has this value.
+    Held(HolderValue),
+    /// No value can have a majority.
+    Vacant,
+    /// It depends on nodes that did not reply.
+    Unknown,
+}
+
+impl Occupancy {
+    /// Reads each node's reply to an inspection.
+    pub fn of(quorum: Quorum, replies: &[Reply]) -> Self {
+        let having = |value| nodes_where(replies, |reply| value_in(reply) == Some(value));
+        let values = || replies.iter().filter_map(value_in);
+        if let Some(value) = values().find(|value| quorum.may_hold(having(*value))) {
+            return Self::Held(value.clone());
+        }
+        let silent = nodes_where(replies, |reply| !matches!(reply, Reply::Found(_)));
+        let is_open = quorum.may_hold(silent) || values().any(|value| quorum.may_hold(having(value) | silent));
+        if is_open { Self::Unknown } else { Self::Vacant }
+    }
+}
+
+/// The value that one node's reply to an inspection shows.
+pub fn value_in(reply: &Reply) -> Option<&HolderValue> {
+    let Reply::Found(found) = reply else { return None };
+    found.holder.as_ref().map(|holder| &holder.value)
+}
+
+/// What a holder says about itself. Stored as `1 <owner> <token or -> <acquired> <metadata>`, where 1 is the version.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HolderRecord {
+    /// The holder's fencing token.
+    pub token: Option<FencingToken>,
+    /// When it acquired the lock, in milliseconds since 1970 on its own clock.
+    pub acquired: u64,
+    /// The caller's text.
+    pub metadata: String,
+}
+
+impl HolderRecord {
+    /// The stored form.
+    pub fn encode(&self, owner: Owner) -> Vec<u8> {
+        let token = self.token.map_or_else(|| "-".to_owned(), |token| token.to_string());
+        format!("1 {} {token} {} {}", owner.whole(), self.acquired, self.metadata).into_bytes()
+    }
+
+    /// Reads the record of `owner`. Records outlive their locks, so that of any other owner is `None`.
+    pub fn decode(stored: &[u8], owner: Owner) -> Option<Self> {
+        let mut fields = str::from_utf8(stored).ok()?.splitn(5, ' ');
+        if fields.next()? != "1" || Owner::from_hex(fields.next()?.as_bytes())? != owner {
+            return None;
+        }
+        let token = match fields.next()? {
+            "-" => None,
+            digits => Some(FencingToken::new(digits.parse().ok()?)),
+        };
+        Some(Self { token, acquired: fields.next()?.parse().ok()?, metadata: fields.next()?.to_owned() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::message::MAX_RECORD;
+
+    #[test]
+    fn the_longest_record_is_read_whole_and_only_for_its_owner() {
+        let [owner, other] = [1, 2].map(|byte| Owner::from_bytes([byte; 16]));
+        let token = Some(FencingToken::new(u64::MAX));
+        let record = HolderRecord { token, acquired: u64::MAX, metadata: " ".repeat(MAX_METADATA) };
+        let stored = record.encode(owner);
+
+        assert!(stored.len() <= MAX_RECORD);
+        assert_eq!(HolderRecord::decode(&stored, owner), Some(record));
+        assert_eq!(HolderRecord::decode(&stored, other), None);
+        assert_eq!(HolderRecord::decode(&stored[..40], owner), None);
+    }
+
+    #[test]
+    fn the_stored_form_is_stable() {
+        let record = HolderRecord { token: None, acquired: 7, metadata: "a b".into() };
+        assert_eq!(record.encode(Owner::from_bytes([0xAB; 16])), b"1 ABABABABABABABABABABABABABABABAB - 7 a b");
+    }
+}

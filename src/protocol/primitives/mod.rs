@@ -1,0 +1,16 @@
+//! The decisions of the primitives that are composed of leases. Exclusion always comes from the leases themselves.
+
+pub mod holder;
+pub mod multi;
+pub mod once;
+pub mod revocation;
+pub mod rw_lock;
+pub mod slots;
+
+use crate::protocol::message::Reply;
+use crate::protocol::quorum::{NodeId, NodeSet};
+
+/// The nodes whose reply passes a test. `replies` has one entry for each node.
+pub fn nodes_where(replies: &[Reply], test: impl Fn(&Reply) -> bool) -> NodeSet {
+    replies.iter().enumerate().filter(|(_, reply)| test(reply)).map(|(index, _)| NodeId::new(index)).collect()
+}

@@ -1,0 +1,76 @@
+//! Taking a lock from a holder without making a second one.
+//!
+//! Deleting the key would admit the next holder while the first guard is valid. Instead its value becomes a tombstone
+//! with the same expiry: the holder's extensions fail, and its validity stays covered.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::holder::{Occupancy, value_in};
+use super::nodes_where;
+use crate::protocol::message::{Data, Found, HolderValue, READERS, Reply, TOMBSTONE};
+use crate::protocol::quorum::Quorum;
+
+/// The longest value whose tombstone an inspection is known to show whole.
+const MAX_VALUE: usize = 63 - TOMBSTONE.len();
+
+/// Why a revocation does not begin.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Obstacle {
+    /// Nobody holds the lock.
+    NotHeld,
+    /// This other value holds it.
+    HolderChanged(HolderValue),
+    /// The key cannot be revoked, for this reason.
+    NotRevocable(&'static str),
+    /// Too few nodes replied to tell.
+    NoQuorum,
+}
+
+/// The bytes to revoke, from each node's reply to an inspection. `shown` is the value as [`HolderValue::whole`] shows it.
+/// A value and its tombstone count as the same, so a revocation can be repeated.
+pub fn target(quorum: Quorum, replies: &[Reply], shown: &str) -> Result<Arc<[u8]>, Obstacle> {
+    let named = replies.iter().filter_map(value_in).find(|value| value.whole() == shown).map(original);
+    let originals: Vec<_> = replies.iter().cloned().map(without_tombstone).collect();
+    let value = match Occupancy::of(quorum, &originals) {
+        Occupancy::Vacant => return Err(Obstacle::NotHeld),
+        Occupancy::Unknown => return Err(Obstacle::NoQuorum),
+        Occupancy::Held(value) if value.whole() == shown || named.as_ref() == Some(&value) => value,
+        Occupancy::Held(other) => return Err(Obstacle::HolderChanged(other)),
+    };
+    let expiring = nodes_where(&originals, |reply| {
+        matches!(reply, Reply::Found(Found { holder: Some(holder), .. })
+            if holder.value == value && holder.remaining.is_some())
+    });
+    let reason = match value {
+        HolderValue::NotALock | HolderValue::Unnamed => "the key is not a string",
+        _ if !quorum.may_hold(expiring) => "the key has no expiry, or this user may not use scripts and PTTL",
+        HolderValue::Foreign(bytes) if *bytes == *READERS => "readers share it",
+        HolderValue::Foreign(bytes) if bytes.len() > MAX_VALUE => "its value is longer than 55 bytes",
+        HolderValue::Foreign(bytes) => return Ok(bytes),
+        HolderValue::Owner(owner) => return Ok(owner.to_hex().into()),
+    };
+    Err(Obstacle::NotRevocable(reason))
+}
+
+/// When the last tombstone expires, if these replies to a revocation confirm it. They do if the nodes without a tombstone
+/// cannot form a quorum: a minority of tombstones would expire and be healed.
+pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
+    let remaining = |reply: &Reply| match reply {
+        Reply::Data(Data::Revoked(remaining)) => Some(*remaining),
+        _ => None,
+    };
+    let others = nodes_where(replies, |reply| remaining(reply).is_none());
+    replies.iter().filter_map(remaining).max().filter(|_| !quorum.may_hold(others))
+}
+
+fn original(value: &HolderValue) -> HolderValue {
+    value.revoked().unwrap_or_else(|| value.clone())
+}
+
+fn without_tombstone(mut reply: Reply) -> Reply {
+    if let Reply::Found(Found { holder: Some(holder), .. }) = &mut reply {
+        holder.value = original(&holder.value);
+    }
+    reply
+}
