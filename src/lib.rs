@@ -104,6 +104,12 @@ pub use client::{
     ResumeError, ResumeRequest, Role, Scripts, WithLockError,
 };
 #[cfg(feature = "runtime")]
+pub use client::{
+    Election, Guard, HolderInfo, Leader, LeaderError, LeaderStream, Leadership, ListError, ListRequest,
+    Listing, MultiLockGuard, Once, OnceGuard, OnceStart, ReadGuard, RevokeError, Revoked, RwLock, Semaphore,
+    SemaphorePermit,
+};
+#[cfg(feature = "runtime")]
 pub use protocol::fencing::FencingToken;
 #[cfg(feature = "runtime")]
 pub use protocol::message::Key;

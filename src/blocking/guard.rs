@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::runtime::Runtime;
 use crate::client::error::{ExtendError, ReleaseError};
+use crate::client::guards::{Guard, first_loss};
 use crate::client::parts::LockParts;
 use crate::client::report::Report;
 use crate::protocol::fencing::FencingToken;
@@ -19,6 +20,8 @@ use crate::runtime::loss::Lost;
 /// Dropping the guard releases the lock in the background, on any thread, even while unwinding. If the client itself is
 /// gone, dropping its last guard waits for the release, see [the module](super#ending). [`LockGuard::release`] does the
 /// same and returns the outcome.
+///
+/// `G` is the async guard inside. The other kinds have aliases, such as [`SemaphorePermit`](super::SemaphorePermit).
 ///
 /// ```no_run
 /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -34,41 +37,25 @@ use crate::runtime::loss::Lost;
 /// # }
 /// ```
 #[must_use = "dropping the guard releases the lock at once"]
-pub struct LockGuard {
-    inner: crate::LockGuard,
+pub struct LockGuard<G = crate::LockGuard> {
+    inner: G,
     // Last: the release is with the nodes before the thread is asked to end.
     runtime: Arc<Runtime>,
 }
 
-impl LockGuard {
-    pub(super) fn new(inner: crate::LockGuard, runtime: Arc<Runtime>) -> Self {
+impl<G: Guard> LockGuard<G> {
+    pub(super) fn new(inner: G, runtime: Arc<Runtime>) -> Self {
         Self { inner, runtime }
     }
 
     /// The guard of the async interface, which this one holds.
-    pub(super) fn inner(&self) -> &crate::LockGuard {
+    pub(super) fn inner(&self) -> &G {
         &self.inner
     }
 
     #[cfg(all(test, feature = "testing"))]
-    pub(super) fn into_inner(self) -> crate::LockGuard {
+    pub(super) fn into_inner(self) -> G {
         self.inner
-    }
-
-    /// The key on the servers, prefix included.
-    pub fn key(&self) -> &Key {
-        self.inner.key()
-    }
-
-    /// The fencing token, if the request asked for one.
-    /// [`redquorum::LockGuard::fencing_token`](crate::LockGuard::fencing_token) says how to use it.
-    pub fn fencing_token(&self) -> Option<FencingToken> {
-        self.inner.fencing_token()
-    }
-
-    /// The value under the key on the nodes: [`redquorum::LockGuard::value`](crate::LockGuard::value).
-    pub fn value(&self) -> Option<String> {
-        self.inner.value()
     }
 
     /// How long the holder may still act; zero once the lock is lost. It sends nothing, and does not block.
@@ -79,11 +66,6 @@ impl LockGuard {
     /// Whether the holder may still act. It sends nothing, and does not block.
     pub fn is_valid(&self) -> bool {
         self.inner.is_valid()
-    }
-
-    /// What each node answered when the lock was acquired or last extended. Does not block.
-    pub fn report(&self) -> Report {
-        self.inner.report()
     }
 
     /// Waits until the holder may no longer act, for `timeout` at most, and returns the reason; `None` if it still may.
@@ -117,13 +99,13 @@ impl LockGuard {
     /// ```
     pub fn lost(&self, timeout: Duration) -> Option<Lost> {
         // The clock needs no runtime. So a call that does not wait works in a forked process, too.
-        if let Some(lost) = self.inner.lost_now() {
+        if let Some((_, lost)) = first_loss(&self.inner) {
             return Some(lost);
         }
         if timeout.is_zero() {
             return None;
         }
-        let clock = self.inner.clock();
+        let clock = &self.inner.locks()[0].shared().clock;
         let until = clock.now().after(timeout);
         let told = async {
             let (mut lost, mut over) = (pin!(self.inner.lost()), pin!(clock.sleep_until(until)));
@@ -147,8 +129,12 @@ impl LockGuard {
     pub fn extend(&mut self, ttl: Duration) -> Result<(), ExtendError> {
         let extended = self.runtime.wait(self.inner.extend(ttl));
         extended.unwrap_or_else(|| {
-            let key = self.key().clone();
-            Err(ExtendError::Unconfirmed { key, remaining: self.remaining(), report: self.report() })
+            let first = &self.inner.locks()[0];
+            Err(ExtendError::Unconfirmed {
+                key: first.key().clone(),
+                remaining: self.remaining(),
+                report: first.report(),
+            })
         })
     }
 
@@ -160,9 +146,33 @@ impl LockGuard {
     /// Each error says whether the lock was still held. You need not release it again.
     pub fn release(self) -> Result<(), ReleaseError> {
         let Self { inner, runtime } = self;
-        let (key, report) = (inner.key().clone(), inner.report());
+        let first = &inner.locks()[0];
+        let (key, report) = (first.key().clone(), first.report());
         let released = runtime.wait(inner.release());
         released.unwrap_or(Err(ReleaseError::Unconfirmed { key, report }))
+    }
+}
+
+impl LockGuard {
+    /// The key on the servers, prefix included.
+    pub fn key(&self) -> &Key {
+        self.inner.key()
+    }
+
+    /// The fencing token, if the request asked for one.
+    /// [`redquorum::LockGuard::fencing_token`](crate::LockGuard::fencing_token) says how to use it.
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.inner.fencing_token()
+    }
+
+    /// The value under the key on the nodes: [`redquorum::LockGuard::value`](crate::LockGuard::value).
+    pub fn value(&self) -> Option<String> {
+        self.inner.value()
+    }
+
+    /// What each node answered when the lock was acquired or last extended. Does not block.
+    pub fn report(&self) -> Report {
+        self.inner.report()
     }
 
     /// Takes the lock out of its guard without releasing it, so that another process can resume it. Blocks for a reply
@@ -177,7 +187,7 @@ impl LockGuard {
     }
 }
 
-impl fmt::Debug for LockGuard {
+impl<G: Guard> fmt::Debug for LockGuard<G> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.inner, f)
     }

@@ -55,6 +55,7 @@
 //! a `ManualClock` does.
 
 mod guard;
+mod primitives;
 mod request;
 mod runtime;
 mod signal;
@@ -65,6 +66,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::guard::LockGuard;
+pub use self::primitives::{
+    Election, Leadership, MultiLockGuard, OnceGuard, ReadGuard, RwLock, Semaphore, SemaphorePermit,
+};
 pub use self::request::{LockRequest, ResumeRequest};
 use self::runtime::Runtime;
 use crate::client::error::{AcquireError, BuildError, ChangeError, InvalidRequest, WithLockError};

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::guard::LockGuard;
 use super::runtime::Runtime;
 use crate::client::error::{AcquireError, ResumeError, WithLockError};
+use crate::client::guards::Guard;
 use crate::client::with_lock::{judge, released};
 
 /// A request for a lock: set what it needs, then end it with [`LockRequest::acquire`] or [`LockRequest::with`].
@@ -21,15 +22,14 @@ use crate::client::with_lock::{judge, released};
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone)]
 #[must_use = "a request does nothing until `acquire` or `with` is called"]
-pub struct LockRequest {
-    inner: crate::LockRequest,
-    runtime: Arc<Runtime>,
+pub struct LockRequest<G = crate::LockGuard> {
+    pub(super) inner: crate::LockRequest<G>,
+    pub(super) runtime: Arc<Runtime>,
 }
 
-impl LockRequest {
-    pub(super) fn new(inner: crate::LockRequest, runtime: Arc<Runtime>) -> Self {
+impl<G: Guard> LockRequest<G> {
+    pub(super) fn new(inner: crate::LockRequest<G>, runtime: Arc<Runtime>) -> Self {
         Self { inner, runtime }
     }
 
@@ -87,6 +87,18 @@ impl LockRequest {
         self
     }
 
+    /// Keeps others out for this time, as [`redquorum::LockRequest::hold_at_least`](crate::LockRequest::hold_at_least) does.
+    pub fn hold_at_least(mut self, duration: Duration) -> Self {
+        self.inner = self.inner.hold_at_least(duration);
+        self
+    }
+
+    /// Describes the holder, as [`redquorum::LockRequest::metadata`](crate::LockRequest::metadata) does.
+    pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
+        self.inner = self.inner.metadata(metadata);
+        self
+    }
+
     /// Acquires the lock. Blocks until it is held or the wait is over.
     ///
     /// # Errors
@@ -96,7 +108,7 @@ impl LockRequest {
     /// # Fairness
     ///
     /// As with [`Redlock::acquire`](super::Redlock::acquire).
-    pub fn acquire(self) -> Result<LockGuard, AcquireError> {
+    pub fn acquire(self) -> Result<LockGuard<G>, AcquireError> {
         let Self { inner, runtime } = self;
         let acquired = runtime.wait(inner.into_future()).unwrap_or(Err(AcquireError::Closed));
         Ok(LockGuard::new(acquired?, runtime))
@@ -124,7 +136,7 @@ impl LockRequest {
     /// # Fairness
     ///
     /// As with [`Redlock::acquire`](super::Redlock::acquire).
-    pub fn with<T>(self, work: impl FnOnce(&LockGuard) -> T) -> Result<T, WithLockError<T>> {
+    pub fn with<T>(self, work: impl FnOnce(&LockGuard<G>) -> T) -> Result<T, WithLockError<T>> {
         let guard = self.keep_alive().acquire()?;
         let output = work(&guard);
         let output = judge(guard.inner(), output)?;
@@ -132,7 +144,13 @@ impl LockRequest {
     }
 }
 
-impl fmt::Debug for LockRequest {
+impl<G> Clone for LockRequest<G> {
+    fn clone(&self) -> Self {
+        Self { inner: self.inner.clone(), runtime: self.runtime.clone() }
+    }
+}
+
+impl<G> fmt::Debug for LockRequest<G> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.inner, f)
     }

@@ -144,6 +144,10 @@ impl Epochs {
         name(&self.settings.client_name, &self.present().lists, &self.config().prefix)
     }
 
+    pub(super) fn runtime(&self) -> &Handle {
+        &self.settings.runtime
+    }
+
     pub(super) fn clock(&self) -> &Clock {
         &self.settings.clock
     }

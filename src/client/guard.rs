@@ -17,6 +17,7 @@ use crate::protocol::round::Round;
 use crate::protocol::validity::Ttl;
 use crate::runtime::driver::Driver;
 use crate::runtime::loss::{Lost, Watched};
+use crate::runtime::primitives::rw_lock::Gate;
 use crate::runtime::renewal::{Renewal, RenewalHandle};
 use crate::runtime::shared::{Counted, Shared};
 
@@ -46,6 +47,8 @@ use crate::runtime::shared::{Counted, Shared};
 #[must_use = "dropping the guard releases the lock at once"]
 pub struct LockGuard {
     hold: Hold,
+    /// Only the writer of a read-write lock has one.
+    pub(super) gate: Option<Gate>,
     key: Key,
     token: Option<FencingToken>,
     shared: Arc<Shared>,
@@ -74,7 +77,7 @@ impl LockGuard {
             Some((renewal, ttl)) => Hold::Renewed(renewal.keep(driver, lease, ttl)),
             None => Hold::Own { driver, lease },
         };
-        Self { hold, key, token, shared }
+        Self { hold, gate: None, key, token, shared }
     }
 
     /// The driver of the lease; for a kept lock, the client's renewal gives it back. `None` never happens: a guard has
@@ -106,10 +109,9 @@ impl LockGuard {
         self.watched().lost_by(self.shared.clock.now())
     }
 
-    /// The clock that the end of validity is on.
-    #[cfg(feature = "blocking")]
-    pub(crate) fn clock(&self) -> &crate::clock::Clock {
-        &self.shared.clock
+    /// The nodes and the clock of this lock.
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
     }
 
     /// The key on the servers, prefix included.
@@ -319,11 +321,15 @@ impl LockGuard {
     /// # Cancellation safety
     ///
     /// If you drop the future, the release goes on in the background.
-    pub async fn release(self) -> Result<(), ReleaseError> {
-        let key = self.key.clone();
+    pub async fn release(mut self) -> Result<(), ReleaseError> {
+        let (key, gate) = (self.key.clone(), self.gate.take());
         let Some((_lease, shared, mut driver)) = self.dissolve().await else { return Ok(()) };
         driver.take_answers();
+        if driver.release_postponed().is_some() {
+            return Ok(());
+        }
         driver.release();
+        drop(gate);
         let event = driver.event().instrument(tracing::debug_span!("release", %key)).await;
         let Event::Released(released) = event else { return Ok(()) };
         if released == Released::Confirmed {

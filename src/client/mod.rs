@@ -6,20 +6,26 @@ mod connect;
 mod epochs;
 pub(crate) mod error;
 pub(crate) mod guard;
+pub(crate) mod guards;
+mod holder;
+mod inspect;
+mod listing;
 mod lists;
 mod options;
 pub(crate) mod parts;
+mod primitives;
 pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod resume;
+mod revoke;
 pub(crate) mod status;
+mod target;
 pub(crate) mod with_lock;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::runtime::inspect;
 use crate::runtime::shared::Shared;
 
 use self::epochs::Epochs;
@@ -31,11 +37,21 @@ pub use error::{
     AcquireError, BuildError, ChangeError, ExtendError, InvalidRequest, NodeTroubles, ReleaseError,
     ResumeError, WithLockError,
 };
+pub use error::{LeaderError, ListError, RevokeError};
 pub use guard::LockGuard;
+pub use guards::Guard;
+pub use holder::HolderInfo;
+pub use listing::{ListRequest, Listing};
 pub use parts::LockParts;
+pub use primitives::election::{Election, Leader, LeaderStream, Leadership};
+pub use primitives::multi::MultiLockGuard;
+pub use primitives::once::{Once, OnceGuard, OnceStart};
+pub use primitives::rw_lock::{ReadGuard, RwLock};
+pub use primitives::semaphore::{Semaphore, SemaphorePermit};
 pub use report::{Inspection, NodeInspection, NodeReport, NodeState, Outcome, Report};
 pub use request::LockRequest;
 pub use resume::ResumeRequest;
+pub use revoke::Revoked;
 pub use status::{Health, NodeList, NodeStatus, NodeVote, Persistence, Role, Scripts};
 
 /// A client that takes locks on a majority of independent nodes.
@@ -52,6 +68,9 @@ pub use status::{Health, NodeList, NodeStatus, NodeVote, Persistence, Role, Scri
 /// | try once, without waiting | [`try_acquire`](Redlock::try_acquire) |
 /// | set the TTL, the wait, a fencing token or renewal for one lock | [`lock`](Redlock::lock), then `.await` |
 /// | run a piece of work under a lock, and stop it if the lock is lost | [`with_lock`](Redlock::with_lock) |
+/// | take several keys, one of N permits, or shared access | [`lock_all`](Redlock::lock_all), [`semaphore`](Redlock::semaphore), [`rw_lock`](Redlock::rw_lock) |
+/// | elect a leader, or run a job once per period | [`election`](Redlock::election), [`LockRequest::once`] |
+/// | see or end other clients' locks | [`inspect`](Redlock::inspect), [`list`](Redlock::list), [`revoke`](Redlock::revoke) |
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -187,8 +206,7 @@ impl Redlock {
     pub async fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, InvalidRequest> {
         let shared = self.shared();
         let key = shared.config.key(key.as_ref())?;
-        let told = inspect::inspect(&shared, &key).await;
-        Ok(Inspection::new(&key, told, &shared.nodes, shared.quorum))
+        Ok(inspect::inspection(&shared, &key).await)
     }
 
     /// Whether a majority of the nodes is connected and may vote now. `false` once the client closes. Use it for a readiness

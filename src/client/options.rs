@@ -14,18 +14,24 @@ pub(super) struct Options {
     /// Only for a lock that is to be acquired.
     pub(super) wait: Option<Wait>,
     pub(super) fenced: bool,
+    pub(super) min_hold: Duration,
     keeping: KeepAlive,
 }
 
 impl Options {
     /// The client's settings.
     pub(super) fn of(config: &Config) -> Self {
-        Self { ttl: None, wait: None, fenced: false, keeping: config.keeping }
+        Self { ttl: None, wait: None, fenced: false, min_hold: Duration::ZERO, keeping: config.keeping }
     }
 
     /// Keeps the lock alive, up to the client's maximum if it has one.
     pub(super) fn keep_alive(&mut self) {
         self.keeping.alive = true;
+    }
+
+    /// Keeps the lock alive, even beyond the client's maximum.
+    pub(super) fn keep_forever(&mut self) {
+        self.keeping = KeepAlive { alive: true, longest: None };
     }
 
     /// Keeps the lock alive up to this time.

@@ -4,10 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::client::holder::HolderInfo;
 use crate::node::Node;
 #[cfg(feature = "blocking")]
 use crate::protocol::message::NotSent;
 use crate::protocol::message::{Found, Holder, HolderValue, Key, Reply, Uncounted};
+use crate::protocol::primitives::holder::Occupancy;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::round::{Round, Vote};
 use crate::protocol::time::Instant;
@@ -49,6 +51,11 @@ pub struct Inspection {
     key: Key,
     quorum: Quorum,
     nodes: Arc<[NodeInspection]>,
+    /// The value that a majority has.
+    value: Option<String>,
+    is_revoked: bool,
+    pub(super) info: Option<HolderInfo>,
+    pub(super) readers: Option<u32>,
 }
 
 /// What one node knows of a lock.
@@ -77,12 +84,11 @@ pub struct NodeState {
 
 impl Inspection {
     /// What each node told of a key.
-    pub(crate) fn new(
-        key: &Key,
-        told: impl IntoIterator<Item = Reply>,
-        nodes: &[Node],
-        quorum: Quorum,
-    ) -> Self {
+    pub(crate) fn new(key: &Key, told: Vec<Reply>, nodes: &[Node], quorum: Quorum) -> Self {
+        let (value, is_revoked) = match Occupancy::of(quorum, &told) {
+            Occupancy::Held(value) => (Some(value.whole()), value.revoked().is_some()),
+            Occupancy::Vacant | Occupancy::Unknown => (None, false),
+        };
         let state = |told| match told {
             Reply::Found(Found { holder, waiting }) => Ok(NodeState {
                 remaining: holder.as_ref().and_then(|holder| holder.remaining),
@@ -96,14 +102,22 @@ impl Inspection {
             .into_iter()
             .zip(nodes)
             .map(|(told, node)| NodeInspection { address: node.address().clone(), state: state(told) });
-        Self { key: key.clone(), quorum, nodes: nodes.collect() }
+        Self {
+            key: key.clone(),
+            quorum,
+            nodes: nodes.collect(),
+            value,
+            is_revoked,
+            info: None,
+            readers: None,
+        }
     }
 
     /// The result of a closed client, which can ask no node.
     #[cfg(feature = "blocking")]
     pub(crate) fn of_a_closed_client(key: &Key, nodes: &[Node], quorum: Quorum) -> Self {
         let unasked = nodes.iter().map(|_| Reply::NotSent(NotSent::Closed));
-        Self::new(key, unasked, nodes, quorum)
+        Self::new(key, unasked.collect(), nodes, quorum)
     }
 
     /// Each node's part, in the configured order.
@@ -126,6 +140,38 @@ impl Inspection {
         self.nodes.iter().filter_map(NodeInspection::holder).find(|name| self.quorum.may_hold(carries(name)))
     }
 
+    /// The key on the servers, prefix included.
+    pub fn key(&self) -> &Key {
+        &self.key
+    }
+
+    /// As [`holder`](Self::holder), but not abbreviated. [`Redlock::revoke`](crate::Redlock::revoke) takes it.
+    pub fn value(&self) -> Option<&str> {
+        self.value.as_deref()
+    }
+
+    /// The holder's description, if it has published one. It is never that of an earlier holder.
+    pub fn holder_info(&self) -> Option<&HolderInfo> {
+        self.info.as_ref()
+    }
+
+    /// The number of readers, if the lock is held for reading.
+    pub fn readers(&self) -> Option<u32> {
+        self.readers
+    }
+
+    /// Whether the holder was revoked. The lock is free when its keys expire.
+    pub fn is_revoked(&self) -> bool {
+        self.is_revoked
+    }
+
+    /// Whether a quorum replied, and no node has the key.
+    pub(super) fn is_gone(&self) -> bool {
+        let replied = self.nodes.iter().enumerate().filter(|(_, node)| node.state.is_ok());
+        self.quorum.is_reached_by(replied.map(|(index, _)| NodeId::new(index)).collect())
+            && self.nodes.iter().all(|node| node.holder().is_none())
+    }
+
     /// The number of waiters in the queue, over all nodes.
     pub fn waiting(&self) -> u32 {
         self.nodes.iter().filter_map(|node| Some(node.state.as_ref().ok()?.waiting)).sum()
@@ -140,7 +186,12 @@ impl NodeInspection {
 
 impl fmt::Display for Inspection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let holder = self.holder().unwrap_or("no client");
+        let holder = match (self.holder(), self.readers, &self.info) {
+            (_, Some(1), _) => "1 reader".to_owned(),
+            (_, Some(readers), _) => format!("{readers} readers"),
+            (Some(holder), _, Some(info)) => format!("{holder} ({info})"),
+            (holder, ..) => holder.unwrap_or("no client").to_owned(),
+        };
         writeln!(f, "lock \"{}\": held by {holder}, {} waiting", self.key, self.waiting())?;
         for (index, NodeInspection { address, state }) in self.nodes.iter().enumerate() {
             write!(f, "n{} {address}: ", index + 1)?;
@@ -324,7 +375,9 @@ impl Outcome {
             }
             Reply::Absent | Reply::NotOurs => Self::NotOurs,
             // No round asks for these.
-            Reply::Queued(_) | Reply::QueueFull | Reply::Found(_) | Reply::Data(_) | Reply::Each(_) => Self::Pending,
+            Reply::Queued(_) | Reply::QueueFull | Reply::Found(_) | Reply::Data(_) | Reply::Each(_) => {
+                Self::Pending
+            }
             Reply::CounterExhausted => Self::Refused("the fencing counter is at its end, or is none".into()),
             Reply::Refused(message) | Reply::Forbidden(message) => Self::Refused(message.to_string()),
             Reply::NotSent(reason) => Self::NotSent(reason.to_string()),

@@ -1,23 +1,21 @@
 //! A request for a lock, and its settings.
 
+use std::fmt;
 use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
 
-use tracing::Instrument;
-
 use crate::client::Redlock;
 use crate::client::error::AcquireError;
 use crate::client::guard::LockGuard;
+use crate::client::guards::Guard;
 use crate::client::options::Options;
-use crate::config::InvalidRequest;
-use crate::meter;
+use crate::client::target::{Acquired, Kind, Target};
 use crate::protocol::acquire::Wait;
-use crate::runtime::acquire;
-use crate::runtime::attempt::{NotAcquired, Request};
-use crate::runtime::shared::Shared;
 
 /// A request for a lock: set what it needs, then `.await` it.
+///
+/// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the guard that it yields.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::AcquireError> {
@@ -39,43 +37,49 @@ use crate::runtime::shared::Shared;
 /// # Fairness
 ///
 /// As with [`Redlock::acquire`].
-#[derive(Clone, Debug)]
 #[must_use = "a request does nothing until it is awaited"]
-pub struct LockRequest {
-    redlock: Redlock,
-    name: Box<[u8]>,
-    options: Options,
+pub struct LockRequest<G = LockGuard> {
+    pub(super) redlock: Redlock,
+    pub(super) target: Target,
+    into_guard: fn(Acquired) -> G,
 }
 
 impl LockRequest {
-    /// A request with the client's settings.
+    /// A request for a plain lock.
     pub(super) fn new(redlock: Redlock, name: Box<[u8]>) -> Self {
+        Self::of(redlock, name, Kind::Plain, |acquired| acquired.first)
+    }
+}
+
+impl<G> LockRequest<G> {
+    /// A request with the client's settings.
+    pub(super) fn of(redlock: Redlock, name: Box<[u8]>, kind: Kind, into_guard: fn(Acquired) -> G) -> Self {
         let options = Options::of(redlock.epochs.config());
-        Self { redlock, name, options }
+        Self { redlock, target: Target { name, kind, options, metadata: None }, into_guard }
     }
 
     /// The life of the key on each node, instead of the client's TTL. Whole milliseconds, more than the drift allowance,
     /// at most the client's `max_ttl`.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.options.ttl = Some(ttl);
+        self.target.options.ttl = Some(ttl);
         self
     }
 
     /// Waits for the lock for this time at most. The last attempt begins within it. Zero means one attempt.
     pub fn wait(mut self, limit: Duration) -> Self {
-        self.options.wait = Some(Wait::AtMost(limit));
+        self.target.options.wait = Some(Wait::AtMost(limit));
         self
     }
 
     /// Waits for the lock without limit.
     pub fn wait_forever(mut self) -> Self {
-        self.options.wait = Some(Wait::Unlimited);
+        self.target.options.wait = Some(Wait::Unlimited);
         self
     }
 
     /// Asks once. If that fails, the error is the cause itself, not [`AcquireError::TimedOut`].
     pub fn without_waiting(mut self) -> Self {
-        self.options.wait = Some(Wait::No);
+        self.target.options.wait = Some(Wait::No);
         self
     }
 
@@ -98,7 +102,7 @@ impl LockRequest {
     /// # }
     /// ```
     pub fn keep_alive(mut self) -> Self {
-        self.options.keep_alive();
+        self.target.options.keep_alive();
         self
     }
 
@@ -106,13 +110,13 @@ impl LockRequest {
     /// ([`Lost::MaxHoldReached`](crate::Lost::MaxHoldReached)) and released. Must be more than the least validity of an
     /// acquired lock.
     pub fn max_hold(mut self, longest: Duration) -> Self {
-        self.options.keep_at_most(longest);
+        self.target.options.keep_at_most(longest);
         self
     }
 
     /// Does not keep this lock alive, although the client keeps all others alive.
     pub fn without_keep_alive(mut self) -> Self {
-        self.options.do_not_keep();
+        self.target.options.do_not_keep();
         self
     }
 
@@ -134,47 +138,50 @@ impl LockRequest {
     /// # }
     /// ```
     pub fn fenced(mut self) -> Self {
-        self.options.fenced = true;
+        self.target.options.fenced = true;
         self
     }
 
-    fn check(&self, shared: &Shared) -> Result<Request, InvalidRequest> {
-        let key = shared.config.key(&self.name)?;
-        let (terms, keeping) = self.options.terms(&shared.config, shared.quorum)?;
-        let wait = self.options.wait.unwrap_or(shared.config.wait);
-        let fenced = self.options.fenced.then(|| shared.config.retention());
-        Ok(Request { key, terms, wait, keeping, fenced })
+    /// Keeps others out for this time after the lock was acquired, even if the guard ends earlier. It must fit within
+    /// the TTL less the drift allowance, and within `max_hold`. This is ShedLock's `lockAtLeastFor`.
+    ///
+    /// An earlier release returns `Ok` without asking the nodes, and the client deletes the keys when the time is over.
+    /// If the client is closed or dropped first, they expire with their TTL. An earlier `into_parts` fails.
+    ///
+    /// Waiters get the lock afterwards, so a scheduled job also needs [`without_waiting`](Self::without_waiting). For
+    /// longer times, use [`once`](LockRequest::once).
+    pub fn hold_at_least(mut self, duration: Duration) -> Self {
+        self.target.options.min_hold = duration;
+        self
     }
 
-    async fn acquire(self) -> Result<LockGuard, AcquireError> {
-        let epochs = &self.redlock.epochs;
-        let started = epochs.clock().now();
-        let mut metered = meter::Acquire::begin(|| started);
-        let (request, epoch, acquired) = loop {
-            let epoch = epochs.present();
-            let request = self.check(&epoch.shared).inspect_err(|_| metered.dismiss())?;
-            let span = tracing::debug_span!("acquire", key = %request.key);
-            let acquired = acquire::acquire(&epoch.shared, &request, started).instrument(span).await;
-            // The nodes have changed while it waited: it goes on with the next ones.
-            let moves_on = matches!(acquired, Err(NotAcquired::Closed)) && epochs.is_after(&epoch);
-            if !moves_on {
-                break (request, epoch, acquired);
-            }
-        };
-        let acquired = acquired.map_err(|why| AcquireError::of(why, &request, &epoch.shared));
-        let lease = acquired.as_ref().map(|(driver, _)| driver.lease()).map_err(AcquireError::label);
-        metered.end(lease, || epochs.clock().now());
-        let (driver, lease) = acquired?;
-        let kept = request.keeping.alive.then_some((&epoch.renewal, request.terms.ttl));
-        Ok(LockGuard::new(epoch.shared.clone(), driver, lease, kept))
+    /// Describes the holder in at most 512 bytes, which [`Inspection::holder_info`](crate::Inspection::holder_info) shows.
+    ///
+    /// It costs one more command per node after the acquire and after each extension, which nothing waits for. It never
+    /// decides who holds the lock, and does not travel with [`LockParts`](crate::LockParts).
+    pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
+        self.target.metadata = Some(metadata.into().into());
+        self
     }
 }
 
-impl IntoFuture for LockRequest {
-    type Output = Result<LockGuard, AcquireError>;
+impl<G: Guard> IntoFuture for LockRequest<G> {
+    type Output = Result<G, AcquireError>;
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.acquire())
+        Box::pin(async move { self.target.acquire(&self.redlock.epochs).await.map(self.into_guard) })
+    }
+}
+
+impl<G> Clone for LockRequest<G> {
+    fn clone(&self) -> Self {
+        Self { redlock: self.redlock.clone(), target: self.target.clone(), into_guard: self.into_guard }
+    }
+}
+
+impl<G> fmt::Debug for LockRequest<G> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LockRequest").field("redlock", &self.redlock).field("target", &self.target).finish()
     }
 }

@@ -44,6 +44,9 @@ impl LockGuard {
             return Err(lost);
         }
         let (_lease, shared, mut driver) = self.dissolve().await.ok_or(Lost::Released)?;
+        if driver.release_postponed().is_some() {
+            return Err(Lost::Released);
+        }
         let timeout = shared.config.reply_timeout(shared.config.ttl);
         driver.answered_by(shared.clock.now().after(timeout)).await;
         let parts = LockParts::of(driver.lease(), &shared).ok_or(Lost::Expired)?;

@@ -6,6 +6,7 @@ use std::task::Poll;
 
 use crate::client::error::{ReleaseError, WithLockError};
 use crate::client::guard::LockGuard;
+use crate::client::guards::{Guard, first_loss};
 use crate::client::{LockRequest, Redlock};
 use crate::runtime::loss::Lost;
 
@@ -84,7 +85,7 @@ impl Redlock {
     }
 }
 
-impl LockRequest {
+impl<G: Guard> LockRequest<G> {
     /// Runs `work` under the lock of this request, which is kept alive meanwhile. See [`Redlock::with_lock`].
     ///
     /// ```no_run
@@ -108,14 +109,14 @@ impl LockRequest {
     /// # Fairness
     ///
     /// As with [`Redlock::acquire`].
-    pub async fn with<T>(self, work: impl AsyncFnOnce(&LockGuard) -> T) -> Result<T, WithLockError<T>> {
+    pub async fn with<T>(self, work: impl AsyncFnOnce(&G) -> T) -> Result<T, WithLockError<T>> {
         let guard = self.keep_alive().await?;
         let ended = watched(&guard, work(&guard)).await;
         finish(guard, ended).await
     }
 }
 
-impl LockRequest {
+impl<G: Guard> LockRequest<G> {
     /// As [`LockRequest::with`], for work whose future is boxed. For generic functions and trait objects that need a
     /// [`Send`] future.
     ///
@@ -149,7 +150,7 @@ impl LockRequest {
     /// As with [`Redlock::acquire`].
     pub async fn with_boxed<T>(
         self,
-        work: impl for<'g> FnOnce(&'g LockGuard) -> Pin<Box<dyn Future<Output = T> + Send + 'g>>,
+        work: impl for<'g> FnOnce(&'g G) -> Pin<Box<dyn Future<Output = T> + Send + 'g>>,
     ) -> Result<T, WithLockError<T>> {
         let guard = self.keep_alive().await?;
         let ended = watched(&guard, work(&guard)).await;
@@ -158,14 +159,17 @@ impl LockRequest {
 }
 
 /// Polls the work as long as the lock is held.
-async fn watched<T>(guard: &LockGuard, work: impl Future<Output = T>) -> Result<T, WithLockError<T>> {
+pub(super) async fn watched<T>(
+    guard: &impl Guard,
+    work: impl Future<Output = T>,
+) -> Result<T, WithLockError<T>> {
     let mut work = pin!(work);
     let mut lost = pin!(guard.lost());
     poll_fn(|cx| {
         // The clock is asked as well: after a suspend, this task may be polled before any timer has fired.
         let reason = match lost.as_mut().poll(cx) {
             Poll::Ready(reason) => Some(reason),
-            Poll::Pending => guard.lost_now(),
+            Poll::Pending => first_loss(guard).map(|(_, reason)| reason),
         };
         if let Some(reason) = reason {
             return Poll::Ready(Err(lost_to(guard, reason, None)));
@@ -177,19 +181,23 @@ async fn watched<T>(guard: &LockGuard, work: impl Future<Output = T>) -> Result<
 
 /// Checks the lock once more when the work has ended. The last step may have taken longer than the lock lasted, and may
 /// have kept the renewal and all timers from running.
-pub(crate) fn judge<T>(guard: &LockGuard, output: T) -> Result<T, WithLockError<T>> {
-    match guard.lost_now() {
-        Some(reason) => Err(lost_to(guard, reason, Some(output))),
+pub(crate) fn judge<T>(guard: &impl Guard, output: T) -> Result<T, WithLockError<T>> {
+    match first_loss(guard) {
+        Some((_, reason)) => Err(lost_to(guard, reason, Some(output))),
         None => Ok(output),
     }
 }
 
-fn lost_to<T>(guard: &LockGuard, reason: Lost, output: Option<T>) -> WithLockError<T> {
-    WithLockError::Lost { key: guard.key().clone(), reason, output }
+fn lost_to<T>(guard: &impl Guard, reason: Lost, output: Option<T>) -> WithLockError<T> {
+    let key = first_loss(guard).map_or(guard.locks()[0].key(), |(key, _)| key).clone();
+    WithLockError::Lost { key, reason, output }
 }
 
 /// Releases the lock of work that has ended under it.
-async fn finish<T>(guard: LockGuard, ended: Result<T, WithLockError<T>>) -> Result<T, WithLockError<T>> {
+pub(super) async fn finish<T>(
+    guard: impl Guard,
+    ended: Result<T, WithLockError<T>>,
+) -> Result<T, WithLockError<T>> {
     let output = ended?;
     released(guard.release().await, output)
 }

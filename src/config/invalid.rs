@@ -165,6 +165,77 @@ pub enum InvalidRequest {
         /// The most validity that it can leave.
         most: Duration,
     },
+    /// A multi-key request has no keys.
+    #[error("no keys were given: at least one is needed")]
+    NoKeys,
+    /// A multi-key request has too many keys.
+    #[error("too many keys: one request can lock at most {maximum}")]
+    #[non_exhaustive]
+    TooManyKeys {
+        /// What is allowed.
+        maximum: usize,
+    },
+    /// A semaphore has no permits, or too many.
+    #[error("a semaphore needs 1 to {maximum} permits, not {permits}")]
+    #[non_exhaustive]
+    Permits {
+        /// The number given.
+        permits: usize,
+        /// What is allowed.
+        maximum: usize,
+    },
+    /// A read request has an option that needs a single holder.
+    #[error("`{option}` needs a single holder, so a read lock cannot use it")]
+    #[non_exhaustive]
+    NotForReaders {
+        /// The option.
+        option: &'static str,
+    },
+    /// The metadata is too long.
+    #[error("the metadata has {length} bytes, at most {maximum} are allowed")]
+    #[non_exhaustive]
+    MetadataTooLong {
+        /// Its length in bytes.
+        length: usize,
+        /// What is allowed.
+        maximum: usize,
+    },
+    /// The minimum hold does not fit within the TTL or the maximum hold.
+    #[error("the minimum hold {min_hold:?} is above the {maximum:?} that the TTL and the maximum hold allow")]
+    #[non_exhaustive]
+    MinHoldTooLong {
+        /// The minimum hold given.
+        min_hold: Duration,
+        /// What is allowed.
+        maximum: Duration,
+    },
+    /// The id of a period is empty or too long.
+    #[error("the id of a period needs 1 to {maximum} bytes, not {length}")]
+    #[non_exhaustive]
+    PeriodLength {
+        /// Its length in bytes.
+        length: usize,
+        /// What is allowed.
+        maximum: usize,
+    },
+    /// The retention of a period is zero or too long.
+    #[error("the retention of a period must be between 1ms and {maximum:?}, not {retention:?}")]
+    #[non_exhaustive]
+    PeriodRetention {
+        /// The retention given.
+        retention: Duration,
+        /// What is allowed.
+        maximum: Duration,
+    },
+    /// The pattern of a listing is too long.
+    #[error("the pattern has {length} bytes, at most {maximum} are allowed")]
+    #[non_exhaustive]
+    PatternTooLong {
+        /// Its length in bytes.
+        length: usize,
+        /// What is allowed.
+        maximum: usize,
+    },
 }
 
 impl InvalidRequest {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rand::random;
 
-use super::attempt::{self, NotAcquired, Request, attempt, no_use};
+use super::attempt::{self, NotAcquired, Request, Role, attempt, no_use};
 use super::driver::Driver;
 use super::waiting;
 use crate::node::State;
@@ -32,8 +32,9 @@ pub(crate) async fn acquire(
         quorum: shared.quorum,
         wait: request.wait,
         backoff: Backoff::new(least, most),
-        queues: ranks.is_some(),
-        contended: shared.contended_keys.contains(&request.key),
+        // A queue's vote is exclusive, so readers wait at the gate instead.
+        queues: ranks.is_some() && !matches!(request.role, Role::Reader { .. }),
+        contended: request.is_contended(shared),
     };
     let mut acquisition = Acquisition::new(rules, started);
     loop {

@@ -13,12 +13,13 @@ use crate::protocol::acquire::{End, Failed, Wait};
 use crate::protocol::fencing::{Fence, Retention};
 use crate::protocol::lease::{Asking, Event, Failure, Lease, Options, Terms};
 use crate::protocol::message::{Key, Owner};
+use crate::protocol::primitives::rw_lock::GateHolder;
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
 use crate::protocol::wait_queue::waiter::QueueVote;
 use crate::runtime::shared::{Counted, Shared};
 
 /// One request, checked.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) key: Key,
     pub(crate) terms: Terms,
@@ -27,6 +28,21 @@ pub(crate) struct Request {
     pub(crate) keeping: KeepAlive,
     /// Whether a fencing token is asked for, and how long its counters are kept.
     pub(crate) fenced: Option<Retention>,
+    pub(crate) role: Role,
+    /// Others are expected to wait, whatever the client has seen of the key.
+    pub(crate) contended: bool,
+}
+
+/// In which way a request holds its key.
+#[derive(Clone, Debug)]
+pub(crate) enum Role {
+    Exclusive,
+    /// Exclusively, as the gate of a read-write lock.
+    Gate(GateHolder),
+    /// Together with other readers, unless a writer has this gate.
+    Reader {
+        gate: Option<Key>,
+    },
 }
 
 /// Why a request ended without the lock.
@@ -43,6 +59,11 @@ pub(crate) enum NotAcquired {
 }
 
 impl Request {
+    /// Whether others are known or expected to wait for the key.
+    pub(super) fn is_contended(&self, shared: &Shared) -> bool {
+        self.contended || shared.contended_keys.contains(&self.key)
+    }
+
     /// The options of a lease for this request. The caller starts its clock right after.
     pub(super) fn options(
         &self,
@@ -61,7 +82,7 @@ impl Request {
         Options {
             longest: self.keeping.longest,
             queues,
-            contended: shared.contended_keys.contains(&self.key),
+            contended: self.is_contended(shared),
             vote,
             fence,
             near,
@@ -94,10 +115,13 @@ pub(super) async fn attempt(
         return Err(NotAcquired::Closed);
     }
     // Made before the clock starts: the call to the kernel is not part of the round.
-    let owner = new_owner()?;
+    let owner = new_owner(request)?;
     let options = request.options(shared, queues, None);
-    let lease =
+    let mut lease =
         Lease::acquire(request.terms, request.key.clone(), owner, asking, options, shared.clock.now());
+    if let Role::Reader { gate } = &request.role {
+        lease.share(gate.clone());
+    }
     let mut driver = Driver::start(lease, shared.clone());
     let event = driver.event().await;
     // A closing client gets no new lock. Without the client's tasks, which end with its runtime, waiting does not help.
@@ -142,10 +166,13 @@ pub(super) fn queues(shared: &Shared, ranks: &Ranks) -> QueueNodes {
 
 /// 128 bits from the operating system's generator. A fork would copy a generator in this process, and two processes would
 /// use the same owners.
-pub(super) fn new_owner() -> Result<Owner, NotAcquired> {
+pub(super) fn new_owner(request: &Request) -> Result<Owner, NotAcquired> {
     let mut bytes = [0; 16];
     match SysRng.try_fill_bytes(&mut bytes) {
-        Ok(()) => Ok(Owner::from_bytes(bytes)),
+        Ok(()) => Ok(match request.role {
+            Role::Gate(holder) => holder.owner(bytes),
+            _ => Owner::from_bytes(bytes),
+        }),
         Err(error) => Err(NotAcquired::NoRandomness(error.to_string())),
     }
 }

@@ -4,6 +4,8 @@
 //! nothing. Dropping it at any `await` releases everything that was set. That one `Drop` implements cancel safety: the nodes
 //! own every call that they admitted, and the debts travel with the releases.
 
+mod extras;
+
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -20,7 +22,7 @@ use crate::node::Outgoing;
 use crate::protocol::answer::Answer;
 use crate::protocol::in_doubt::Doubt;
 use crate::protocol::lease::{Event, Lease, ToSend};
-use crate::protocol::message::{CallId, ConnectionId, NotSent, Operation};
+use crate::protocol::message::{CallId, ConnectionId, NotSent};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
@@ -37,6 +39,7 @@ pub(crate) struct Driver {
     hold: meter::Hold,
     /// If the owner waited in the queue: the client listens for it until its releases have been handed to the nodes.
     listening: Option<Box<Listening>>,
+    extras: Option<Box<extras::Extras>>,
     shared: Arc<Shared>,
 }
 
@@ -44,8 +47,15 @@ impl Driver {
     /// Starts what the lease wants started.
     pub(crate) fn start(lease: Lease, shared: Arc<Shared>) -> Self {
         let (lease, watched, hold) = (Box::new(lease), Arc::default(), meter::Hold::default());
-        let mut driver =
-            Self { lease, mailbox: Some(Mailbox::new()), watched, hold, listening: None, shared };
+        let mut driver = Self {
+            lease,
+            mailbox: Some(Mailbox::new()),
+            watched,
+            hold,
+            listening: None,
+            extras: None,
+            shared,
+        };
         driver.pump();
         driver
     }
@@ -151,6 +161,9 @@ impl Driver {
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
         let event = self.lease.poll_event()?;
         self.hold.happened(event, || self.shared.clock.now());
+        if let Event::Extended(_) = event {
+            self.publish();
+        }
         Some(event)
     }
 
@@ -237,7 +250,7 @@ impl Driver {
         // the margin of a debt.
         let mut now = None;
         while let Some(send) = self.lease.poll_send() {
-            if let (Some(bundle), Operation::Extend { .. }) = (&mut bundle, &send.operation) {
+            if let Some(bundle) = bundle.as_mut().filter(|_| send.operation.extends()) {
                 bundle(send);
                 continue;
             }
@@ -254,6 +267,9 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         self.take_answers();
+        if self.extras.is_some() {
+            self.postpone_release();
+        }
         self.abandon();
     }
 }

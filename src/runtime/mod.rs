@@ -7,11 +7,13 @@ pub(crate) mod attempt;
 mod boot_alarm;
 #[cfg(any(target_os = "linux", target_os = "android"))]
 mod boot_timer;
+pub(crate) mod broadcast;
 pub(crate) mod driver;
 pub(crate) mod inspect;
 pub(crate) mod janitor;
 pub(crate) mod loss;
 mod overdue;
+pub(crate) mod primitives;
 pub(crate) mod renewal;
 pub(crate) mod resume;
 pub(crate) mod shared;

@@ -106,7 +106,7 @@ impl<'a> Queued<'a> {
             self.shared.wakeups.took(missed, self.request.terms.reply_timeout);
         }
         while self.waiter.wants_owner() {
-            let (owner, node) = (new_owner()?, self.waiter.node());
+            let (owner, node) = (new_owner(self.request)?, self.waiter.node());
             // The earlier owner is never sent again, in any form.
             self.mailbox.end();
             self.mailbox = Mailbox::new();

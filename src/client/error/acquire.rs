@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
-use super::{RUNTIME_ENDED, with_answers};
+use super::{NodeTroubles, RUNTIME_ENDED, with_answers};
 use crate::client::report::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::acquire::{End, Failed};
@@ -93,6 +93,14 @@ pub enum AcquireError {
     RuntimeEnded,
     /// The operating system gave no random bytes, so the client could not make an owner. Nothing was sent.
     NoRandomness(String),
+    /// Too few nodes told [`once`](crate::LockRequest::once) whether the period is done. The job did not run.
+    #[non_exhaustive]
+    PeriodUnknown {
+        /// The key on the servers.
+        key: Key,
+        /// What each node replied.
+        nodes: NodeTroubles,
+    },
 }
 
 impl fmt::Display for AcquireError {
@@ -129,6 +137,12 @@ impl fmt::Display for AcquireError {
             )?,
             Self::TokensExhausted { key, .. } => write!(f, "no fencing token is left for lock \"{key}\"")?,
             Self::TimedOut { waited, last } => write!(f, "gave up after {waited:.1?}: {last}")?,
+            Self::PeriodUnknown { key, nodes } => {
+                write!(f, "too few nodes told whether job \"{key}\" is already done")?;
+                if f.alternate() {
+                    write!(f, ": {nodes}")?;
+                }
+            }
             Self::Closed => f.write_str("the client is closed")?,
             Self::Invalid(why) => write!(f, "invalid request: {why}")?,
             Self::RuntimeEnded => f.write_str(RUNTIME_ENDED)?,
@@ -141,7 +155,10 @@ impl fmt::Display for AcquireError {
 impl Error for AcquireError {
     /// What each node answered, if nodes were asked.
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.report().map(|report| report as _)
+        match self {
+            Self::PeriodUnknown { nodes, .. } => Some(nodes),
+            _ => self.report().map(|report| report as _),
+        }
     }
 }
 
@@ -198,7 +215,11 @@ impl AcquireError {
             | Self::TokensExhausted { report, .. }
             | Self::TooSlow { report, .. } => Some(report),
             Self::TimedOut { last, .. } => last.report(),
-            Self::Closed | Self::RuntimeEnded | Self::Invalid(_) | Self::NoRandomness(_) => None,
+            Self::Closed
+            | Self::RuntimeEnded
+            | Self::Invalid(_)
+            | Self::NoRandomness(_)
+            | Self::PeriodUnknown { .. } => None,
         }
     }
 }
@@ -248,7 +269,7 @@ impl AcquireError {
     pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Held { .. } => "contended",
-            Self::NoQuorum { .. } => "no_quorum",
+            Self::NoQuorum { .. } | Self::PeriodUnknown { .. } => "no_quorum",
             Self::NodesTooYoung { .. } => "too_young",
             Self::TooSlow { .. } => "too_late",
             Self::TokensExhausted { .. } => "tokens_exhausted",

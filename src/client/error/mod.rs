@@ -7,11 +7,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::client::report::Report;
+use crate::node::Node;
+use crate::protocol::message::Reply;
 
 mod acquire;
 mod build;
 mod change;
 mod extend;
+mod query;
 mod release;
 mod resume;
 mod with_lock;
@@ -20,6 +23,7 @@ pub use acquire::AcquireError;
 pub use build::BuildError;
 pub use change::ChangeError;
 pub use extend::ExtendError;
+pub use query::{LeaderError, ListError, RevokeError};
 pub use release::ReleaseError;
 pub use resume::ResumeError;
 pub use with_lock::WithLockError;
@@ -36,6 +40,15 @@ pub struct NodeTroubles(Arc<str>);
 impl NodeTroubles {
     pub(crate) fn new(text: String) -> Self {
         Self(text.into())
+    }
+
+    /// Each node's reply to a request outside a lease.
+    pub(crate) fn of(replies: &[Reply], nodes: &[Node]) -> Self {
+        let lines = nodes.iter().zip(replies).zip(1..).map(|((node, reply), number)| match reply {
+            Reply::Found(_) | Reply::Absent => format!("n{number} {} replied", node.address()),
+            _ => format!("n{number} {} {reply}", node.address()),
+        });
+        Self::new(lines.collect::<Vec<_>>().join("; "))
     }
 
     /// The text.
@@ -63,7 +76,7 @@ macro_rules! from_invalid_request {
     )* };
 }
 
-from_invalid_request!(AcquireError ExtendError ResumeError);
+from_invalid_request!(AcquireError ExtendError LeaderError ListError ResumeError RevokeError);
 
 /// Ends the text of an error: `{:#}` adds what each node answered.
 fn with_answers(f: &mut fmt::Formatter<'_>, report: Option<&Report>) -> fmt::Result {

@@ -15,7 +15,9 @@ impl Store {
                 self.records.insert(key.clone(), (value.clone(), millis(now.after(ttl.duration()))));
                 Reply::Granted
             }
-            Auxiliary::ReadRecord => self.stored_record(key, now).map(Data::Record).map_or(Reply::Absent, Reply::Data),
+            Auxiliary::ReadRecord => {
+                self.stored_record(key, now).map(Data::Record).map_or(Reply::Absent, Reply::Data)
+            }
             Auxiliary::CountReaders => Reply::Data(Data::Readers(self.readers(key, now).len() as u32)),
             Auxiliary::Revoke(value) => self.revoke(key, value, now),
             Auxiliary::Probe(keys) => {
@@ -23,7 +25,9 @@ impl Store {
             }
             Auxiliary::Scan { pattern, .. } => {
                 let mut keys = self.keys(now);
-                keys.retain(|each| each.strip_prefix(key.as_bytes()).is_some_and(|name| matches(pattern, name)));
+                keys.retain(|each| {
+                    each.strip_prefix(key.as_bytes()).is_some_and(|name| matches(pattern, name))
+                });
                 let locks = keys.into_iter().filter_map(|each| self.scanned(each, key, now)).collect();
                 Reply::Data(Data::Page { cursor: 0, locks })
             }
@@ -66,7 +70,8 @@ fn matches(pattern: &[u8], name: &[u8]) -> bool {
             let first = matched.iter().position(|matched| *matched).unwrap_or(matched.len());
             matched[first..].fill(true);
         } else {
-            let longer = name.iter().zip(&matched).map(|(byte, matched)| *matched && [*byte, b'?'].contains(symbol));
+            let longer =
+                name.iter().zip(&matched).map(|(byte, matched)| *matched && [*byte, b'?'].contains(symbol));
             matched = [false].into_iter().chain(longer).collect();
         }
     }

@@ -46,7 +46,7 @@ impl Default for Store {
             entries: BTreeMap::new(),
             queues: BTreeMap::new(),
             counters: BTreeMap::new(),
-records: BTreeMap::new(),
+            records: BTreeMap::new(),
             subscribers: BTreeMap::new(),
             may_publish: true,
             most_queued: MOST_QUEUED,
@@ -113,8 +113,8 @@ impl Store {
                     Ask { owner, client, polls: *polls, earlier: *rename_from, score: *score, hand_over };
                 self.queue(key, &ask, now)
             }
-Operation::Reader { key, owner, action } => self.reader(key, *owner, action, now),
-Operation::Auxiliary { key, request } => self.auxiliary(key, request, now),
+            Operation::Reader { key, owner, action } => self.reader(key, *owner, action, now),
+            Operation::Auxiliary { key, request } => self.auxiliary(key, request, now),
             Operation::Inspect { key } => {
                 let waiting = self.waiting(key, now) as u32;
                 Reply::Found(Found { holder: self.holder(key, now), waiting })
@@ -216,7 +216,7 @@ Operation::Auxiliary { key, request } => self.auxiliary(key, request, now),
         self.entries.clear();
         self.queues.clear();
         self.counters.clear();
-self.records.clear();
+        self.records.clear();
     }
 
     fn insert(&mut self, key: &Key, value: StoredValue, ttl: Option<Duration>, now: Instant) {
@@ -240,7 +240,7 @@ impl Stored {
         match &self.value {
             StoredValue::Owner(owner) => HolderValue::Owner(*owner),
             StoredValue::Foreign(value) => HolderValue::read(value),
-StoredValue::Readers(_) => HolderValue::read(READERS),
+            StoredValue::Readers(_) => HolderValue::read(READERS),
             StoredValue::OtherType => HolderValue::NotALock,
         }
     }

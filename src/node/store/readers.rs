@@ -17,14 +17,14 @@ impl Store {
         let members = self.members(key, now).map(|members| (members.contains_key(&owner), members.len()));
         let (is_member, count) = members.unwrap_or_default();
         match (action, holder) {
-            (ReaderAction::Claim { .. }, Some(holder)) if members.is_none() || !is_member && count >= MAX_READERS => {
+            (ReaderAction::Claim { .. }, Some(holder))
+                if members.is_none() || !is_member && count >= MAX_READERS =>
+            {
                 Reply::Held(holder)
             }
             (_, Some(holder)) if members.is_none() => Reply::Held(Holder { remaining: None, ..holder }),
             (ReaderAction::Claim { ttl, gate }, _) => {
-                let is_writer = |holder: &Holder| {
-                    matches!(holder.value, HolderValue::Owner(owner) if GateHolder::of(owner) == GateHolder::Writer)
-                };
+                let is_writer = |holder: &Holder| matches!(holder.value, HolderValue::Owner(owner) if GateHolder::of(owner) == GateHolder::Writer);
                 match gate.as_ref().and_then(|gate| self.holder(gate, now)).filter(is_writer) {
                     Some(writer) if !is_member => Reply::Held(writer),
                     _ => self.join(key, owner, *ttl, now),

@@ -134,7 +134,9 @@ impl Debt {
     pub fn operation(&self) -> Operation {
         let (key, owner) = (self.key.clone(), self.owner);
         match self.queue {
-queue if self.is_reader => Operation::Reader { key, owner, action: ReaderAction::Release { asks: queue.is_some() } },
+            queue if self.is_reader => {
+                Operation::Reader { key, owner, action: ReaderAction::Release { asks: queue.is_some() } }
+            }
             Some((client, hand_over)) => Operation::HandOver { key, owner, client, hand_over },
             None => Operation::Release { key, owner, asks: false },
         }

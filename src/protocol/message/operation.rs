@@ -204,7 +204,15 @@ pub enum Operation {
 impl Operation {
     /// Whether this operation can create a key, so that a lost reply leaves a doubt.
     pub fn creates(&self) -> bool {
-        matches!(self, Self::Set { .. } | Self::SetFenced { .. } | Self::Claim { .. } | Self::Queue { .. } | Self::Reader { action: ReaderAction::Claim { .. }, .. } | Self::Auxiliary { request: Auxiliary::WriteRecord { .. }, .. })
+        matches!(
+            self,
+            Self::Set { .. }
+                | Self::SetFenced { .. }
+                | Self::Claim { .. }
+                | Self::Queue { .. }
+                | Self::Reader { action: ReaderAction::Claim { .. }, .. }
+                | Self::Auxiliary { request: Auxiliary::WriteRecord { .. }, .. }
+        )
     }
 
     /// Whether it extends one lease.
@@ -223,7 +231,9 @@ impl Operation {
             | Self::Release { key, .. }
             | Self::HandOver { key, .. }
             | Self::Queue { key, .. }
-            | Self::Reader { key, .. } | Self::Auxiliary { key, .. } | Self::Inspect { key } => key,
+            | Self::Reader { key, .. }
+            | Self::Auxiliary { key, .. }
+            | Self::Inspect { key } => key,
             Self::ExtendAll { extensions } => &extensions.first().key,
         }
     }
@@ -238,7 +248,8 @@ impl Operation {
             | Self::Raise { owner, .. }
             | Self::Release { owner, .. }
             | Self::HandOver { owner, .. }
-            | Self::Reader { owner, .. } | Self::Queue { owner, .. } => Some(*owner),
+            | Self::Reader { owner, .. }
+            | Self::Queue { owner, .. } => Some(*owner),
             Self::Inspect { .. } | Self::Auxiliary { .. } | Self::ExtendAll { .. } => None,
         }
     }
@@ -253,7 +264,12 @@ impl Operation {
 
     /// Whether it removes its owner from the node. After it, no command that creates a key may be sent for that owner.
     pub fn releases(&self) -> bool {
-        matches!(self, Self::Release { .. } | Self::HandOver { .. } | Self::Reader { action: ReaderAction::Release { .. }, .. })
+        matches!(
+            self,
+            Self::Release { .. }
+                | Self::HandOver { .. }
+                | Self::Reader { action: ReaderAction::Release { .. }, .. }
+        )
     }
 
     /// Its name in logs.
@@ -269,12 +285,12 @@ impl Operation {
             Self::HandOver { .. } => "hand over",
             Self::Queue { .. } => "queue",
             Self::Inspect { .. } => "inspect",
-Self::Reader { action: ReaderAction::Claim { .. }, .. } => "claim",
-Self::Reader { action: ReaderAction::Extend { .. }, .. } => "extend",
-Self::Reader { action: ReaderAction::Release { .. }, .. } => "release",
-Self::Auxiliary { request: Auxiliary::WriteRecord { .. }, .. } => "record",
-Self::Auxiliary { request: Auxiliary::Revoke(_), .. } => "revoke",
-Self::Auxiliary { .. } => "inspect",
+            Self::Reader { action: ReaderAction::Claim { .. }, .. } => "claim",
+            Self::Reader { action: ReaderAction::Extend { .. }, .. } => "extend",
+            Self::Reader { action: ReaderAction::Release { .. }, .. } => "release",
+            Self::Auxiliary { request: Auxiliary::WriteRecord { .. }, .. } => "record",
+            Self::Auxiliary { request: Auxiliary::Revoke(_), .. } => "revoke",
+            Self::Auxiliary { .. } => "inspect",
         }
     }
 }

@@ -28,7 +28,8 @@ impl Occupancy {
             return Self::Held(value.clone());
         }
         let silent = nodes_where(replies, |reply| !matches!(reply, Reply::Found(_)));
-        let is_open = quorum.may_hold(silent) || values().any(|value| quorum.may_hold(having(value) | silent));
+        let is_open =
+            quorum.may_hold(silent) || values().any(|value| quorum.may_hold(having(value) | silent));
         if is_open { Self::Unknown } else { Self::Vacant }
     }
 }
@@ -92,6 +93,9 @@ mod tests {
     #[test]
     fn the_stored_form_is_stable() {
         let record = HolderRecord { token: None, acquired: 7, metadata: "a b".into() };
-        assert_eq!(record.encode(Owner::from_bytes([0xAB; 16])), b"1 ABABABABABABABABABABABABABABABAB - 7 a b");
+        assert_eq!(
+            record.encode(Owner::from_bytes([0xAB; 16])),
+            b"1 ABABABABABABABABABABABABABABABAB - 7 a b"
+        );
     }
 }

@@ -55,7 +55,8 @@ impl MultiAcquisition {
         if self.held == self.keys {
             return Step::Done;
         }
-        let end = (self.held..self.keys).find(|key| now < self.deadline && contended(*key)).unwrap_or(self.keys);
+        let end =
+            (self.held..self.keys).find(|key| now < self.deadline && contended(*key)).unwrap_or(self.keys);
         if self.blocked || end == self.held { Step::Wait(self.held) } else { Step::Try(self.held..end) }
     }
 

@@ -19,8 +19,8 @@ const MAX_VALUE: usize = 63 - TOMBSTONE.len();
 pub enum Obstacle {
     /// Nobody holds the lock.
     NotHeld,
-    /// This other value holds it.
-    HolderChanged(HolderValue),
+    /// Another value holds it.
+    HolderChanged,
     /// The key cannot be revoked, for this reason.
     NotRevocable(&'static str),
     /// Too few nodes replied to tell.
@@ -36,7 +36,7 @@ pub fn target(quorum: Quorum, replies: &[Reply], shown: &str) -> Result<Arc<[u8]
         Occupancy::Vacant => return Err(Obstacle::NotHeld),
         Occupancy::Unknown => return Err(Obstacle::NoQuorum),
         Occupancy::Held(value) if value.whole() == shown || named.as_ref() == Some(&value) => value,
-        Occupancy::Held(other) => return Err(Obstacle::HolderChanged(other)),
+        Occupancy::Held(_) => return Err(Obstacle::HolderChanged),
     };
     let expiring = nodes_where(&originals, |reply| {
         matches!(reply, Reply::Found(Found { holder: Some(holder), .. })

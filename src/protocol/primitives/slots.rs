@@ -93,9 +93,10 @@ impl SlotSearch {
     /// Each node's reply to the probe of these slots. Nodes that refuse probes leave every slot a candidate.
     pub fn handle_probe(&mut self, slots: &[usize], quorum: Quorum, replies: &[Reply], random: u32) {
         let ranked = slots.iter().enumerate().filter_map(|(index, slot)| {
-            let taken = nodes_where(replies, |reply| {
-                matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(index) == Some(&true))
-            });
+            let taken = nodes_where(
+                replies,
+                |reply| matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(index) == Some(&true)),
+            );
             // Clients that probe at the same time must not try the same slots in the same order.
             let shuffled = (*slot as u32 ^ random).wrapping_mul(random | 1);
             quorum.is_reached_without(taken).then_some((taken.len(), shuffled, *slot))

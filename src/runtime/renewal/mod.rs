@@ -140,6 +140,11 @@ impl RenewalHandle {
         }
     }
 
+    /// Hands the releases to the nodes before it returns. An extension may still follow them, which revives nothing.
+    pub(crate) fn release_now(self) {
+        drop(self.kept.lock().take());
+    }
+
     /// Takes the lease back from the renewal, which sends nothing more for it. `None` if that was done before.
     ///
     /// # Cancellation safety

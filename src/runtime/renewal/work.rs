@@ -14,7 +14,9 @@ use crate::clock::Clock;
 use crate::node::{Node, Outgoing};
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Event, Lease, NotExtended};
-use crate::protocol::message::{CallId, Extension, Extensions, MOST_EXTENSIONS, Operation, Reply};
+use crate::protocol::message::{
+    CallId, Extension, Extensions, MOST_EXTENSIONS, Operation, ReaderAction, Reply,
+};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::renewal::Schedule;
 use crate::protocol::time::Instant;
@@ -312,10 +314,16 @@ impl Work {
                 self.asked.remove(&id);
             } else {
                 driver.extend_in_company(ttl, now, |send| {
-                    if let Operation::Extend { key, owner, ttl, carry } = send.operation {
-                        let bundle = bundles.entry(send.node).or_default();
-                        bundle.push((id, send.call, Extension { key, owner, ttl, carry }));
-                    }
+                    let (is_reader, extension) = match send.operation {
+                        Operation::Extend { key, owner, ttl, carry } => {
+                            (false, Extension { key, owner, ttl, carry })
+                        }
+                        Operation::Reader { key, owner, action: ReaderAction::Extend { ttl } } => {
+                            (true, Extension { key, owner, ttl, carry: None })
+                        }
+                        _ => return,
+                    };
+                    bundles.entry((send.node, is_reader)).or_default().push((id, send.call, extension));
                 });
             }
         }
@@ -325,16 +333,16 @@ impl Work {
     /// Hands each node the extensions that go to it, as few calls as possible.
     fn send(&mut self, bundles: Bundles) {
         let mut sent = Vec::new();
-        for (node, bundle) in bundles {
+        for ((node, is_reader), bundle) in bundles {
             let Some(door) = self.nodes.get(node.index()) else { continue };
             let mut bundle = bundle.into_iter();
             loop {
                 let (calls, extensions): (Vec<_>, Vec<_>) = bundle
                     .by_ref()
-                    .take(MOST_EXTENSIONS)
+                    .take(if is_reader { 1 } else { MOST_EXTENSIONS })
                     .map(|(id, call, extension)| ((id, call), extension))
                     .unzip();
-                let Some(operation) = together(extensions) else { break };
+                let Some(operation) = together(extensions, is_reader) else { break };
                 let number = self.next_bundle;
                 self.next_bundle = CallId(number.0 + 1);
                 self.bundles.insert(number, calls.clone());
@@ -419,11 +427,15 @@ impl Work {
     }
 }
 
-/// Extensions on their way to nodes, with their leases.
-type Bundles = BTreeMap<NodeId, Vec<(LeaseId, CallId, Extension)>>;
+/// Extensions on their way to nodes, with their leases. Those of readers are apart, because each needs its own call.
+type Bundles = BTreeMap<(NodeId, bool), Vec<(LeaseId, CallId, Extension)>>;
 
 /// One operation for all of these; `None` for none.
-fn together(mut extensions: Vec<Extension>) -> Option<Operation> {
+fn together(mut extensions: Vec<Extension>, is_reader: bool) -> Option<Operation> {
+    if is_reader {
+        let Extension { key, owner, ttl, .. } = extensions.pop()?;
+        return Some(Operation::Reader { key, owner, action: ReaderAction::Extend { ttl } });
+    }
     if extensions.len() == 1 {
         return extensions.pop().map(Operation::from);
     }

@@ -199,7 +199,9 @@ impl World {
         match operation {
             Operation::Release { .. }
             | Operation::HandOver { .. }
-            | Operation::Inspect { .. } | Operation::Reader { .. } | Operation::Auxiliary { .. }
+            | Operation::Inspect { .. }
+            | Operation::Reader { .. }
+            | Operation::Auxiliary { .. }
             | Operation::Raise { .. }
             | Operation::ExtendAll { .. } => return,
             Operation::Set { ttl, .. } | Operation::SetFenced { ttl, .. } | Operation::Claim { ttl, .. } => {
@@ -235,7 +237,11 @@ impl World {
             Operation::Set { .. } | Operation::SetFenced { .. } | Operation::Claim { .. } => {
                 RoundKind::Acquire
             }
-            Operation::Queue { .. } | Operation::Inspect { .. } | Operation::Reader { .. } | Operation::Auxiliary { .. } | Operation::ExtendAll { .. } => return,
+            Operation::Queue { .. }
+            | Operation::Inspect { .. }
+            | Operation::Reader { .. }
+            | Operation::Auxiliary { .. }
+            | Operation::ExtendAll { .. } => return,
         };
         if round.call != call {
             // The undo of a failed round begins before the task learns of the failure.

@@ -13,7 +13,8 @@ use super::server_error::ServerError;
 use super::words::shown;
 use crate::protocol::fencing::{Carry, END, Fence, FencingToken, Retention};
 use crate::protocol::message::{
-    Extension, Found, Holder, HolderValue, Operation, Owner, OwnerHex, Place, ReaderAction, Reply, ServerMessage, Unknown,
+    Extension, Found, Holder, HolderValue, Operation, Owner, OwnerHex, Place, ReaderAction, Reply,
+    ServerMessage, Unknown,
 };
 use crate::protocol::wait_queue::rank::{MOST_PASSED, MOST_QUEUED};
 
@@ -90,8 +91,10 @@ impl Abilities {
             | Operation::Raise { .. }
             | Operation::Extend { carry: Some(_), .. } => "a fenced lock needs scripts",
             Operation::Queue { .. } => "the wait queue needs scripts",
-Operation::Reader { .. } => "a read lock needs scripts",
-Operation::Auxiliary { request, .. } => primitives::source(request).and(Some("this request needs them"))?,
+            Operation::Reader { .. } => "a read lock needs scripts",
+            Operation::Auxiliary { request, .. } => {
+                primitives::source(request).and(Some("this request needs them"))?
+            }
             Operation::Inspect { .. } | Operation::ExtendAll { .. } => return None,
             Operation::Release { .. } | Operation::HandOver { .. } if self.delete.is_some() => return None,
             _ if self.set_ifeq => return None,
@@ -201,7 +204,9 @@ pub(super) fn form(operation: &Operation, abilities: Abilities) -> Form {
         Operation::Release { asks: true, .. } => abilities.delete.map_or(Form::Digest, Form::DeleteAndAsk),
         Operation::Release { asks: false, .. } => abilities.delete.map_or(Form::Digest, Form::Delete),
         Operation::Auxiliary { request, .. } if primitives::source(request).is_none() => Form::Record,
-        Operation::Claim { .. } | Operation::Reader { .. } | Operation::Auxiliary { .. }
+        Operation::Claim { .. }
+        | Operation::Reader { .. }
+        | Operation::Auxiliary { .. }
         | Operation::Extend { .. }
         | Operation::ExtendAll { .. }
         | Operation::Raise { .. }
@@ -240,10 +245,10 @@ pub(super) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &
         Form::ReleaseAlone => encode_script_delete(cmd, key, &owner[..]),
         Form::Digest | Form::Text | Form::Record => {
             if let Some(source) = source(operation) {
-            match form {
-                Form::Digest => cmd.arg("EVALSHA").arg(source.digest.as_str()),
-                _ => cmd.arg("EVAL").arg(source.code),
-            };
+                match form {
+                    Form::Digest => cmd.arg("EVALSHA").arg(source.digest.as_str()),
+                    _ => cmd.arg("EVAL").arg(source.code),
+                };
             }
             script_arguments(cmd, operation, &owner, prefix);
         }
@@ -403,8 +408,8 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
                 .arg(&names::channels(prefix)[..])
                 .arg(MOST_PASSED);
         }
-Operation::Reader { key, action, .. } => primitives::encode_reader(cmd, key, owner, action, prefix),
-Operation::Auxiliary { key, request } => primitives::encode(cmd, key, request, prefix),
+        Operation::Reader { key, action, .. } => primitives::encode_reader(cmd, key, owner, action, prefix),
+        Operation::Auxiliary { key, request } => primitives::encode(cmd, key, request, prefix),
         Operation::Inspect { key } => names::with_line(key.as_bytes(), prefix, |line, _| {
             cmd.arg(2).arg(key.as_bytes()).arg(line);
         }),
@@ -431,8 +436,8 @@ fn source(operation: &Operation) -> Option<&'static Source> {
         Operation::HandOver { .. } => &HAND_OVER,
         Operation::Queue { .. } => &QUEUE,
         Operation::Inspect { .. } => &INSPECT,
-Operation::Reader { .. } => &primitives::READER,
-Operation::Auxiliary { request, .. } => return primitives::source(request),
+        Operation::Reader { .. } => &primitives::READER,
+        Operation::Auxiliary { request, .. } => return primitives::source(request),
     })
 }
 
@@ -477,7 +482,7 @@ pub(super) fn release_alone(
 ) -> Option<Form> {
     let names_queue = matches!(form, Form::Digest | Form::Text | Form::DeleteAndAsk(_));
     let is_exclusive = !matches!(operation, Operation::Reader { .. });
-(operation.releases() && is_exclusive && names_queue && error.code == "CROSSSLOT")
+    (operation.releases() && is_exclusive && names_queue && error.code == "CROSSSLOT")
         .then(|| abilities.delete.map_or(Form::ReleaseAlone, Form::Delete))
 }
 
@@ -594,6 +599,11 @@ pub(super) fn with_earlier_form(operation: &Operation, form: Form, reply: Reply)
         {
             Reply::Unknown(Unknown::Error(message))
         }
+        (Operation::Auxiliary { .. }, Reply::Unknown(Unknown::Error(message)))
+            if primitives::is_denial(&message) =>
+        {
+            Reply::Forbidden(message)
+        }
         (_, reply) => reply,
     }
 }
@@ -649,15 +659,21 @@ pub(super) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
             let holder = Holder { value: HolderValue::read(found), remaining: None };
             Reply::Found(Found { holder: Some(holder), waiting: 0 })
         }
-        (Form::Digest | Form::Text | Form::ReleaseAlone | Form::Record, value) => decode_script(operation, value),
+        (Form::Digest | Form::Text | Form::ReleaseAlone | Form::Record, value) => {
+            decode_script(operation, value)
+        }
         _ => garbled(value),
     }
 }
 
 fn decode_script(operation: &Operation, value: &Value) -> Reply {
     match (operation, value) {
-(Operation::Auxiliary { request, .. }, _) => primitives::decode(request, value).unwrap_or_else(|| garbled(value)),
-(Operation::Reader { action: ReaderAction::Release { asks: true }, .. }, Value::Int(2)) => Reply::Awaited,
+        (Operation::Auxiliary { request, .. }, _) => {
+            primitives::decode(request, value).unwrap_or_else(|| garbled(value))
+        }
+        (Operation::Reader { action: ReaderAction::Release { asks: true }, .. }, Value::Int(2)) => {
+            Reply::Awaited
+        }
         (Operation::ExtendAll { extensions }, Value::Array(answers)) => {
             let each = extensions.as_slice();
             if answers.len() != each.len() {

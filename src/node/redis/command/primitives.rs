@@ -8,7 +8,8 @@ use redis::{Cmd, Value};
 
 use super::{Source, holder, names, remaining};
 use crate::protocol::message::{
-    Auxiliary, Data, Found, Key, MAX_READERS, MAX_RECORD, OwnerHex, ReaderAction, Reply, Scanned, auxiliary_key,
+    Auxiliary, Data, Found, Key, MAX_READERS, MAX_RECORD, OwnerHex, ReaderAction, Reply, Scanned,
+    auxiliary_key,
 };
 
 pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "reader");
@@ -28,11 +29,19 @@ pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
 }
 
 /// Adds the arguments of a reader's script.
-pub(super) fn encode_reader(cmd: &mut Cmd, key: &Key, owner: &OwnerHex, action: &ReaderAction, prefix: &[u8]) {
+pub(super) fn encode_reader(
+    cmd: &mut Cmd,
+    key: &Key,
+    owner: &OwnerHex,
+    action: &ReaderAction,
+    prefix: &[u8],
+) {
     let (name, ttl, third) = match action {
         ReaderAction::Claim { ttl, gate } => ("claim", ttl.as_millis(), gate.clone()),
         ReaderAction::Extend { ttl } => ("extend", ttl.as_millis(), None),
-        ReaderAction::Release { asks } => ("release", 0, asks.then(|| auxiliary_key(key, prefix, names::LIVES))),
+        ReaderAction::Release { asks } => {
+            ("release", 0, asks.then(|| auxiliary_key(key, prefix, names::LIVES)))
+        }
     };
     reader_keys(cmd, key, third.as_deref(), prefix).arg(name).arg(&owner[..]).arg(ttl).arg(MAX_READERS);
 }
@@ -49,7 +58,9 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
             cmd.arg("SET").arg(key.as_bytes()).arg(&value[..]).arg("PX").arg(ttl.as_millis())
         }
         Auxiliary::ReadRecord => cmd.arg("GETRANGE").arg(key.as_bytes()).arg(0).arg(MAX_RECORD - 1),
-        Auxiliary::CountReaders => reader_keys(cmd, key, None, prefix).arg("count").arg("").arg(0).arg(MAX_READERS),
+        Auxiliary::CountReaders => {
+            reader_keys(cmd, key, None, prefix).arg("count").arg("").arg(0).arg(MAX_READERS)
+        }
         Auxiliary::Revoke(value) => cmd.arg(1).arg(key.as_bytes()).arg(&value[..]),
         Auxiliary::Probe(keys) => keys.iter().fold(cmd.arg(keys.len()), |cmd, key| cmd.arg(key.as_bytes())),
         Auxiliary::Scan { pattern, cursor, count } => {
@@ -63,12 +74,20 @@ fn escaped(text: &[u8], special: &[u8]) -> impl Iterator<Item = u8> {
     text.iter().flat_map(|byte| special.contains(byte).then_some(b'\\').into_iter().chain([*byte]))
 }
 
+/// Whether an ACL stopped a script. An auxiliary script has changed nothing then, because only its last command writes.
+pub(super) fn is_denial(error: &str) -> bool {
+    error.contains("can't run this command") || error.contains("no permissions to run")
+}
+
 /// The meaning of a reply; `None` if it has the wrong shape.
 pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
     let data = match (request, value) {
         (Auxiliary::WriteRecord { .. }, Value::Okay) => return Some(Reply::Granted),
-        (Auxiliary::ReadRecord, Value::BulkString(record)) if !record.is_empty() => Data::Record(record[..].into()),
-        (Auxiliary::ReadRecord, Value::BulkString(_) | Value::Nil) | (Auxiliary::Revoke(_), Value::Int(0)) => {
+        (Auxiliary::ReadRecord, Value::BulkString(record)) if !record.is_empty() => {
+            Data::Record(record[..].into())
+        }
+        (Auxiliary::ReadRecord, Value::BulkString(_) | Value::Nil)
+        | (Auxiliary::Revoke(_), Value::Int(0)) => {
             return Some(Reply::Absent);
         }
         (Auxiliary::CountReaders, Value::Int(count)) => Data::Readers(u32::try_from(*count).ok()?),

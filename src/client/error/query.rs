@@ -1,0 +1,118 @@
+//! Errors of the calls that are about other clients' locks: `leader`, `list` and `revoke`.
+
+use thiserror::Error;
+
+use super::{InvalidRequest, NodeTroubles};
+use crate::protocol::message::Key;
+
+/// Why the leader of an election is not known.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum LeaderError {
+    /// Too few nodes replied.
+    #[error("too few nodes replied to tell the leader of \"{key}\"")]
+    #[non_exhaustive]
+    NoQuorum {
+        /// The key on the servers.
+        key: Key,
+        /// What each node replied.
+        #[source]
+        nodes: NodeTroubles,
+    },
+    /// The key is held, but by a plain lock, or by a leader whose name has not reached the nodes yet.
+    #[error("\"{key}\" is held by a client that has not published a name and a term")]
+    #[non_exhaustive]
+    Unidentified {
+        /// The key on the servers.
+        key: Key,
+    },
+    /// The client was closed, or its runtime has ended.
+    #[error("the client is closed")]
+    Closed,
+    /// An election cannot have this name.
+    #[error("invalid request: {0}")]
+    Invalid(InvalidRequest),
+}
+
+/// Why the locks could not be listed.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum ListError {
+    /// Too few nodes were scanned to the end, so a held lock could be missing.
+    #[error("too few nodes could be scanned to list the locks")]
+    #[non_exhaustive]
+    NoQuorum {
+        /// What each node replied.
+        #[source]
+        nodes: NodeTroubles,
+    },
+    /// The user lacks a permission.
+    #[error("this user may not list locks: allow SCAN, GETRANGE and scripts")]
+    #[non_exhaustive]
+    Forbidden {
+        /// What each node replied.
+        #[source]
+        nodes: NodeTroubles,
+    },
+    /// The client was closed, or its runtime has ended.
+    #[error("the client is closed")]
+    Closed,
+    /// The pattern is too long.
+    #[error("invalid request: {0}")]
+    Invalid(InvalidRequest),
+}
+
+/// Why a lock was not revoked.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum RevokeError {
+    /// Nobody holds the lock.
+    #[error("lock \"{key}\" is not held")]
+    #[non_exhaustive]
+    NotHeld {
+        /// The key on the servers.
+        key: Key,
+    },
+    /// The given value does not hold the lock. Inspect it again.
+    #[error("the holder of lock \"{key}\" has changed, so nothing was revoked")]
+    #[non_exhaustive]
+    HolderChanged {
+        /// The key on the servers.
+        key: Key,
+    },
+    /// Readers share the key, it has no expiry, or it does not look like a lock.
+    #[error("lock \"{key}\" cannot be revoked: {reason}")]
+    #[non_exhaustive]
+    NotRevocable {
+        /// The key on the servers.
+        key: Key,
+        /// Why not, for people.
+        reason: &'static str,
+    },
+    /// The user lacks a permission.
+    #[error("this user may not revoke lock \"{key}\": allow the key, SET, PTTL and scripts")]
+    #[non_exhaustive]
+    Forbidden {
+        /// The key on the servers.
+        key: Key,
+        /// What each node replied.
+        #[source]
+        nodes: NodeTroubles,
+    },
+    /// Too few nodes confirmed. The holder may or may not lose the lock; try again.
+    #[error("too few nodes confirmed the revocation of lock \"{key}\"")]
+    #[non_exhaustive]
+    Unconfirmed {
+        /// The key on the servers.
+        key: Key,
+        /// What each node replied.
+        #[source]
+        nodes: NodeTroubles,
+    },
+    /// The client was closed, or its runtime has ended.
+    #[error("the client is closed")]
+    Closed,
+    /// A lock cannot have this name.
+    #[error("invalid request: {0}")]
+    Invalid(InvalidRequest),
+}

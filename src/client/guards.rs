@@ -1,0 +1,141 @@
+//! What all kinds of guards share. Each is one or more [`LockGuard`]s that end together.
+
+use std::time::Duration;
+
+use futures::future::{Either, join_all, select_all};
+
+use crate::client::error::{ExtendError, ReleaseError};
+use crate::client::guard::LockGuard;
+use crate::protocol::message::Key;
+use crate::runtime::loss::Lost;
+
+/// Any kind of held lock, for code that is generic over them. Only this crate implements it.
+///
+/// Each guard has these methods itself, except for `locks`, so other code need not import the trait.
+pub trait Guard: Sealed + std::fmt::Debug + Send + Sync + Sized + 'static {
+    /// The lock of each key, sorted by key. There is at least one.
+    fn locks(&self) -> &[LockGuard];
+
+    /// How long the holder may still act: the least of [`LockGuard::remaining`].
+    fn remaining(&self) -> Duration {
+        self.locks().iter().map(LockGuard::remaining).min().unwrap_or_default()
+    }
+
+    /// Whether the holder may still act.
+    fn is_valid(&self) -> bool {
+        !self.remaining().is_zero()
+    }
+
+    /// Resolves when the holder may no longer act: the first of [`LockGuard::lost`].
+    fn lost(&self) -> impl Future<Output = Lost> + Send + Sync + 'static + use<Self> {
+        match self.locks() {
+            [lock] => Either::Left(lock.lost()),
+            locks => {
+                let first = select_all(locks.iter().map(|lock| Box::pin(lock.lost())));
+                Either::Right(async { first.await.0 })
+            }
+        }
+    }
+
+    /// Extends every key, as [`LockGuard::extend`] does.
+    fn extend(&mut self, ttl: Duration) -> impl Future<Output = Result<(), ExtendError>> + Send;
+
+    /// Releases every key, as [`LockGuard::release`] does.
+    fn release(self) -> impl Future<Output = Result<(), ReleaseError>> + Send;
+}
+
+/// Keeps other crates from implementing [`Guard`].
+pub trait Sealed {}
+
+impl Sealed for LockGuard {}
+
+impl Guard for LockGuard {
+    fn locks(&self) -> &[LockGuard] {
+        std::slice::from_ref(self)
+    }
+
+    fn extend(&mut self, ttl: Duration) -> impl Future<Output = Result<(), ExtendError>> + Send {
+        self.extend(ttl)
+    }
+
+    fn release(self) -> impl Future<Output = Result<(), ReleaseError>> + Send {
+        self.release()
+    }
+}
+
+/// A key of this guard that is no longer held, and why.
+pub(crate) fn first_loss(guard: &impl Guard) -> Option<(&Key, Lost)> {
+    guard.locks().iter().find_map(|lock| Some((lock.key(), lock.lost_now()?)))
+}
+
+/// Extends all locks at once. A loss outranks other errors.
+pub(super) async fn extend_all(locks: &mut [LockGuard], ttl: Duration) -> Result<(), ExtendError> {
+    let errors =
+        join_all(locks.iter_mut().map(|lock| lock.extend(ttl))).await.into_iter().filter_map(Result::err);
+    let remaining = |error: &ExtendError| match error {
+        ExtendError::Unconfirmed { remaining, .. } | ExtendError::Closed { remaining, .. } => {
+            Some(*remaining)
+        }
+        _ => None,
+    };
+    errors.min_by_key(remaining).map_or(Ok(()), Err)
+}
+
+/// Releases all locks at once. A loss outranks other errors.
+pub(super) async fn release_all(locks: Vec<LockGuard>) -> Result<(), ReleaseError> {
+    let errors =
+        join_all(locks.into_iter().map(LockGuard::release)).await.into_iter().filter_map(Result::err);
+    let was_held = |error: &ReleaseError| {
+        !matches!(error, ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })
+    };
+    errors.min_by_key(was_held).map_or(Ok(()), Err)
+}
+
+/// Implements [`Guard`], and its methods as inherent ones, for a struct with the field `locks: Vec<LockGuard>`.
+macro_rules! impl_guard {
+    ($name:ident) => {
+        impl $name {
+            /// How long the holder may still act; zero after a loss. See [`LockGuard::remaining`].
+            pub fn remaining(&self) -> std::time::Duration {
+                $crate::Guard::remaining(self)
+            }
+
+            /// Whether the holder may still act. It sends nothing.
+            pub fn is_valid(&self) -> bool {
+                $crate::Guard::is_valid(self)
+            }
+
+            /// Resolves when the holder may no longer act. See [`LockGuard::lost`].
+            pub fn lost(&self) -> impl Future<Output = $crate::Lost> + Send + Sync + use<> {
+                $crate::Guard::lost(self)
+            }
+
+            /// Extends the hold to `ttl` from now. Errors and cancellation are those of [`LockGuard::extend`].
+            pub async fn extend(&mut self, ttl: std::time::Duration) -> Result<(), $crate::ExtendError> {
+                $crate::client::guards::extend_all(&mut self.locks, ttl).await
+            }
+
+            /// Ends the hold. Errors and cancellation are those of [`LockGuard::release`].
+            pub async fn release(self) -> Result<(), $crate::ReleaseError> {
+                $crate::client::guards::release_all(self.locks).await
+            }
+        }
+
+        impl $crate::client::guards::Sealed for $name {}
+
+        impl $crate::Guard for $name {
+            fn locks(&self) -> &[LockGuard] {
+                &self.locks
+            }
+
+            async fn extend(&mut self, ttl: std::time::Duration) -> Result<(), $crate::ExtendError> {
+                self.extend(ttl).await
+            }
+
+            async fn release(self) -> Result<(), $crate::ReleaseError> {
+                self.release().await
+            }
+        }
+    };
+}
+pub(super) use impl_guard;

@@ -1,0 +1,43 @@
+//! What a holder says about itself.
+
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+use crate::protocol::fencing::FencingToken;
+use crate::protocol::message::HolderValue;
+use crate::protocol::primitives::holder::HolderRecord;
+
+/// The description that a holder published with [`LockRequest::metadata`](crate::LockRequest::metadata).
+///
+/// `Display` shows the metadata on one line, with control and invisible characters escaped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HolderInfo {
+    /// The holder's text, unescaped. Anyone who can write to the nodes can set it.
+    pub metadata: String,
+    /// When the lock was acquired, by the holder's clock.
+    pub acquired_at: SystemTime,
+    /// The holder's fencing token, if it has one.
+    pub fencing_token: Option<FencingToken>,
+}
+
+impl HolderInfo {
+    /// Reads a stored record, if it describes this holder or the one whose tombstone it is.
+    pub(super) fn decode(stored: &[u8], holder: &HolderValue) -> Option<Self> {
+        let HolderValue::Owner(owner) = holder.revoked().unwrap_or_else(|| holder.clone()) else {
+            return None;
+        };
+        let HolderRecord { token, acquired, metadata } = HolderRecord::decode(stored, owner)?;
+        let acquired_at = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(acquired))?;
+        Some(Self { metadata, acquired_at, fencing_token: token })
+    }
+}
+
+impl fmt::Display for HolderInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.metadata.chars().try_for_each(|character| match character {
+            '"' | '\'' => write!(f, "{character}"),
+            _ => write!(f, "{}", character.escape_debug()),
+        })
+    }
+}

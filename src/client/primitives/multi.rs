@@ -1,0 +1,66 @@
+//! Several keys under one guard.
+
+use std::collections::BTreeSet;
+
+use crate::client::guards::impl_guard;
+use crate::client::target::Kind;
+use crate::client::{LockGuard, LockRequest, Redlock};
+use crate::protocol::fencing::FencingToken;
+use crate::protocol::message::Key;
+use crate::protocol::primitives::multi::MAX_KEYS;
+
+impl Redlock {
+    /// A request for 1 to 256 locks: the caller gets all of them or none. Duplicates count once.
+    ///
+    /// Free keys take one round trip. Requests cannot deadlock, in whatever order they name their keys, unless a caller
+    /// already holds another lock. Each key is an ordinary lock, and others see those of a waiting request as held.
+    /// `max_hold` counts from the key that was acquired first.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock_all(["account:2", "account:1"]).fenced().await?;
+    /// println!("{:?}", guard.fencing_token("account:1"));
+    /// guard.release().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn lock_all(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> LockRequest<MultiLockGuard> {
+        let mut names = BTreeSet::new();
+        for key in keys {
+            names.insert(key.as_ref().into());
+            if names.len() > MAX_KEYS {
+                break;
+            }
+        }
+        let kind = Kind::All(names.into_iter().collect());
+        LockRequest::of(self.clone(), Box::default(), kind, |acquired| MultiLockGuard {
+            locks: acquired.into_locks(),
+        })
+    }
+}
+
+/// The locks of [`Redlock::lock_all`]. It is valid as long as all of them are.
+///
+/// If one is lost, the others stay held until the guard is released or dropped, because the work may still be stopping.
+#[derive(Debug)]
+#[must_use = "dropping the guard releases the locks at once"]
+pub struct MultiLockGuard {
+    locks: Vec<LockGuard>,
+}
+
+impl MultiLockGuard {
+    /// The keys on the servers, prefix included, in sorted order.
+    pub fn keys(&self) -> impl ExactSizeIterator<Item = &Key> {
+        self.locks.iter().map(LockGuard::key)
+    }
+
+    /// The fencing token of a key, named as in the request. `None` for other keys, or if the request was not fenced.
+    pub fn fencing_token(&self, key: impl AsRef<[u8]>) -> Option<FencingToken> {
+        let is_named = |lock: &&LockGuard| {
+            lock.key().strip_prefix(&lock.shared().config.prefix[..]) == Some(key.as_ref())
+        };
+        self.locks.iter().find(is_named)?.fencing_token()
+    }
+}
+
+impl_guard!(MultiLockGuard);

@@ -1,0 +1,71 @@
+//! A lock for many readers or one writer.
+
+use crate::client::guards::impl_guard;
+use crate::client::target::Kind;
+use crate::client::{LockGuard, LockRequest, Redlock};
+
+impl Redlock {
+    /// The read-write lock `name`. This sends nothing.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let catalog = redlock.rw_lock("catalog");
+    /// catalog.read().with(async |_| println!("reading, beside other readers")).await?;
+    /// catalog.write().with(async |_| println!("writing, alone")).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn rw_lock(&self, name: impl AsRef<[u8]>) -> RwLock {
+        RwLock { redlock: self.clone(), name: name.as_ref().into() }
+    }
+}
+
+/// A lock for up to 10,000 readers or one writer. See [`Redlock::rw_lock`].
+///
+/// A plain lock of the same name, of any Redlock library, counts as a writer. There is no upgrade or downgrade.
+///
+/// # Fairness
+///
+/// A waiting [`write`](Self::write) holds back new readers, so a task must not wait for a second read lock while it
+/// holds one. Waiting readers and writers are served in the order of arrival. Plain locks take no part in this order:
+/// they and the readers can starve each other.
+#[derive(Clone, Debug)]
+pub struct RwLock {
+    redlock: Redlock,
+    name: Box<[u8]>,
+}
+
+impl RwLock {
+    /// A request for shared access. It needs Lua scripts, and takes neither `fenced` nor `metadata`.
+    pub fn read(&self) -> LockRequest<ReadGuard> {
+        LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Read, |acquired| ReadGuard {
+            locks: acquired.into_locks(),
+        })
+    }
+
+    /// A request for exclusive access.
+    pub fn write(&self) -> LockRequest {
+        LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Write, |acquired| acquired.first)
+    }
+
+    /// As [`read`](Self::read), without waiting.
+    pub fn try_read(&self) -> LockRequest<ReadGuard> {
+        self.read().without_waiting()
+    }
+
+    /// As [`write`](Self::write), without waiting.
+    pub fn try_write(&self) -> LockRequest {
+        self.write().without_waiting()
+    }
+}
+
+/// Shared access to a [`RwLock`]: while it is valid, there is no writer.
+///
+/// Readers have no fencing token, and a paused reader may see a later write. Check `is_valid` *after* reading.
+#[derive(Debug)]
+#[must_use = "dropping the guard releases the lock at once"]
+pub struct ReadGuard {
+    locks: Vec<LockGuard>,
+}
+
+impl_guard!(ReadGuard);

@@ -1,0 +1,74 @@
+//! A semaphore of numbered slots.
+
+use crate::client::guards::impl_guard;
+use crate::client::target::Kind;
+use crate::client::{LockGuard, LockRequest, Redlock};
+use crate::protocol::fencing::FencingToken;
+
+impl Redlock {
+    /// The semaphore `name` with 1 to 256 permits. This sends nothing; invalid arguments fail its requests.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let permit = redlock.semaphore("licences", 5).acquire().await?;
+    /// println!("using licence {}", permit.slot());
+    /// permit.release().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn semaphore(&self, name: impl AsRef<[u8]>, permits: usize) -> Semaphore {
+        Semaphore { redlock: self.clone(), name: name.as_ref().into(), permits }
+    }
+}
+
+/// Admits a limited number of holders. See [`Redlock::semaphore`].
+///
+/// The permits are the ordinary locks `<name>:slot:0`, `<name>:slot:1` and so on. If clients disagree on their number,
+/// the largest applies.
+///
+/// # Fairness
+///
+/// With up to eight permits, waiters are served in the order of arrival, as for a lock. With more, each waiter queues
+/// for eight slots and checks the others at least once a second.
+#[derive(Clone, Debug)]
+pub struct Semaphore {
+    redlock: Redlock,
+    name: Box<[u8]>,
+    permits: usize,
+}
+
+impl Semaphore {
+    /// A request for one permit, which waits as [`Redlock::acquire`] does.
+    pub fn acquire(&self) -> LockRequest<SemaphorePermit> {
+        LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Slots(self.permits), |acquired| {
+            SemaphorePermit { slot: acquired.slot, locks: acquired.into_locks() }
+        })
+    }
+
+    /// A request that does not wait. It may fail although a slot is free, if another client asks at the same moment.
+    pub fn try_acquire(&self) -> LockRequest<SemaphorePermit> {
+        self.acquire().without_waiting()
+    }
+}
+
+/// One slot of a [`Semaphore`].
+#[derive(Debug)]
+#[must_use = "dropping the permit releases it at once"]
+pub struct SemaphorePermit {
+    slot: usize,
+    locks: Vec<LockGuard>,
+}
+
+impl SemaphorePermit {
+    /// The number of the slot, from 0. No other valid permit has the same.
+    pub fn slot(&self) -> usize {
+        self.slot
+    }
+
+    /// The fencing token, if the request was fenced. Tokens rise for each slot; those of different slots are unrelated.
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.locks.first()?.fencing_token()
+    }
+}
+
+impl_guard!(SemaphorePermit);

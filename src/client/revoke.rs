@@ -1,0 +1,90 @@
+//! Revoking the lock of a holder that hangs.
+
+use std::time::Duration;
+
+use crate::client::Redlock;
+use crate::client::error::{NodeTroubles, RevokeError};
+use crate::protocol::message::{Auxiliary, Data, Reply};
+use crate::protocol::primitives::nodes_where;
+use crate::protocol::primitives::revocation::{self, Obstacle};
+use crate::runtime::broadcast::Broadcast;
+use crate::runtime::inspect;
+
+/// How often the nodes are asked before a revocation counts as unconfirmed.
+const ATTEMPTS: u32 = 3;
+
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// A confirmed revocation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Revoked {
+    /// The time until the revoked keys have expired and the lock is free. It is at most the holder's TTL.
+    pub free_in: Duration,
+}
+
+impl Redlock {
+    /// Stops the holder with this `value` from extending the lock `key`, which then ends with its current TTL.
+    ///
+    /// No key is deleted or shortened, so there is never a second holder. A holder that keeps the lock alive gets
+    /// [`Lost::TakenOver`](crate::Lost::TakenOver) at its next extension. It works on locks of other Redlock libraries too.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// if let Some(value) = redlock.inspect("report").await?.value() {
+    ///     println!("free in {:?}", redlock.revoke("report", value).await?.free_in);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// After [`RevokeError::Unconfirmed`] it may or may not take effect. All other errors change nothing.
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future is like `Unconfirmed`. Repeating the call is safe.
+    pub async fn revoke(&self, key: impl AsRef<[u8]>, value: &str) -> Result<Revoked, RevokeError> {
+        let shared = self.shared();
+        let (key, quorum) = (shared.config.key(key.as_ref())?, shared.quorum);
+        if shared.serves_no_more() {
+            return Err(RevokeError::Closed);
+        }
+        let failure = |replies: &[Reply]| {
+            let (key, nodes) = (key.clone(), NodeTroubles::of(replies, &shared.nodes));
+            let has_changed = replies.iter().any(|reply| matches!(reply, Reply::Data(Data::Revoked(_))));
+            let most = |test: fn(&Reply) -> bool| {
+                !has_changed && !quorum.is_reached_without(nodes_where(replies, test))
+            };
+            if most(|reply| matches!(reply, Reply::Forbidden(_))) {
+                RevokeError::Forbidden { key, nodes }
+            } else if most(Reply::denies_ownership) {
+                RevokeError::HolderChanged { key }
+            } else {
+                RevokeError::Unconfirmed { key, nodes }
+            }
+        };
+        let mut replies = inspect::inspect(&shared, &key).await;
+        let target = match revocation::target(quorum, &replies, value) {
+            Ok(target) => target,
+            Err(Obstacle::NotHeld) => return Err(RevokeError::NotHeld { key }),
+            Err(Obstacle::HolderChanged) => return Err(RevokeError::HolderChanged { key }),
+            Err(Obstacle::NotRevocable(reason)) => return Err(RevokeError::NotRevocable { key, reason }),
+            Err(Obstacle::NoQuorum) => return Err(failure(&replies)),
+        };
+        for attempt in 0..ATTEMPTS {
+            if attempt > 0 {
+                shared.clock.pause(PAUSE).await;
+            }
+            replies =
+                Broadcast::send(&shared, quorum.all(), &key, Auxiliary::Revoke(target.clone())).all().await;
+            if let Some(free_in) = revocation::free_in(quorum, &replies) {
+                tracing::info!(%key, ?free_in, "lock revoked");
+                return Ok(Revoked { free_in });
+            }
+        }
+        Err(failure(&replies))
+    }
+}

@@ -1,0 +1,73 @@
+//! One request to several nodes, outside any lease.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::task::coop::consume_budget;
+
+use crate::node::Outgoing;
+use crate::protocol::message::{Auxiliary, CallId, Key, Operation, Reply, Uncounted, Unknown};
+use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::registry::Mailbox;
+use crate::runtime::shared::Shared;
+
+/// A request that has been handed to the nodes. Dropping it only discards the replies.
+pub(crate) struct Broadcast<'a> {
+    shared: &'a Shared,
+    mailbox: std::sync::Arc<Mailbox>,
+    pending: NodeSet,
+    /// One for each node. It is a timeout until the node has replied.
+    replies: Vec<Reply>,
+    timeout: Duration,
+}
+
+impl<'a> Broadcast<'a> {
+    /// Sends an auxiliary request to these nodes.
+    pub(crate) fn send(shared: &'a Shared, nodes: NodeSet, key: &Key, request: Auxiliary) -> Self {
+        // No validity runs out meanwhile, and a step of a scan takes a server longer than a lock does.
+        let least = Duration::from_secs(if matches!(request, Auxiliary::Scan { .. }) { 2 } else { 0 });
+        let timeout = shared.config.reply_timeout(shared.config.ttl).max(least);
+        let (operation, mailbox) = (Operation::Auxiliary { key: key.clone(), request }, Mailbox::new());
+        let mut replies = vec![Reply::Unknown(Unknown::Timeout(timeout)); shared.nodes.len()];
+        let mut pending = NodeSet::EMPTY;
+        for (index, node) in
+            shared.nodes.iter().enumerate().filter(|(index, _)| nodes.contains(NodeId::new(*index)))
+        {
+            let (operation, mailbox) = (operation.clone(), mailbox.clone());
+            match node.send(Outgoing { operation, debt: None, mailbox, call: CallId::default() }) {
+                Ok(_) => pending.insert(NodeId::new(index)),
+                Err(reason) => replies[index] = Reply::NotSent(reason),
+            }
+        }
+        Self { shared, mailbox, pending, replies, timeout }
+    }
+
+    /// Waits for all replies, or for the timeout.
+    pub(crate) async fn all(self) -> Vec<Reply> {
+        self.until(|_| false).await
+    }
+
+    /// The same, but returns as soon as the replies are `enough`.
+    pub(crate) async fn until(mut self, enough: impl Fn(&[Reply]) -> bool) -> Vec<Reply> {
+        consume_budget().await;
+        let clock = &self.shared.clock;
+        let (mut over, mut answers) = (pin!(clock.sleep_until(clock.now().after(self.timeout))), Vec::new());
+        while !self.pending.is_empty() && !enough(&self.replies) {
+            tokio::select! {
+                biased;
+                () = poll_fn(|cx| self.mailbox.poll_take(cx, &mut answers)) => {}
+                () = &mut over => break,
+            }
+            for answer in answers.drain(..) {
+                self.pending.remove(answer.node);
+                // A server that is listed twice, or a replica, must not complete a quorum.
+                self.replies[answer.node.index()] = match answer.standing.objection(answer.read) {
+                    None | Some(Uncounted::TooYoung { .. }) => answer.reply,
+                    Some(why) => Reply::Refused(why.to_string().into()),
+                };
+            }
+        }
+        self.replies
+    }
+}

@@ -1,0 +1,72 @@
+//! What only some held leases have: a holder record, and a minimum hold.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+use super::Driver;
+use crate::protocol::message::{Auxiliary, HOLDER_SUFFIX, Key, auxiliary_key};
+use crate::protocol::primitives::holder::HolderRecord;
+use crate::protocol::time::Instant;
+use crate::runtime::broadcast::Broadcast;
+
+#[derive(Default)]
+pub(super) struct Extras {
+    record: Option<(Key, Arc<[u8]>)>,
+    /// Where a postponed release runs.
+    runtime: Option<Handle>,
+}
+
+impl Driver {
+    /// Publishes the holder's metadata, now and after each extension.
+    pub(crate) fn describe(&mut self, metadata: &str) {
+        let (token, acquired) = (self.lease.fencing_token(), self.shared.clock.wall_micros() / 1_000);
+        let record =
+            HolderRecord { token, acquired, metadata: metadata.to_owned() }.encode(self.lease.owner());
+        let key = auxiliary_key(self.lease.key(), &self.shared.config.prefix, HOLDER_SUFFIX);
+        self.extras.get_or_insert_default().record = Some((key, record.into()));
+        self.publish();
+    }
+
+    pub(super) fn publish(&self) {
+        if let Some((key, value)) = self.extras.as_ref().and_then(|extras| extras.record.as_ref()) {
+            let write = Auxiliary::WriteRecord { value: value.clone(), ttl: self.lease.longest() };
+            Broadcast::send(&self.shared, self.shared.quorum.all(), key, write);
+        }
+    }
+
+    /// From now on, dropping the driver releases the lock no earlier than after `duration`, within its present validity.
+    pub(crate) fn hold_at_least(&mut self, duration: Duration, runtime: &Handle) {
+        self.lease.hold_until(self.shared.clock.now().after(duration));
+        self.extras.get_or_insert_default().runtime = Some(runtime.clone());
+        if let Some(until) = self.release_postponed() {
+            // A change of nodes must wait for it, even when the guard is gone.
+            self.shared.hand_on(until);
+        }
+    }
+
+    /// The end of the minimum hold, if it is still ahead.
+    pub(crate) fn release_postponed(&self) -> Option<Instant> {
+        self.extras.as_ref().and_then(|_| self.lease.release_postponed(self.shared.clock.now()))
+    }
+
+    /// During a minimum hold, passes the lease to a task that releases it afterwards. That task does not keep the client
+    /// alive: without the client, the keys expire.
+    pub(super) fn postpone_release(&mut self) {
+        let Some(until) = self.release_postponed() else { return };
+        let Some(runtime) = self.extras.take().and_then(|extras| extras.runtime) else { return };
+        let lease = self.lease.clone();
+        self.mutate(|lease, _| lease.hand_on());
+        let (mailbox, listening, hold) =
+            (self.mailbox.take(), self.listening.take(), std::mem::take(&mut self.hold));
+        let (shared, clock, shutdown) =
+            (Arc::downgrade(&self.shared), self.shared.clock.clone(), self.shared.shutdown.clone());
+        runtime.spawn(async move {
+            shutdown.run_until_cancelled(clock.sleep_until(until)).await?;
+            let (shared, watched) = (shared.upgrade()?, Arc::default());
+            drop(Self { lease, mailbox, watched, hold, listening, extras: None, shared });
+            Some(())
+        });
+    }
+}
