@@ -6,5 +6,6 @@ mod interface;
 mod metrics;
 mod nodes;
 mod one_node;
+mod primitives;
 mod runtime;
 mod users_service;

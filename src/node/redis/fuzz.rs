@@ -336,6 +336,7 @@ fn says(operation: &Operation, form: Form, value: &Value) -> Says {
         _ => None,
     };
     match form {
+        Form::Record => Says::Nothing,
         Form::Set if *value == Value::Okay => Says::Granted,
         Form::SetGet if *value == Value::Nil => Says::Granted,
         Form::SetGet if *value == Value::BulkString(OWN.into()) => Says::Granted,

@@ -17,4 +17,4 @@ mod line;
 mod loss;
 mod parts;
 mod scope;
-mod support;
+pub mod support;

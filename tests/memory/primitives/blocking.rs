@@ -1,0 +1,41 @@
+//! The blocking forms.
+
+use redquorum::Once;
+use redquorum::testing::ManualClock;
+
+use super::*;
+
+#[test]
+fn every_primitive_works_without_async() {
+    let redlock = MemoryCluster::with_clock(3, ManualClock::new()).builder().build_blocking().unwrap();
+
+    let mut both = redlock.lock_all(["a", "b"]).fenced().metadata("me").acquire().unwrap();
+    both.extend(TTL).unwrap();
+    assert!(both.fencing_token("b").is_some() && both.lost(Duration::ZERO).is_none());
+    let listed = redlock.list("b", 10).unwrap().locks.remove(0);
+    assert_eq!(listed.holder_info().unwrap().metadata, "me");
+    assert_eq!(redlock.revoke("b", listed.value().unwrap()).unwrap().free_in, TTL);
+    assert!(both.extend(TTL).is_err() && !both.is_valid());
+
+    let pool = redlock.semaphore("s", 1);
+    assert_eq!(pool.request().hold_at_least(TTL / 2).with(|permit| permit.slot()).unwrap(), 0);
+    assert!(pool.try_acquire().unwrap_err().is_contention());
+
+    let lock = redlock.rw_lock("rw");
+    assert!(
+        lock.read()
+            .with(|_| lock.try_read().acquire().is_ok() && lock.try_write().acquire().is_err())
+            .unwrap()
+    );
+
+    let election = redlock.election("e");
+    let leadership = election.campaign("me").acquire().unwrap();
+    assert_eq!(election.observe(TTL).next().unwrap().unwrap().unwrap().term, leadership.term());
+    leadership.resign().unwrap();
+    assert_eq!(election.leader().unwrap(), None);
+
+    let run = |result: Result<(), ()>| redlock.lock("job").once("1", TTL, |_| result).unwrap();
+    assert!(matches!(run(Err(())), Once::Ran { recorded: false, .. }));
+    assert!(matches!(run(Ok(())), Once::Ran { recorded: true, .. }));
+    assert_eq!(run(Ok(())), Once::AlreadyDone);
+}

@@ -1,0 +1,106 @@
+//! Metadata, listing and revocation.
+
+use redquorum::{ListError, Lost, RevokeError};
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn metadata_lasts_as_long_as_its_holder_and_is_shown_escaped() {
+    let (_cluster, [redlock]) = start().await;
+    let text = "é \"x\"\n\x1b[2J\u{202e}";
+    let guard = redlock.lock("k").metadata(text).fenced().keep_alive().await.unwrap();
+    sleep(3 * TTL).await;
+
+    let seen = redlock.inspect("k").await.unwrap();
+    let info = seen.holder_info().unwrap();
+    assert_eq!((&*info.metadata, info.fencing_token), (text, guard.fencing_token()));
+    assert!(seen.to_string().contains(r#"(é "x"\n\u{1b}[2J\u{202e})"#), "{seen}");
+
+    guard.release().await.unwrap();
+    let _next = redlock.acquire("k").await.unwrap();
+    assert_eq!(redlock.inspect("k").await.unwrap().holder_info(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_metadata_costs_a_command() {
+    let (cluster, [redlock]) = start().await;
+    for (request, total) in [(redlock.lock("k"), 2), (redlock.lock("k").metadata("me"), 5)] {
+        let (released, took) = timed(async { request.await.unwrap().release().await }).await;
+        assert_eq!((released.is_ok(), took, cluster.node(0).executed()), (true, 2 * RTT, total));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn revocation_frees_the_lock_only_after_the_holders_validity() {
+    let (_cluster, [a, b]) = start().await;
+    for (request, expected) in [(a.lock("k"), Lost::Expired), (a.lock("k").keep_alive(), Lost::TakenOver)] {
+        let guard = request.metadata("hung").await.unwrap();
+        let value = guard.value().unwrap();
+        b.revoke("k", &value).await.unwrap();
+        let seen = b.inspect("k").await.unwrap();
+        assert!(seen.is_revoked() && seen.holder_info().is_some());
+        b.revoke("k", seen.value().unwrap()).await.unwrap();
+        let free_in = b.revoke("k", &value).await.unwrap().free_in;
+        assert!(free_in >= guard.remaining());
+
+        let (next, took) = timed(b.acquire("k")).await;
+        assert!(next.is_ok() && !guard.is_valid() && took >= free_in && took < free_in + ms(200), "{took:?}");
+        assert_eq!(guard.lost().await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_revocation_changes_nothing() {
+    let (cluster, [redlock]) = start().await;
+    let earlier = redlock.acquire("k").await.unwrap().value().unwrap();
+    assert!(matches!(redlock.revoke("k", &earlier).await, Err(RevokeError::NotHeld { .. })));
+    let mut guard = redlock.acquire("k").await.unwrap();
+    assert!(matches!(redlock.revoke("k", &earlier).await, Err(RevokeError::HolderChanged { .. })));
+
+    let _reader = redlock.rw_lock("shared").read().await.unwrap();
+    for node in cluster.nodes() {
+        node.put("endless", b"data", None);
+        node.put("long", &[b'x'; 56], Some(TTL));
+    }
+    for key in ["shared", "endless", "long"] {
+        let seen = redlock.inspect(key).await.unwrap();
+        assert!(matches!(
+            redlock.revoke(key, seen.value().unwrap()).await,
+            Err(RevokeError::NotRevocable { .. })
+        ));
+        assert_eq!(redlock.inspect(key).await.unwrap().value(), seen.value());
+    }
+    guard.extend(TTL).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_minority_of_tombstones_is_unconfirmed() {
+    let (cluster, [redlock]) = start().await;
+    let guard = redlock.acquire("k").await.unwrap();
+    let value = guard.value().unwrap();
+    let revoked = tokio::spawn(async move { redlock.revoke("k", &value).await });
+    sleep(RTT + RTT / 2).await;
+    cluster.majority().iter().for_each(|node| node.crash());
+    assert!(matches!(revoked.await.unwrap(), Err(RevokeError::Unconfirmed { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listing_needs_a_quorum_and_marks_minorities() {
+    let (cluster, [redlock]) = start().await;
+    let _held = redlock.lock_all(["a1", "a22", "b"]).await.unwrap();
+    cluster.majority().iter().for_each(|node| assert!(node.forget("b")));
+    cluster.node(0).crash();
+    let list = async |pattern, limit| {
+        let listing = redlock.list(pattern).limit(limit).await.unwrap();
+        let locks: Vec<_> =
+            listing.locks.iter().map(|lock| format!("{} {}", lock.key(), lock.holder().is_some())).collect();
+        (locks.join(", "), listing.truncated)
+    };
+
+    assert_eq!(list("*", 3).await, ("a1 true, a22 true, b false".into(), false));
+    assert_eq!(list("a?", 3).await, ("a1 true".into(), false));
+    assert_eq!(list("*2", 3).await, ("a22 true".into(), false));
+    assert_eq!(list("*", 1).await, ("a1 true".into(), true));
+    cluster.majority().iter().for_each(|node| node.crash());
+    assert!(matches!(redlock.list("*").await, Err(ListError::NoQuorum { .. })));
+}

@@ -1,0 +1,68 @@
+//! Multi-key locks.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn free_keys_take_one_round_trip() {
+    let (cluster, [redlock]) = start().await;
+    let (guard, took) = timed(redlock.lock_all((0..600).map(|key| (key % 256).to_string()))).await;
+
+    assert_eq!((took, cluster.node(0).executed(), guard.unwrap().keys().len()), (RTT, 256, 256));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_key_has_its_token() {
+    let redlock = MemoryCluster::new(3).builder().prefix("app:").build().await.unwrap();
+    let earlier = redlock.lock("b").fenced().await.unwrap().fencing_token();
+    let guard = redlock.lock_all(["b", "a"]).fenced().await.unwrap();
+
+    assert!(guard.fencing_token("a").is_some() && guard.fencing_token("b") > earlier);
+    assert_eq!(guard.fencing_token("app:a"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_renews_earlier_keys_and_holds_no_later_one() {
+    let (cluster, [redlock, other]) = start().await;
+    let held = other.lock("b").keep_alive().await.unwrap();
+    let waiter = waiting(redlock.lock_all(["c", "b", "a"]).wait_forever()).await;
+    let first = cluster.node(0).holder("a");
+
+    sleep(3 * TTL).await;
+    assert_eq!((keys(&cluster), cluster.node(0).holder("a")), (vec!["a".into(), "b".into()], first));
+    drop(held);
+    let guard = waiter.await.unwrap();
+    assert!(guard.remaining() > TTL * 88 / 100, "{guard:?}");
+
+    sleep(TTL + RTT).await;
+    assert_eq!(keys(&cluster), [""; 0], "the renewal ends with the wait");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_lost_during_the_wait_is_acquired_again() {
+    let (cluster, [redlock, other]) = start().await;
+    let held = other.lock("b").keep_alive().await.unwrap();
+    let waiter = waiting(redlock.lock_all(["a", "b"])).await;
+    cluster.nodes().iter().for_each(|node| node.put("a", b"rival", Some(TTL)));
+    sleep(TTL / 2).await;
+    drop(held);
+
+    let (guard, took) = timed(waiter).await;
+    assert!(took >= TTL / 2, "{took:?}");
+    guard.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn opposite_orders_do_not_deadlock() {
+    let (_cluster, clients) = start::<4>().await;
+    let orders = [["a", "b"], ["b", "a"], ["b", "c"], ["c", "a"]];
+    let in_use = std::cell::RefCell::new(std::collections::BTreeSet::new());
+    let task = async |(redlock, keys): (&Redlock, [&'static str; 2])| {
+        for _ in 0..30 {
+            let _guard = redlock.lock_all(keys).wait(ms(3_000)).await.unwrap();
+            assert!(keys.iter().all(|key| in_use.borrow_mut().insert(*key)));
+            sleep(RTT).await;
+            in_use.borrow_mut().retain(|key| !keys.contains(key));
+        }
+    };
+    futures::future::join_all(clients.iter().zip(orders).map(task)).await;
+}

@@ -1,0 +1,121 @@
+//! Running a job once: `once` and `hold_at_least`.
+
+use redquorum::{Once, OnceStart};
+
+use super::*;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+async fn run(request: LockRequest, period: &'static str, result: Result<(), ()>) -> Once<Result<(), ()>> {
+    // Spawned, which also shows that the future is `Send`.
+    tokio::spawn(request.once(period, DAY, async move |_| result)).await.unwrap().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_success_is_remembered_and_only_for_its_period_and_retention() {
+    let (_cluster, [redlock]) = start().await;
+    let job = || redlock.lock("job");
+    assert!(matches!(run(job(), "1", Err(())).await, Once::Ran { output: Err(()), recorded: false, .. }));
+    assert!(matches!(run(job(), "1", Ok(())).await, Once::Ran { recorded: true, .. }));
+    assert!(matches!(run(job(), "2", Ok(())).await, Once::Ran { .. }));
+
+    sleep(DAY - TTL).await;
+    assert_eq!(run(job(), "1", Ok(())).await, Once::AlreadyDone);
+    sleep(TTL).await;
+    assert!(matches!(run(job(), "1", Ok(())).await, Once::Ran { .. }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_in_progress_is_reported_or_waited_for() {
+    let (_cluster, [a, b]) = start().await;
+    let Ok(OnceStart::Due(guard)) = a.lock("job").begin_once("1", DAY).await else { panic!("not due") };
+    let (seen, took) = timed(run(b.lock("job"), "1", Ok(()))).await;
+    assert!(seen == Once::InProgress && took <= 5 * RTT, "{took:?}");
+    let waiter = tokio::spawn(run(b.lock("job").wait_forever(), "1", Ok(())));
+
+    sleep(5 * TTL).await;
+    assert!(guard.mark_done().await);
+    assert_eq!(run(b.lock("job"), "1", Ok(())).await, Once::AlreadyDone);
+    drop(guard);
+    assert_eq!(waiter.await.unwrap(), Once::AlreadyDone);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_split_vote_does_not_skip_the_job() {
+    let (cluster, [redlock]) = start().await;
+    cluster.node(4).crash();
+    cluster.minority().iter().for_each(|node| node.put("job", b"another loser", Some(ms(100))));
+    assert!(matches!(run(redlock.lock("job").without_waiting(), "1", Ok(())).await, Once::Ran { .. }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_waits_for_new_nodes() {
+    let redlock = MemoryCluster::new(3).builder().restart_delay(TTL).build().await.unwrap();
+    assert!(matches!(run(redlock.lock("job"), "1", Ok(())).await, Once::Ran { .. }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_slow_copy_is_enough_and_restores_the_others() {
+    let (cluster, [redlock]) = start().await;
+    let _ = run(redlock.lock("job"), "1", Ok(())).await;
+    cluster.node(0).delay(5 * RTT);
+    for forgetful in [&cluster.nodes()[1..], &cluster.nodes()[..1]] {
+        forgetful.iter().for_each(|node| node.wipe());
+        assert_eq!(run(redlock.lock("job"), "1", Ok(())).await, Once::AlreadyDone);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_does_not_run_if_the_record_cannot_be_read() {
+    let (cluster, [redlock]) = start().await;
+    let begun = tokio::spawn(redlock.lock("job").begin_once("1", DAY));
+    sleep(RTT + RTT / 2).await;
+    cluster.majority().iter().for_each(|node| node.crash());
+    assert!(matches!(begun.await.unwrap(), Err(AcquireError::PeriodUnknown { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_record_is_retried_before_the_lock_is_released() {
+    for (outage, expected) in [(TTL / 4, true), (2 * TTL, false)] {
+        let (cluster, [redlock]) = start().await;
+        let work = async move |_: &_| {
+            cluster.majority().iter().for_each(|node| node.crash());
+            tokio::spawn(async move {
+                sleep(outage).await;
+                cluster.heal();
+            });
+            Ok::<_, ()>(())
+        };
+        let outcome = redlock.lock("job").once("1", DAY, work).await;
+        assert!(matches!(outcome, Ok(Once::Ran { recorded, .. }) if recorded == expected), "{outcome:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn closing_leaves_a_minimum_hold_to_expire() {
+    let (cluster, [redlock]) = start().await;
+    let request = |key| redlock.lock(key).keep_alive().hold_at_least(TTL / 2);
+    drop(request("dropped").await.unwrap());
+    let _held = request("held").await.unwrap();
+    assert!(request("parts").await.unwrap().into_parts().await.is_err());
+
+    redlock.close(ms(100)).await;
+    sleep(TTL / 2).await;
+    assert_eq!(keys(&cluster), ["dropped", "held", "parts"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_request_has_no_minimum_hold() {
+    let (cluster, [redlock]) = start().await;
+    let _held = redlock.acquire("b").await.unwrap();
+    redlock.lock_all(["a", "b"]).hold_at_least(TTL / 2).without_waiting().await.unwrap_err();
+    assert_eq!(keys(&cluster), ["b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_change_waits_for_a_minimum_hold() {
+    let (cluster, [redlock]) = start().await;
+    drop(redlock.lock("k").hold_at_least(TTL / 2).await.unwrap());
+    let (changed, took) = timed(redlock.change_nodes(cluster.nodes(), cluster.majority())).await;
+    assert!(changed.is_ok() && took >= TTL / 2, "{took:?}");
+}

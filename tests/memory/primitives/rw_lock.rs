@@ -1,0 +1,60 @@
+//! Read-write locks.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn uncontended_access_takes_one_round_trip() {
+    let (_cluster, [redlock]) = start().await;
+    let lock = redlock.rw_lock("k");
+    for _ in 0..2 {
+        assert_eq!(timed(async { drop(lock.try_read().await.unwrap()) }).await.1, RTT);
+        assert_eq!(timed(async { drop(lock.try_write().await.unwrap()) }).await.1, RTT);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_key_stays_until_the_last_reader_has_left() {
+    let (_cluster, [a, b]) = start().await;
+    let long = a.rw_lock("k").read().await.unwrap();
+    let _expires = b.rw_lock("k").read().ttl(ms(2_000)).await.unwrap();
+    let leaves = b.rw_lock("k").read().await.unwrap();
+    assert_eq!(a.inspect("k").await.unwrap().readers(), Some(3));
+
+    leaves.release().await.unwrap();
+    sleep(ms(3_000)).await;
+    assert_eq!(a.inspect("k").await.unwrap().readers(), Some(1));
+    assert!(b.try_acquire("k").await.unwrap_err().is_contention());
+    assert!(b.rw_lock("k").try_write().await.unwrap_err().is_contention());
+
+    long.release().await.unwrap();
+    assert!(b.try_acquire("k").await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_writer_holds_back_new_readers() {
+    let (_cluster, [a, b, c]) = start().await;
+    let first = a.rw_lock("k").read().keep_alive().await.unwrap();
+    let writer = waiting(b.rw_lock("k").write()).await;
+    let late = [waiting(c.rw_lock("k").read()).await, waiting(a.rw_lock("k").read()).await];
+    sleep(2 * TTL).await;
+    assert!(first.is_valid() && c.rw_lock("k").try_read().await.is_err());
+    assert_eq!(a.inspect("k").await.unwrap().waiting(), 3);
+
+    drop(first);
+    let (writer, took) = timed(writer).await;
+    assert!(took <= 3 * RTT && !late[0].is_finished(), "{took:?}");
+
+    drop(writer.unwrap());
+    let (readers, took) = timed(futures::future::try_join_all(late)).await;
+    assert!(readers.unwrap().iter().all(Guard::is_valid) && took <= 8 * RTT, "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revoked_writer_that_hangs_blocks_nobody() {
+    let (_cluster, [a, b]) = start().await;
+    let writer = a.rw_lock("k").write().keep_alive().await.unwrap();
+    b.revoke("k", &writer.value().unwrap()).await.unwrap();
+
+    let (reader, took) = timed(b.rw_lock("k").read()).await;
+    assert!(reader.is_ok() && !writer.is_valid() && took < TTL + ms(200), "{took:?}");
+}
