@@ -17,7 +17,7 @@ use crate::history::{Answer, Data, History, KeepAlive, Kept, LISTENING, Sent, ch
 use harness::Server;
 
 /// The code before each script. It removes its own arguments from the end of the script's.
-const BEFORE: &str = r#"
+pub const BEFORE: &str = r#"
 local server = redis
 local most, old = table.remove(ARGV), table.remove(ARGV)
 local ending, ends_before = table.remove(ARGV), table.remove(ARGV)
@@ -49,7 +49,7 @@ local redis = {
 "#;
 
 /// Lets this time pass, in milliseconds.
-const PASS: &str = r"
+pub const PASS: &str = r"
 for _, key in ipairs(redis.call('KEYS', '*')) do
     local left = redis.call('PTTL', key)
     if left >= 0 then redis.call('PEXPIRE', key, left - ARGV[1]) end

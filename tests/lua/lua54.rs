@@ -6,7 +6,10 @@
 use std::process::Command;
 
 use harness::Server;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
 use redis::FromRedisValue;
+use redquorum::testing::script_command;
 
 use crate::history::{self, Sent};
 
@@ -22,7 +25,17 @@ fn scripts_behave_the_same_in_lua_5_4() {
     let Some(lua) = ["lua5.4", "lua"].into_iter().find(is_5_4) else { return harness::skip("needs Lua 5.4") };
     let server = Server::start();
     let (mut program, mut runs) = (RECORDER.to_vec(), 0);
+    let mut record = |mut words: Vec<Vec<u8>>| {
+        let script = [b"function(redis, KEYS, ARGV)\n", &words[1][..], b"\nend"].concat();
+        words[1] = [RECORDER, b"return record(", &script, b")"].concat();
+        let recording = Vec::<u8>::from_redis_value(server.command(&words)).expect("a recording");
+        program.extend([b"replay(", &script[..], b", ", &recording, b")\n"].concat());
+        runs += 1;
+    };
     for seed in 0..48 {
+        server.command(&["FLUSHALL"]);
+        let mut random = StdRng::seed_from_u64(seed);
+        (0..12).for_each(|_| record(script_command(&crate::primitives::draw(&mut random))));
         server.command(&["FLUSHALL"]);
         for step in history::draw(seed, false).steps {
             match step.sent {
@@ -30,11 +43,7 @@ fn scripts_behave_the_same_in_lua_5_4() {
                 Sent::Pass(_) => {}
                 Sent::Script { mut words, .. } => {
                     words.truncate(words.len() - INJECTED);
-                    let script = [b"function(redis, KEYS, ARGV)\n", &words[1][..], b"\nend"].concat();
-                    words[1] = [RECORDER, b"return record(", &script, b")"].concat();
-                    let recording = Vec::<u8>::from_redis_value(server.command(&words)).expect("a recording");
-                    program.extend([b"replay(", &script[..], b", ", &recording, b")\n"].concat());
-                    runs += 1;
+                    record(words);
                 }
             }
         }

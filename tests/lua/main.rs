@@ -15,6 +15,7 @@ mod equivalent;
 mod history;
 mod lives;
 mod lua54;
+mod primitives;
 mod rights;
 
 use std::collections::BTreeSet;
@@ -53,8 +54,10 @@ fn files() -> Vec<File> {
     let folder = harness::top().join("src/node/scripts");
     let mut files: Vec<File> = fs::read_dir(folder)
         .expect("the folder of the scripts")
-        .map(|entry| {
-            let path = entry.expect("a file").path();
+        .map(|entry| entry.expect("a file").path())
+        // `primitives.rs` tests the scripts of that subfolder.
+        .filter(|path| !path.ends_with("primitives"))
+        .map(|path| {
             let name = path.file_name().expect("a name").to_string_lossy().into_owned();
             File { name, text: fs::read_to_string(path).expect("a script") }
         })

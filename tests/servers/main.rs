@@ -22,6 +22,7 @@ mod mixed;
 mod no_scripts;
 mod node_clocks;
 mod outcomes;
+mod primitives;
 mod quorum;
 mod replicas;
 mod replies;

@@ -13,7 +13,7 @@ use crate::protocol::renewal::Schedule;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Ttl, Validity};
 use crate::runtime::acquire::acquire as acquire_one;
-use crate::runtime::attempt::{NotAcquired, Request, failed};
+use crate::runtime::attempt::{NotAcquired, Request, Role, failed};
 use crate::runtime::driver::Driver;
 use crate::runtime::shared::Shared;
 
@@ -38,7 +38,7 @@ pub(crate) async fn acquire(
                 outcome = acquire_one(shared, &requests[key], started) => Ok(vec![outcome]),
                 lost = renew(shared, &mut held, terms.ttl) => Err(lost),
             },
-            Step::Done => match refresh(shared, &mut held, terms).await {
+            Step::Done => match refresh(shared, requests, &mut held, terms).await {
                 Some(lost) => Err(lost),
                 None => return Ok(held),
             },
@@ -93,12 +93,17 @@ async fn renew(shared: &Shared, held: &mut [Member], ttl: Ttl) -> usize {
 }
 
 /// Extends the keys that were acquired much earlier than the last. Returns one that has too little validity.
-async fn refresh(shared: &Shared, held: &mut [Member], terms: Terms) -> Option<usize> {
-    let latest = held.iter().map(|(driver, _)| valid_until(driver)).max()?;
-    let stale = held.iter_mut().map(|(driver, _)| driver).filter(|driver| {
-        driver.lease().poll_timeout().is_some() || is_stale(latest.since(valid_until(driver)), terms.ttl)
-    });
-    let extensions: Vec<_> = stale.map(|driver| extend(driver, terms.ttl)).collect();
+async fn refresh(shared: &Shared, requests: &[Request], held: &mut [Member], terms: Terms) -> Option<usize> {
+    let latest = valid_until(&held.last()?.0);
+    let mut extensions = Vec::new();
+    for ((driver, _), request) in held.iter_mut().zip(requests) {
+        // A gate is renewed or released next, so the caller does not depend on its validity.
+        let is_gate = matches!(request.role, Role::Gate(_));
+        let was_interrupted = driver.lease().poll_timeout().is_some();
+        if was_interrupted || !is_gate && is_stale(latest.since(valid_until(driver)), terms.ttl) {
+            extensions.push(extend(driver, terms.ttl));
+        }
+    }
     join_all(extensions).await;
     // The last key has passed this check in its own lease.
     let (now, needed) = (shared.clock.now(), shared.clock.now().after(terms.min_validity).min(latest));

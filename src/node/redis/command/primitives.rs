@@ -12,10 +12,10 @@ use crate::protocol::message::{
     auxiliary_key,
 };
 
-pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "reader");
-static REVOKE: LazyLock<Source> = script!("found", "revoke");
-static PROBE: LazyLock<Source> = script!("probe");
-static SCAN: LazyLock<Source> = script!("scan");
+pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "primitives/reader");
+static REVOKE: LazyLock<Source> = script!("found", "primitives/revoke");
+static PROBE: LazyLock<Source> = script!("primitives/probe");
+static SCAN: LazyLock<Source> = script!("primitives/scan");
 
 /// The script of a request. Records use plain commands.
 pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {

@@ -1,0 +1,144 @@
+//! The primitives on real servers: their keys, permissions, and cleanup.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use clients::{SOON, TTL, all_vote, builder, client, held_on_all, ms, quorum_value, until_waiting};
+use harness::{Cluster, Mode, eventually};
+use redquorum::{AcquireError, ListError, Once, Redlock, RevokeError};
+
+/// A client with the prefix `app:` and the ACL of the manual, changed by `more` rules.
+async fn restricted(cluster: &Cluster, more: &[&str]) -> Redlock {
+    let manual = std::fs::read_to_string(harness::top().join("docs/operations.md")).unwrap();
+    let rules = manual.lines().find_map(|line| line.strip_prefix("user app ")).expect("the documented ACL");
+    let command: Vec<_> = ["ACL", "SETUSER", "app", "reset"]
+        .into_iter()
+        .chain(rules.split(' '))
+        .chain(more.iter().copied())
+        .collect();
+    cluster.iter().for_each(|server| drop(server.command(&command)));
+    let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
+    builder(urls).prefix("app:").reply_timeout(ms(2_000)).build().await.unwrap()
+}
+
+#[tokio::test]
+async fn the_documented_acl_suffices_for_all_but_listing() {
+    let cluster = Cluster::start(3);
+    let redlock = restricted(&cluster, &[]).await;
+    all_vote(&redlock).await;
+
+    let both = redlock.lock_all(["s:slot:0", "s:slot:2"]).fenced().await.unwrap();
+    assert_eq!(redlock.semaphore("s", 3).try_acquire().await.unwrap().slot(), 1);
+    both.release().await.unwrap();
+
+    let lock = redlock.rw_lock("rw");
+    let mut readers = [lock.read().await.unwrap(), lock.read().keep_alive().await.unwrap()];
+    assert_eq!(quorum_value(&cluster, "app:rw").as_deref(), Some("redquorum:readers"));
+    let writer = tokio::spawn(lock.write().into_future());
+    until_waiting(&redlock, "rw", 1).await;
+    assert!(lock.try_read().await.unwrap_err().is_contention());
+    for reader in &mut readers {
+        reader.extend(2 * TTL).await.unwrap();
+    }
+    assert_eq!(redlock.inspect("rw").await.unwrap().readers(), Some(2));
+    drop(readers);
+    writer.await.unwrap().unwrap().release().await.unwrap();
+    cluster.no_key("app:{app:rw}:redquorum:gate", SOON).await;
+
+    let job = || redlock.lock("job").once("1", 100 * TTL, async |_| Ok::<_, ()>(()));
+    assert!(matches!(job().await.unwrap(), Once::Ran { recorded: true, .. }));
+    assert_eq!(job().await.unwrap(), Once::AlreadyDone);
+    assert!(cluster[0].pttl("app:{app:job}:31:redquorum:done") > Some(90 * TTL));
+
+    let election = redlock.election("e");
+    let mut leadership = election.campaign("me").await.unwrap();
+    assert_eq!(election.leader().await.unwrap().unwrap().term, leadership.term());
+    let value = quorum_value(&cluster, "app:e").unwrap();
+    redlock.revoke("e", &value).await.unwrap();
+    assert_eq!(quorum_value(&cluster, "app:e"), Some(format!("revoked:{value}")));
+    assert!(cluster.iter().all(|server| server.pttl("app:e") >= Some(leadership.remaining())));
+    assert!(leadership.extend(TTL).await.is_err() && election.leader().await.unwrap().is_none());
+
+    assert!(matches!(redlock.list("*").await, Err(ListError::Forbidden { .. })));
+    assert!(restricted(&cluster, &["+scan"]).await.list("e").await.unwrap().locks[0].is_revoked());
+}
+
+#[tokio::test]
+async fn a_missing_permission_is_a_typed_error_and_changes_nothing() {
+    let cluster = Cluster::start(3);
+    let holder = client(cluster.urls()).await;
+    let mut guard = held_on_all(&holder, "app:k").await;
+    let value = guard.value().unwrap();
+
+    for rules in [&["-set"][..], &["-eval", "-evalsha"], &["resetkeys", "~app:redquorum:*"]] {
+        let refused = restricted(&cluster, rules).await.revoke("k", &value).await;
+        assert!(
+            matches!(refused, Err(RevokeError::Forbidden { .. } | RevokeError::NotRevocable { .. })),
+            "{rules:?}: {refused:?}"
+        );
+    }
+    guard.extend(TTL).await.unwrap();
+
+    let refused = restricted(&cluster, &["-getrange"]).await.lock("job").begin_once("1", TTL).await;
+    assert!(matches!(refused, Err(AcquireError::PeriodUnknown { .. })), "{refused:?}");
+    for rules in [&["-zadd"][..], &["-eval", "-evalsha"]] {
+        let refused = restricted(&cluster, rules).await.rw_lock("rw").try_read().await;
+        assert!(matches!(refused, Err(AcquireError::NoQuorum { .. })), "{refused:?}");
+        assert_eq!(cluster.values("app:rw"), [None, None, None]);
+    }
+}
+
+#[tokio::test]
+async fn a_reader_whose_reply_was_lost_is_removed() {
+    let cluster = Cluster::start(3);
+    let proxies = cluster.proxies();
+    let redlock = client(proxies.iter().map(|proxy| proxy.url())).await;
+    let _loads_script = redlock.rw_lock("other").read().await.unwrap();
+    eventually(SOON, "the script is loaded", || cluster[0].exists("other")).await;
+
+    proxies[0].replies(Mode::Drop);
+    let reader = redlock.rw_lock("k").read().await.unwrap();
+    eventually(SOON, "the claim arrives", || cluster[0].exists("k")).await;
+    proxies[0].refuse();
+    proxies[0].reset();
+    reader.release().await.unwrap();
+    proxies[0].pass();
+    proxies[0].accept();
+
+    cluster.no_key("k", SOON).await;
+    assert!(!cluster[0].exists("{k}:redquorum:readers"));
+}
+
+#[tokio::test]
+async fn a_listing_has_every_lock_with_its_details_and_nothing_else() {
+    let cluster = Cluster::start(3);
+    let others = "for i = 1, 3000 do redis.call('SET', '[a]*cache' .. i, i) end
+        redis.call('LPUSH', '[a]*list', 1) redis.call('SET', 'a-other-prefix', string.rep('A', 32))";
+    cluster.iter().for_each(|server| drop(server.command(&["EVAL", others, "0"])));
+    let redlock = builder(cluster.urls()).prefix("[a]*").reply_timeout(ms(5_000)).build().await.unwrap();
+    let odd = ["{k}", "{k}:", "a{b}c", "a{}c", "a}b", "a{}{b}", "[x]\\"].map(String::from);
+    // Together these are too large for one reply.
+    let long = (0..200).map(|number| format!("{number:5000}"));
+    let held = redlock.lock_all(odd.into_iter().chain(long)).metadata("me").fenced().await.unwrap();
+    let _reader = redlock.rw_lock("~rw").read().await.unwrap();
+    let _writer = tokio::spawn(redlock.rw_lock("~rw").write().into_future());
+    let _waiter = tokio::spawn(redlock.lock("{k}").into_future());
+    until_waiting(&redlock, "~rw", 1).await;
+    until_waiting(&redlock, "{k}", 1).await;
+
+    let examined = Arc::new(AtomicU64::new(0));
+    let shown = examined.clone();
+    let mut locks =
+        redlock.list("*").on_progress(move |keys| shown.store(keys, Ordering::Relaxed)).await.unwrap().locks;
+
+    assert_eq!(locks.pop().map(|lock| (lock.readers(), lock.waiting())), Some((Some(1), 1)));
+    assert!(locks.iter().map(|lock| lock.key()).eq(held.keys()));
+    for lock in &locks {
+        assert!(
+            lock.holder_info().is_some() && lock.waiting() == u32::from(lock.key() == "[a]*{k}"),
+            "{lock}"
+        );
+    }
+    assert!(examined.load(Ordering::Relaxed) >= 9_000);
+    assert_eq!(redlock.list("[x]\\").await.unwrap().locks.len(), 1);
+}
