@@ -29,6 +29,7 @@ macro_rules! document {
         /// [operations.md#alerts]: crate::docs::operations#alerts
         /// [operations.md#change-the-nodes]: crate::docs::operations#change-the-nodes
         /// [operations.md#keys]: crate::docs::operations#keys
+        /// [guide.md#addresses]: crate::docs::guide#addresses
         /// [operations.md#restarts]: crate::docs::operations#restarts
         /// [operations.md#server-settings]: crate::docs::operations#server-settings
         /// [operations.md#without-scripts]: crate::docs::operations#without-scripts

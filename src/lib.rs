@@ -97,6 +97,10 @@ mod sync;
 pub mod testing;
 
 #[cfg(feature = "runtime")]
+pub use client::error::Error;
+#[cfg(feature = "serde")]
+pub use client::settings::Settings;
+#[cfg(feature = "runtime")]
 pub use client::{
     AcquireError, BuildError, ChangeError, ExtendError, Health, Inspection, IntoNode, InvalidRequest,
     LockGuard, LockParts, LockRequest, NodeAddress, NodeInspection, NodeList, NodeReport, NodeState,

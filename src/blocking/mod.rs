@@ -129,6 +129,15 @@ impl Redlock {
         crate::Redlock::builder()
     }
 
+    /// Connects with default settings to a list of nodes, separated by commas or white space.
+    ///
+    /// # Errors
+    ///
+    /// As with [`RedlockBuilder::build_blocking`].
+    pub fn connect(nodes: impl AsRef<str>) -> Result<Self, BuildError> {
+        Self::builder().nodes(crate::NodeAddress::parse_list(nodes.as_ref())?).build_blocking()
+    }
+
     /// Acquires the lock named `key`, with the client's settings. Waits for it, for 30 s by default.
     ///
     /// # Errors
@@ -214,6 +223,19 @@ impl Redlock {
         self.lock(key).with(work)
     }
 
+    /// Like [`with_lock`](Self::with_lock), for work that returns a `Result`.
+    ///
+    /// # Errors
+    ///
+    /// As with [`redquorum::Redlock::run`](crate::Redlock::run).
+    pub fn run<T, E: From<crate::Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl FnOnce(&LockGuard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.lock(key).run(work)
+    }
+
     /// A request to resume a lock from its parts ([`LockGuard::into_parts`], also of the async interface). End it with
     /// [`ResumeRequest::acquire`]. The rules are those of [`redquorum::Redlock::resume`](crate::Redlock::resume).
     pub fn resume(&self, parts: LockParts) -> ResumeRequest {
@@ -238,6 +260,11 @@ impl Redlock {
     /// and does not block.
     pub fn nodes(&self) -> Vec<NodeStatus> {
         self.inner.nodes()
+    }
+
+    /// Whether a majority of the nodes is connected and may vote now. It sends nothing, and does not block.
+    pub fn has_quorum(&self) -> bool {
+        self.inner.has_quorum()
     }
 
     /// The name of this client in `CLIENT LIST` on the servers, as

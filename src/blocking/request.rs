@@ -142,6 +142,18 @@ impl<G: Guard> LockRequest<G> {
         let output = judge(guard.inner(), output)?;
         released(guard.release(), output)
     }
+
+    /// Like [`with`](Self::with), for work that returns a `Result`.
+    ///
+    /// # Errors
+    ///
+    /// As with [`redquorum::Redlock::run`](crate::Redlock::run).
+    pub fn run<T, E: From<crate::Error>>(
+        self,
+        work: impl FnOnce(&LockGuard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.with(work).map_err(crate::Error::from)?
+    }
 }
 
 impl<G> Clone for LockRequest<G> {

@@ -1,9 +1,11 @@
 //! Node addresses as the public API takes them.
 
-use crate::client::error::BuildError;
-use crate::node::Address;
+use std::fmt;
 
-/// A node's address: a URL, or connection info of the `redis` crate, for instance with TLS certificates of your own.
+use crate::client::error::BuildError;
+use crate::node::{Address, url};
+
+/// A node's address: a URL, `host:port`, or a `Client` or `ConnectionInfo` of the `redis` crate.
 pub trait IntoNode {
     /// Checks the address.
     ///
@@ -54,7 +56,70 @@ impl IntoNode for NodeAddress {
     }
 }
 
+impl IntoNode for &NodeAddress {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        Ok(self.clone())
+    }
+}
+
+/// Takes the client's address, credentials and certificates. The lock opens a connection of its own.
+impl IntoNode for &redis::Client {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        self.get_connection_info().clone().into_node()
+    }
+}
+
+impl IntoNode for redis::Client {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        (&self).into_node()
+    }
+}
+
+/// Host, port and database, without credentials.
+impl fmt::Display for NodeAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.name())
+    }
+}
+
 impl NodeAddress {
+    /// Parses addresses that are separated by commas or white space, as in an environment variable. Quotes, brackets and a
+    /// trailing comma are allowed.
+    ///
+    /// ```
+    /// # use redquorum::{NodeAddress, Redlock};
+    /// let nodes = NodeAddress::parse_list("redis://:secret@10.0.0.1, 10.0.0.2:6379, 10.0.0.3:6379")?;
+    /// assert_eq!(nodes[0].to_string(), "10.0.0.1:6379");
+    /// let builder = Redlock::builder().nodes(nodes);
+    /// # Ok::<(), redquorum::BuildError>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As with [`parse_each`](Self::parse_each).
+    pub fn parse_list(list: &str) -> Result<Vec<Self>, BuildError> {
+        let entries = url::split_list(list);
+        Self::parse_each(entries.map_err(|(index, error)| at_position(error.into(), "node", index))?)
+    }
+
+    /// Parses one address from each item.
+    ///
+    /// # Errors
+    ///
+    /// [`BuildError::MalformedUrl`] with the position of the address, or [`BuildError::TlsNotCompiled`].
+    pub fn parse_each<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Result<Vec<Self>, BuildError> {
+        collect_list("node", nodes.into_iter().map(IntoNode::into_node))
+    }
+
+    /// What the `redis` crate needs to connect to this server, credentials included. `None` for an in-memory node.
+    pub fn connection_info(&self) -> Option<redis::ConnectionInfo> {
+        match &self.0 {
+            Address::Redis(address) => Some(address.with_protocol(redis::ProtocolVersion::RESP2)),
+            #[cfg(feature = "testing")]
+            Address::Memory(_) => None,
+        }
+    }
+
     pub(super) fn address(&self) -> &Address {
         &self.0
     }
@@ -67,4 +132,23 @@ impl NodeAddress {
     pub(crate) fn memory(server: std::sync::Arc<crate::node::memory::Server>) -> Self {
         Self(Address::Memory(server))
     }
+}
+
+/// All addresses, or the first error with its position in the list.
+pub(super) fn collect_list(
+    label: &str,
+    nodes: impl IntoIterator<Item = Result<NodeAddress, BuildError>>,
+) -> Result<Vec<NodeAddress>, BuildError> {
+    nodes
+        .into_iter()
+        .enumerate()
+        .map(|(index, node)| node.map_err(|error| at_position(error, label, index)))
+        .collect()
+}
+
+fn at_position(mut error: BuildError, label: &str, index: usize) -> BuildError {
+    if let BuildError::MalformedUrl { reason, .. } = &mut error {
+        *reason = format!("{label} {}: {reason}", index + 1);
+    }
+    error
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use crate::client::Redlock;
-use crate::client::address::{IntoNode, NodeAddress};
+use crate::client::address::{IntoNode, NodeAddress, collect_list};
 use crate::client::connect::{connected, refuse_if_behind};
 use crate::client::epochs::{Epochs, Settings};
 use crate::client::error::BuildError;
@@ -52,6 +52,27 @@ pub struct RedlockBuilder {
 }
 
 impl Redlock {
+    /// Connects with default settings to a list of nodes, separated by commas or white space.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), redquorum::Error> {
+    /// let redlock = redquorum::Redlock::connect("redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As with [`RedlockBuilder::build`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future closes the connections.
+    pub async fn connect(nodes: impl AsRef<str>) -> Result<Self, BuildError> {
+        let nodes = NodeAddress::parse_list(nodes.as_ref())?;
+        Self::builder().nodes(nodes).build().await
+    }
+
     /// Starts building a client.
     pub fn builder() -> RedlockBuilder {
         RedlockBuilder::new()
@@ -81,7 +102,8 @@ impl RedlockBuilder {
     /// - `redis://[user:password@]host[:port][/db]`,
     /// - `rediss://…` for TLS (feature `tls`),
     /// - `redis+unix:///path/to/socket?db=0`,
-    /// - connection info of the `redis` crate.
+    /// - `host:port`,
+    /// - a `Client` or `ConnectionInfo` of the `redis` crate.
     ///
     /// [`RedlockBuilder::build`] reports a wrong address.
     pub fn node(mut self, node: impl IntoNode) -> Self {
@@ -137,7 +159,7 @@ impl RedlockBuilder {
         self
     }
 
-    /// The life of a lock's key, if the request sets none. Whole milliseconds. Default: 10 s.
+    /// The life of a lock's key, if the request sets none. Rounded down to milliseconds. Default: 10 s.
     ///
     /// By default, it is also the longest TTL of a request ([`max_ttl`](Self::max_ttl)) and the restart delay. If other
     /// clients use longer TTLs on the same nodes, set [`restart_delay`](Self::restart_delay) to the longest of all. The
@@ -341,8 +363,7 @@ impl RedlockBuilder {
     ///
     /// Dropping the future closes the connections.
     pub async fn build(self) -> Result<Redlock, BuildError> {
-        let [nodes, next] = [self.nodes, self.next].map(|list| list.into_iter().collect::<Result<_, _>>());
-        let lists = Lists::new(nodes?, next?)?;
+        let lists = Lists::new(collect_list("node", self.nodes)?, collect_list("next node", self.next)?)?;
         self.config.check(lists.quorum)?;
         let delay = self.config.delay()?;
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return Err(BuildError::NoRuntime) };

@@ -87,7 +87,7 @@ pub(super) async fn refuse_if_behind(shared: &Shared) -> Result<(), BuildError> 
     }
     if let Some(last) = lists.gone_on(clock.now()) {
         tracing::warn!(
-            nodes = %lists.given(), %last,
+            safety = true, nodes = %lists.given(), %last,
             "the last client of these nodes was about to change to others: check that this client has the present nodes"
         );
     }

@@ -5,6 +5,8 @@ pub(crate) mod builder;
 mod connect;
 mod epochs;
 pub(crate) mod error;
+mod fallible;
+mod format;
 pub(crate) mod guard;
 pub(crate) mod guards;
 mod holder;
@@ -18,6 +20,8 @@ pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod resume;
 mod revoke;
+#[cfg(feature = "serde")]
+pub(crate) mod settings;
 pub(crate) mod status;
 mod target;
 pub(crate) mod with_lock;
@@ -305,8 +309,8 @@ impl Redlock {
         nodes: impl IntoIterator<Item = N>,
         next: impl IntoIterator<Item = N>,
     ) -> Result<(), ChangeError> {
-        let nodes = nodes.into_iter().map(IntoNode::into_node).collect::<Result<_, _>>();
-        let next = next.into_iter().map(IntoNode::into_node).collect::<Result<_, _>>();
+        let nodes = NodeAddress::parse_each(nodes);
+        let next = address::collect_list("next node", next.into_iter().map(IntoNode::into_node));
         let lists = Lists::new(nodes?, next?)?;
         self.epochs.change(&lists).await
     }

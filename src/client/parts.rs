@@ -148,7 +148,7 @@ impl LockParts {
         let name = self.key.strip_prefix(self.prefix.as_slice()).ok_or(InvalidRequest::MalformedParts)?;
         if self.prefix != config.prefix {
             let [theirs, ours] =
-                [&self.prefix, &config.prefix].map(|prefix| prefix.escape_ascii().to_string());
+                [&self.prefix, &config.prefix].map(|prefix| Key::new(&prefix[..]).to_string());
             return Err(InvalidRequest::OtherPrefix { theirs, ours });
         }
         let key = config.key(name)?;

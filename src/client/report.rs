@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::holder::HolderInfo;
+use crate::client::format::rounded;
 use crate::node::Node;
 #[cfg(feature = "blocking")]
 use crate::protocol::message::NotSent;
@@ -199,7 +200,7 @@ impl fmt::Display for Inspection {
                 Err(why) => writeln!(f, "{why}")?,
                 Ok(NodeState { holder, remaining, waiting, .. }) => {
                     write!(f, "{}", holder.as_deref().unwrap_or("free"))?;
-                    remaining.map_or(Ok(()), |left| write!(f, " for another {left:.1?}"))?;
+                    remaining.map_or(Ok(()), |left| write!(f, " for another {}", rounded(left)))?;
                     writeln!(f, ", {waiting} waiting")?;
                 }
             }

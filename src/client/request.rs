@@ -58,7 +58,7 @@ impl<G> LockRequest<G> {
         Self { redlock, target: Target { name, kind, options, metadata: None }, into_guard }
     }
 
-    /// The life of the key on each node, instead of the client's TTL. Whole milliseconds, more than the drift allowance,
+    /// The life of the key on each node, instead of the client's TTL. Rounded down to milliseconds, more than the drift allowance,
     /// at most the client's `max_ttl`.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.target.options.ttl = Some(ttl);

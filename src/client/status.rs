@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::client::format::rounded;
 use crate::node::{Node, State};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{self, Standing};
@@ -262,7 +263,7 @@ impl fmt::Display for NodeVote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Counts => f.write_str("votes"),
-            Self::TooYoung { remaining: Some(left) } => write!(f, "too young for another {left:.1?}"),
+            Self::TooYoung { remaining: Some(left) } => write!(f, "too young for another {}", rounded(*left)),
             Self::TooYoung { remaining: None } => f.write_str("too young until it was looked at and marked"),
             Self::Replica => f.write_str("does not vote as a replica"),
             Self::SameServer { earlier } => write!(f, "does not vote as the same server as n{earlier}"),

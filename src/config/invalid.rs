@@ -47,8 +47,8 @@ pub enum InvalidRequest {
     /// The TTL is zero.
     #[error("the TTL is zero: the lock would never be held")]
     ZeroTtl,
-    /// The TTL is not a whole number of milliseconds.
-    #[error("the TTL {ttl:?} is not a whole number of milliseconds")]
+    /// The TTL is less than a millisecond.
+    #[error("the TTL {ttl:?} is less than a millisecond")]
     FractionalTtl {
         /// The TTL given.
         ttl: Duration,
@@ -64,7 +64,10 @@ pub enum InvalidRequest {
         allowance: Duration,
     },
     /// The TTL is longer than the client allows.
-    #[error("the TTL {ttl:?} is above the maximum {maximum:?}: raise it with `max_ttl` on the builder")]
+    #[error(
+        "the TTL {ttl:?} is above the maximum {maximum:?}: for long work keep the TTL short and use `keep_alive`; raising \
+         `max_ttl` on the builder also lengthens the restart delay"
+    )]
     TtlTooLong {
         /// The TTL given.
         ttl: Duration,

@@ -18,6 +18,8 @@ pub(crate) mod redis;
 #[cfg(feature = "runtime")]
 mod silence;
 pub mod store;
+#[cfg(feature = "runtime")]
+pub(crate) mod url;
 
 #[cfg(feature = "runtime")]
 pub(crate) use address::Address;

@@ -23,7 +23,7 @@ pub struct Ttl(u64);
 pub enum TtlError {
     /// It is zero.
     Zero,
-    /// It is not a whole number of milliseconds, which is the unit that servers count in.
+    /// It is less than a millisecond, which is the unit that servers count in.
     NotWholeMillis,
     /// It does not exceed the drift allowance, so no validity would be left.
     WithinDrift {
@@ -38,7 +38,7 @@ pub enum TtlError {
 }
 
 impl Ttl {
-    /// Checks `ttl` against the drift allowance and the maximum.
+    /// Rounds `ttl` down to milliseconds, and checks it against the drift allowance and the maximum.
     pub fn new(ttl: Duration, drift: Drift, maximum: Duration) -> Result<Self, TtlError> {
         if ttl.is_zero() {
             return Err(TtlError::Zero);
@@ -52,12 +52,12 @@ impl Ttl {
         if millis > (i64::MAX / 2) as u64 {
             return Err(TtlError::AboveMaximum { maximum: Duration::from_millis((i64::MAX / 2) as u64) });
         }
-        if !ttl.subsec_nanos().is_multiple_of(1_000_000) {
+        if millis == 0 {
             return Err(TtlError::NotWholeMillis);
         }
         let checked = Self(millis);
         let allowance = drift.allowance(checked);
-        if ttl <= allowance {
+        if Duration::from_millis(millis) <= allowance {
             return Err(TtlError::WithinDrift { allowance });
         }
         Ok(checked)
@@ -223,7 +223,7 @@ mod tests {
     fn impossible_ttls_are_refused_with_their_reason() {
         assert_eq!(Ttl::new(Duration::ZERO, Drift::default(), ms(10)), Err(TtlError::Zero));
         assert_eq!(
-            Ttl::new(Duration::from_micros(1_500), Drift::default(), ms(10)),
+            Ttl::new(Duration::from_micros(500), Drift::default(), ms(10)),
             Err(TtlError::NotWholeMillis)
         );
         assert_eq!(ttl(2), Err(TtlError::WithinDrift { allowance: Duration::from_micros(2_020) }));

@@ -33,6 +33,8 @@ struct Seen {
     record: Option<Arc<Record>>,
     /// This client has written there.
     written: bool,
+    /// The record was read again after this client began to take locks.
+    reread: bool,
 }
 
 /// The record of each node, as far as they were read.
@@ -66,6 +68,7 @@ impl ListsInUse {
         place.name = name.map(|name| (name, now));
         // Not every look asks for it.
         let Some(record) = record.map(Arc::new) else { return };
+        place.reread = self.takes_locks.load(Ordering::Relaxed);
         let Some(before) = place.record.replace(record.clone()) else { return };
         if self.told.load(Ordering::Relaxed) {
             return;
@@ -76,7 +79,7 @@ impl ListsInUse {
             && !self.told.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
-                %node, nodes = %mine, others = %lists,
+                safety = true, %node, nodes = %mine, others = %lists,
                 "clients with other lists of nodes take locks: one of them and this client may hold the same lock"
             );
         }
@@ -90,6 +93,10 @@ impl ListsInUse {
         let mut seen = self.lock();
         let mine = self.mine(&seen, now);
         let place = seen.get_mut(node.index())?;
+        // A client that knowingly has other lists, such as a health check of one node, is recorded only if it stays.
+        if !self.announces && !place.reread {
+            return None;
+        }
         let change = place.record.as_ref()?.change(&mine, self.announces && !place.written)?;
         place.written = true;
         Some(change)

@@ -1,6 +1,8 @@
 //! Tests of the public interface on nodes in memory, most of them under tokio's paused clock. Only two tests of
 //! `runtime::closing` need a server.
 
+mod addresses;
+mod ergonomics;
 mod examples;
 mod interface;
 mod metrics;

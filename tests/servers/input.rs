@@ -58,15 +58,14 @@ async fn the_same_address_twice() {
     untouched.check(before);
 }
 
-/// Malformed addresses are quoted without what may be a password.
+/// Malformed addresses are named by their position.
 #[tokio::test]
 async fn malformed_addresses() {
     let (untouched, url) = Untouched::start();
     let before = untouched.0.total_connections_received();
     let malformed = [
         "",
-        "127.0.0.1",
-        "127.0.0.1:6379",
+        "S3ntinel",
         "http://127.0.0.1:6379",
         "redis://",
         "redis://127.0.0.1:0x10",
@@ -81,9 +80,7 @@ async fn malformed_addresses() {
         let Err(error @ BuildError::MalformedUrl { .. }) = error else { panic!("{address:?}: {error:?}") };
         let text = format!("{error} {error:?}");
         assert!(!text.contains("S3ntinel"), "{text}");
-        let quoted =
-            address.split("://").last().and_then(|rest| rest.split('@').next_back()).unwrap_or_default();
-        assert!(error.to_string().contains(quoted), "{address:?}: {error}");
+        assert!(error.to_string().contains("node 2: "), "{address:?}: {error}");
     }
     untouched.check(before);
 }

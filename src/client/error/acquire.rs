@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{NodeTroubles, RUNTIME_ENDED, with_answers};
+use crate::client::format::rounded;
 use crate::client::report::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::acquire::{End, Failed};
@@ -117,18 +118,20 @@ impl fmt::Display for AcquireError {
                 let (granted, nodes, needed) = (report.granted(), report.nodes().len(), report.needed());
                 write!(
                     f,
-                    "no quorum for lock \"{key}\": {granted} of {nodes} nodes granted it, {needed} are needed"
+                    "no quorum for lock \"{key}\": {granted} of {nodes} nodes granted it, need {needed}"
                 )?;
             }
             Self::NodesTooYoung { key, remaining, .. } => {
+                let time = remaining.map_or_else(
+                    || "for an unknown time".to_owned(),
+                    |left| format!("for another {}", rounded(left)),
+                );
                 write!(
                     f,
-                    "lock \"{key}\" not acquired: the restart delay keeps too many nodes from voting, "
+                    "lock \"{key}\" not acquired: the restart delay keeps too many nodes from voting, {time}. They are \
+                     new, restarted or lost data, and may have forgotten a held lock. Wait; the delay is the longest TTL, so \
+                     prefer a short TTL with `keep_alive`"
                 )?;
-                match remaining {
-                    Some(remaining) => write!(f, "for another {remaining:.1?}")?,
-                    None => f.write_str("and it is not known yet for how long")?,
-                }
             }
             Self::TooSlow { key, remaining, needed, .. } => write!(
                 f,

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use super::NodeTroubles;
 use crate::config::InvalidRequest;
-use crate::node::redis::address::AddressError;
+use crate::node::url::AddressError;
 
 /// Why a client could not be built.
 ///
@@ -63,11 +63,11 @@ pub enum BuildError {
         next: String,
     },
     /// An address that is not the URL of a server.
-    #[error("malformed address \"{url}\": {reason}. Expected redis://[user:password@]host[:port][/database]")]
+    #[error("malformed address: {reason}")]
     MalformedUrl {
-        /// The address, without its password.
+        /// A mask in place of the address, if any part of it could be a password.
         url: String,
-        /// What is wrong with it.
+        /// Its position in the list, and what is wrong with it.
         reason: String,
     },
     /// A `rediss://` address, but the crate was compiled without the feature `tls`.
@@ -126,7 +126,7 @@ fn not_connected(
     trouble: &NodeTroubles,
     f: &mut fmt::Formatter<'_>,
 ) -> fmt::Result {
-    write!(f, "connected to {connected} of {nodes} nodes within {within:?}, {needed} are needed")?;
+    write!(f, "connected to {connected} of {nodes} nodes within {within:?}, need {needed}")?;
     if f.alternate() { write!(f, ": {trouble}") } else { Ok(()) }
 }
 

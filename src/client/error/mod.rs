@@ -11,6 +11,7 @@ use crate::node::Node;
 use crate::protocol::message::Reply;
 
 mod acquire;
+mod any;
 mod build;
 mod change;
 mod extend;
@@ -20,6 +21,7 @@ mod resume;
 mod with_lock;
 
 pub use acquire::AcquireError;
+pub use any::Error;
 pub use build::BuildError;
 pub use change::ChangeError;
 pub use extend::ExtendError;
@@ -101,7 +103,7 @@ mod tests {
         let within = std::time::Duration::from_secs(1);
         let (connected, nodes, needed) = (0, 1, 1);
         let unbuilt = BuildError::NotConnected { connected, nodes, needed, within, trouble: trouble() };
-        let text = "connected to 0 of 1 nodes within 1s, 1 are needed: n1 10.0.0.1:6379: down";
+        let text = "connected to 0 of 1 nodes within 1s, need 1: n1 10.0.0.1:6379: down";
         assert_eq!((printed(&unbuilt), format!("{unbuilt:#}")), (text.into(), text.into()));
         let unchanged = ChangeError::Unusable(unbuilt);
         assert!(printed(&unchanged).ends_with(text), "{}", printed(&unchanged));
@@ -116,6 +118,7 @@ mod tests {
     #[test]
     fn errors_are_send_sync_and_small() {
         fn check<T: std::error::Error + Send + Sync + Clone + 'static>() {}
+        check::<Error>();
         check::<BuildError>();
         check::<ChangeError>();
         check::<AcquireError>();

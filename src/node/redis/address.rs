@@ -3,21 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, ProtocolVersion, RedisError};
+use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion};
 
+pub(crate) use crate::node::url::AddressError;
 use crate::protocol::message::ServerMessage;
 
 /// What stands in place of a secret.
 const REDACTED: &str = "***";
-
-/// Why an address cannot be used. Shows no secret.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum AddressError {
-    /// It is not the URL of a server.
-    Malformed { url: String, reason: String },
-    /// It asks for TLS, which was not compiled in.
-    TlsNotCompiled { url: String },
-}
 
 /// One server's address with its credentials, which never show in any output.
 #[derive(Clone)]
@@ -27,18 +19,9 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// Reads a URL. The error quotes it without its password.
+    /// Reads a URL, or `host:port`.
     pub(crate) fn parse(url: &str) -> Result<Self, AddressError> {
-        // The parser reports a missing TLS feature as a plain parse error, so it is detected here.
-        let wants_tls = ["rediss://", "valkeys://"].iter().any(|scheme| url.starts_with(scheme));
-        if wants_tls && !cfg!(feature = "tls") {
-            return Err(AddressError::TlsNotCompiled { url: redact_url(url) });
-        }
-        let info = url.into_connection_info().map_err(|error| AddressError::Malformed {
-            url: redact_url(url),
-            reason: without_quotes(&error),
-        })?;
-        Self::new(info)
+        Self::new(crate::node::url::parse(url)?)
     }
 
     /// Takes connection info made elsewhere, with TLS certificates for instance.
@@ -162,33 +145,6 @@ fn host_and_port(addr: &ConnectionAddr) -> Option<(String, u16)> {
         ConnectionAddr::TcpTls { host, port, .. } => Some((host.to_ascii_lowercase(), *port)),
         _ => None,
     }
-}
-
-/// The parser's message without its quotation. That may be a part of a password: a `?` in a password begins the query.
-fn without_quotes(error: &RedisError) -> String {
-    let text = error.to_string();
-    let said = error.detail().and_then(|detail| text.strip_suffix(detail));
-    said.map_or(text.as_str(), |said| said.trim_end_matches([':', ' '])).to_owned()
-}
-
-/// A URL that may be malformed, fit to be shown: everything before the last `@` is hidden, and so are query parameters,
-/// which may carry a password. A password may itself hold a `?`, a `#` or a `/`, so nothing is cut before that `@`.
-fn redact_url(url: &str) -> String {
-    let is_scheme =
-        |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
-    let (scheme, rest) = url.split_once("://").filter(|(scheme, _)| is_scheme(scheme)).unwrap_or(("", url));
-    let separator = if scheme.is_empty() { "" } else { "://" };
-    let without_query = |text: &str| match text.split_once('?') {
-        Some((before, _)) => format!("{before}?…"),
-        None => text.to_owned(),
-    };
-    let shown = match (rest.rfind('@'), rest.find('?')) {
-        // A `?` in the password, or an `@` in the query: both are possible.
-        (Some(at), Some(query)) if query < at => REDACTED.to_owned(),
-        (Some(at), _) => format!("{REDACTED}@{}", without_query(&rest[at + 1..])),
-        (None, _) => without_query(rest),
-    };
-    format!("{scheme}{separator}{shown}")
 }
 
 #[cfg(test)]

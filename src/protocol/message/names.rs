@@ -66,10 +66,16 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Printable bytes as they are, all others escaped.
+/// Printable UTF-8 as it is; control characters, invisible characters and other bytes escaped.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0.escape_ascii())
+        for run in self.0.chunk_by(|a, b| a.is_ascii() == b.is_ascii()) {
+            match std::str::from_utf8(run) {
+                Ok(text) if !text.is_ascii() => write!(f, "{}", text.escape_debug())?,
+                _ => write!(f, "{}", run.escape_ascii())?,
+            }
+        }
+        Ok(())
     }
 }
 

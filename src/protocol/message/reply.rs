@@ -228,7 +228,7 @@ impl fmt::Display for HolderValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Owner(owner) => fmt::Display::fmt(owner, f),
-            Self::Foreign(value) => write!(f, "\"{}\"", value.escape_ascii()),
+            Self::Foreign(value) => write!(f, "\"{}\"", super::names::Key::new(&value[..])),
             Self::NotALock => f.write_str("data that is no lock"),
             Self::Unnamed => f.write_str("another client"),
         }

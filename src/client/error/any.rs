@@ -1,0 +1,88 @@
+//! One error type for callers that only pass errors on.
+
+use std::io;
+
+use super::acquire::AcquireError;
+use super::build::BuildError;
+use super::change::ChangeError;
+use super::extend::ExtendError;
+use super::release::ReleaseError;
+use super::resume::ResumeError;
+use super::with_lock::WithLockError;
+use crate::config::InvalidRequest;
+use crate::protocol::message::Key;
+use crate::runtime::loss::Lost;
+
+/// Any error of this crate. All others convert into it with `?`.
+///
+/// ```no_run
+/// async fn report(nodes: &str) -> Result<(), redquorum::Error> {
+///     let redlock = redquorum::Redlock::connect(nodes).await?;
+///     redlock.acquire("report").await?.release().await?;
+///     Ok(())
+/// }
+/// ```
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The client was not built.
+    #[error(transparent)]
+    Build(#[from] BuildError),
+    /// The lock was not acquired.
+    #[error(transparent)]
+    Acquire(#[from] AcquireError),
+    /// The lock was not extended.
+    #[error(transparent)]
+    Extend(#[from] ExtendError),
+    /// The release came too late, or was not confirmed.
+    #[error(transparent)]
+    Release(#[from] ReleaseError),
+    /// The lock was not resumed from its parts.
+    #[error(transparent)]
+    Resume(#[from] ResumeError),
+    /// The client did not change its nodes.
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+    /// A setting or request cannot work.
+    #[error(transparent)]
+    Invalid(#[from] InvalidRequest),
+    /// The lock was lost while it was in use.
+    #[error("lock{} was lost: {reason}", key.as_ref().map(|key| format!(" \"{key}\"")).unwrap_or_default())]
+    #[non_exhaustive]
+    Lost {
+        /// The key on the servers, if the original error named it.
+        key: Option<Key>,
+        /// Why the lock was lost.
+        reason: Lost,
+    },
+}
+
+impl Error {
+    /// Whether the lock was not acquired because another client has it. See [`AcquireError::is_contention`].
+    pub fn is_contention(&self) -> bool {
+        matches!(self, Self::Acquire(error) if error.is_contention())
+    }
+}
+
+impl From<Lost> for Error {
+    fn from(reason: Lost) -> Self {
+        Self::Lost { key: None, reason }
+    }
+}
+
+/// Drops the output of work that ended after its lock.
+impl<T> From<WithLockError<T>> for Error {
+    fn from(error: WithLockError<T>) -> Self {
+        match error {
+            WithLockError::Acquire(error) => Self::Acquire(error),
+            WithLockError::Lost { key, reason, .. } => Self::Lost { key: Some(key), reason },
+        }
+    }
+}
+
+/// Lets [`Redlock::run`](crate::Redlock::run) take work that returns [`io::Result`].
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        Self::other(error)
+    }
+}

@@ -1,0 +1,57 @@
+//! Work under a lock that returns a `Result`.
+
+use crate::client::error::Error;
+use crate::client::{LockGuard, LockRequest, Redlock};
+
+impl Redlock {
+    /// Runs fallible `work` under the lock named `key`, like [`with_lock`](Self::with_lock), and merges the errors of the
+    /// lock into the work's error type.
+    ///
+    /// That type can be `anyhow::Error`, `Box<dyn Error>`, `io::Error`, or your own with `#[from] redquorum::Error`. If the
+    /// closure uses `?` and ends in `Ok(…)`, state its return type: Rust cannot infer a type between two `?`.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let lines = redlock
+    ///     .run("report", async |_guard| -> std::io::Result<_> {
+    ///         Ok(tokio::fs::read_to_string("report.csv").await?.lines().count())
+    ///     })
+    ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Acquire`] if the work was not begun. [`Error::Lost`] if the lock ended before the work did, whatever the work
+    /// returned. Otherwise the work's own error, after the lock was released.
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future drops the work and releases the lock in the background.
+    pub async fn run<T, E: From<Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl AsyncFnOnce(&LockGuard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.lock(key).run(work).await
+    }
+}
+
+impl LockRequest {
+    /// Runs fallible `work` under the lock of this request, which is kept alive meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// As with [`Redlock::run`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future drops the work and releases the lock in the background.
+    pub async fn run<T, E: From<Error>>(
+        self,
+        work: impl AsyncFnOnce(&LockGuard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.with(work).await.map_err(Error::from)?
+    }
+}

@@ -1,0 +1,159 @@
+//! Client settings as part of a service's own configuration.
+
+use std::time::Duration;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+
+use crate::client::address::NodeAddress;
+use crate::client::builder::RedlockBuilder;
+
+/// Client settings to embed in a service's configuration (feature `serde`).
+///
+/// A list of nodes is an array or one comma-separated string. A duration is a number of seconds, or text such as `"500ms"`
+/// and `"1m30s"`. Missing keys keep their defaults, and unknown keys are errors. `Debug` shows no password.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// #[derive(serde::Deserialize)]
+/// struct Config {
+///     locks: redquorum::Settings,
+/// }
+///
+/// let config: Config = serde_json::from_str(r#"{ "locks": { "nodes": "a:6379,b:6379,c:6379", "ttl": "5s" } }"#)?;
+/// let redlock = config.locks.builder().build().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Settings {
+    /// See [`RedlockBuilder::nodes`].
+    #[serde(deserialize_with = "nodes")]
+    pub nodes: Vec<NodeAddress>,
+    /// See [`RedlockBuilder::next_nodes`].
+    #[serde(deserialize_with = "nodes", alias = "next-nodes")]
+    pub next_nodes: Vec<NodeAddress>,
+    /// See [`RedlockBuilder::prefix`].
+    pub prefix: String,
+    /// See [`RedlockBuilder::client_name`].
+    #[serde(alias = "client-name")]
+    pub client_name: Option<String>,
+    /// See [`RedlockBuilder::ttl`].
+    #[serde(deserialize_with = "duration")]
+    pub ttl: Option<Duration>,
+    /// See [`RedlockBuilder::max_ttl`].
+    #[serde(deserialize_with = "duration", alias = "max-ttl")]
+    pub max_ttl: Option<Duration>,
+    /// See [`RedlockBuilder::wait`].
+    #[serde(deserialize_with = "duration")]
+    pub wait: Option<Duration>,
+    /// See [`RedlockBuilder::max_hold`].
+    #[serde(deserialize_with = "duration", alias = "max-hold")]
+    pub max_hold: Option<Duration>,
+    /// See [`RedlockBuilder::restart_delay`].
+    #[serde(deserialize_with = "duration", alias = "restart-delay")]
+    pub restart_delay: Option<Duration>,
+    /// See [`RedlockBuilder::connect_timeout`].
+    #[serde(deserialize_with = "duration", alias = "connect-timeout")]
+    pub connect_timeout: Option<Duration>,
+    /// See [`RedlockBuilder::reply_timeout`].
+    #[serde(deserialize_with = "duration", alias = "reply-timeout")]
+    pub reply_timeout: Option<Duration>,
+    /// See [`RedlockBuilder::fencing_retention`].
+    #[serde(deserialize_with = "duration", alias = "fencing-retention")]
+    pub fencing_retention: Option<Duration>,
+    /// See [`RedlockBuilder::keep_alive`].
+    #[serde(alias = "keep-alive")]
+    pub keep_alive: bool,
+    /// See [`RedlockBuilder::lazy`].
+    pub lazy: bool,
+}
+
+impl Settings {
+    /// A builder with these settings, on which you can set the others.
+    pub fn builder(&self) -> RedlockBuilder {
+        type Setter = fn(RedlockBuilder, Duration) -> RedlockBuilder;
+        let durations: &[(_, Setter)] = &[
+            (self.ttl, RedlockBuilder::ttl),
+            (self.max_ttl, RedlockBuilder::max_ttl),
+            (self.wait, RedlockBuilder::wait),
+            (self.max_hold, RedlockBuilder::max_hold),
+            (self.restart_delay, RedlockBuilder::restart_delay),
+            (self.connect_timeout, RedlockBuilder::connect_timeout),
+            (self.reply_timeout, RedlockBuilder::reply_timeout),
+            (self.fencing_retention, RedlockBuilder::fencing_retention),
+        ];
+        let mut builder =
+            RedlockBuilder::new().nodes(&self.nodes).next_nodes(&self.next_nodes).prefix(&self.prefix);
+        for (duration, set) in durations {
+            if let Some(duration) = duration {
+                builder = set(builder, *duration);
+            }
+        }
+        if let Some(name) = &self.client_name {
+            builder = builder.client_name(name);
+        }
+        if self.keep_alive {
+            builder = builder.keep_alive();
+        }
+        if self.lazy { builder.lazy() } else { builder }
+    }
+
+    /// Parses a duration as the settings and the CLI write it: `30` (seconds), `500ms`, `1.5m` or `1m30s`. `None` for other
+    /// text, and for more than a hundred years.
+    pub fn parse_duration(text: &str) -> Option<Duration> {
+        const LONGEST: Duration = Duration::from_secs(3_155_760_000);
+        // To humantime, `10M` is ten months.
+        let text = text.trim().to_ascii_lowercase();
+        let number = text.trim_end_matches(char::is_alphabetic);
+        let duration = match number.trim().parse::<f64>() {
+            // It also wants a unit, and refuses fractions that it cannot represent exactly.
+            Ok(count) => {
+                let unit = text.strip_prefix(number).filter(|unit| !unit.is_empty()).unwrap_or("s");
+                let unit = humantime::parse_duration(&format!("1{unit}")).ok()?;
+                Duration::try_from_secs_f64(count * unit.as_secs_f64()).ok()?
+            }
+            // It skips spaces inside a number, and would read `1 30s` as 130 seconds.
+            Err(_) if has_split_number(&text) => return None,
+            Err(_) => humantime::parse_duration(&text).ok()?,
+        };
+        (duration <= LONGEST).then_some(duration)
+    }
+}
+
+fn has_split_number(text: &str) -> bool {
+    let mut pairs = text.split_whitespace().zip(text.split_whitespace().skip(1));
+    pairs.any(|(left, right)| left.ends_with(char::is_numeric) && right.starts_with(char::is_numeric))
+}
+
+fn nodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<NodeAddress>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected an array of addresses, or one comma-separated string")]
+    enum Nodes {
+        List(String),
+        Each(Vec<String>),
+    }
+    let nodes = match Nodes::deserialize(deserializer)? {
+        Nodes::List(list) => NodeAddress::parse_list(&list),
+        Nodes::Each(nodes) => NodeAddress::parse_each(nodes),
+    };
+    nodes.map_err(D::Error::custom)
+}
+
+fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a duration, as text or as a number of seconds")]
+    enum Written {
+        Seconds(f64),
+        Text(String),
+    }
+    let text = match Option::deserialize(deserializer)? {
+        None => return Ok(None),
+        Some(Written::Seconds(seconds)) => seconds.to_string(),
+        Some(Written::Text(text)) => text,
+    };
+    let duration = Settings::parse_duration(&text);
+    duration.map(Some).ok_or_else(|| D::Error::custom("expected a duration such as 500ms, 10s or 1m30s"))
+}

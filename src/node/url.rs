@@ -1,0 +1,221 @@
+//! Parses node addresses, and lists of them, as people write them.
+//!
+//! Errors never quote the input: once an address is malformed, any part of it may be a password.
+
+use std::net::IpAddr;
+
+use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
+
+/// Why an address cannot be used. Holds no secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum AddressError {
+    /// It is not the URL of a server.
+    Malformed { url: String, reason: String },
+    /// It asks for TLS, which was not compiled in.
+    TlsNotCompiled { url: String },
+}
+
+fn malformed(reason: impl Into<String>) -> AddressError {
+    AddressError::Malformed { url: "***".into(), reason: reason.into() }
+}
+
+const EXPECTED: &str = "expected host:port or redis://[user:password@]host[:port][/database]";
+const CREDENTIALS: &str = "write credentials as redis://user:password@host";
+const SEPARATORS: &str = "in a password, write a comma as %2C and a space as %20";
+
+/// Splits a list at commas and white space. Quotes, brackets and empty entries are dropped.
+///
+/// If a separator may have cut a password in two, returns the index of that address and the error.
+pub(crate) fn split_list(list: &str) -> Result<Vec<&str>, (usize, AddressError)> {
+    let list = trim(list);
+    // Only quotes around the whole list: in `"a","b"` they belong to the entries.
+    let inner = unquote(list);
+    let list = if list.chars().next().is_some_and(|quote| inner.contains(quote)) { list } else { inner };
+    let inner = list.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let list = inner.filter(|inner| !is_ip(inner.split(']').next().unwrap_or_default())).unwrap_or(list);
+
+    let entries = list.split(|c: char| c == ',' || c.is_whitespace());
+    let entries: Vec<_> = entries.map(unquote).filter(|entry| !entry.is_empty()).collect();
+    let mut last_url: Option<(usize, &str)> = None;
+    for (index, entry) in entries.iter().enumerate() {
+        if scheme(entry).is_some() {
+            last_url = Some((index, entry));
+        } else if let Some((start, url)) = last_url
+            && (entry.contains('@') || url.contains("pass="))
+        {
+            return Err((
+                start,
+                malformed(format!("{SEPARATORS}; otherwise start the next address with redis://")),
+            ));
+        }
+    }
+    Ok(entries)
+}
+
+/// Parses one address. Logs a warning if it has query options that have no effect.
+pub(crate) fn parse(address: &str) -> Result<ConnectionInfo, AddressError> {
+    let address = unquote(trim(address));
+    let url = match scheme(address) {
+        None => with_scheme(address)?,
+        Some((scheme, rest)) => {
+            match scheme.to_ascii_lowercase().as_str() {
+                "rediss" | "valkeys" if !cfg!(feature = "tls") => {
+                    return Err(AddressError::TlsNotCompiled { url: "rediss://***".into() });
+                }
+                "redis" | "valkey" | "rediss" | "valkeys" => check_authority(rest)?,
+                "unix" | "redis+unix" | "valkey+unix" => {
+                    if rest
+                        .strip_prefix("//")
+                        .is_some_and(|path| !path.starts_with('/') && !path.starts_with("localhost/"))
+                    {
+                        return Err(malformed("write a socket as unix:///path?user=…&pass=…&db=0"));
+                    }
+                }
+                _ => return Err(malformed("the scheme must be redis://, rediss:// (TLS) or unix://")),
+            }
+            address.to_owned()
+        }
+    };
+    let url = redis::parse_redis_url(&url).ok_or_else(|| malformed(EXPECTED))?;
+    let info = url.clone().into_connection_info().map_err(|error| {
+        // The description is fixed text; what follows it may quote the input.
+        let (text, kind) = (error.to_string(), format!("{:?}", error.kind()));
+        malformed(
+            text.split_once(&kind)
+                .map_or(EXPECTED, |(description, _)| description.trim_end_matches([' ', '-'])),
+        )
+    })?;
+    let mut ignored = Vec::new();
+    for (name, value) in url.query_pairs() {
+        if is_ignored(&name, &value, &info)? {
+            // An `&` in a socket's password makes the rest of it look like an option.
+            let may_be_secret = value.is_empty() || address.contains("pass=");
+            ignored.push(if may_be_secret { "***".to_owned() } else { name.escape_debug().to_string() });
+        }
+    }
+    if !ignored.is_empty() {
+        tracing::warn!(
+            address = %info.addr(), ignored_options = %ignored.join(","),
+            "some query options of this address have no effect"
+        );
+    }
+    Ok(info)
+}
+
+fn trim(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
+}
+
+fn unquote(text: &str) -> &str {
+    let inner = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
+    inner('"').or_else(|| inner('\'')).map_or(text, trim)
+}
+
+fn is_ip(host: &str) -> bool {
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+}
+
+/// The scheme, and what follows its colon. `redis:6379` has none: it is a host and a port.
+fn scheme(address: &str) -> Option<(&str, &str)> {
+    let (scheme, rest) = address.split_once(':')?;
+    let is_scheme = scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-".contains(c));
+    (is_scheme && rest.starts_with('/')).then_some((scheme, rest))
+}
+
+/// The URL for `host:port`. A lone word is refused: it may be a stray password, which must not reach a name server.
+fn with_scheme(address: &str) -> Result<String, AddressError> {
+    let server = address.split('?').next().unwrap_or_default();
+    if address.contains('@') || server.contains('=') {
+        return Err(malformed(format!(
+            "host:port takes no options: {CREDENTIALS}, and use rediss:// for TLS"
+        )));
+    }
+    if server.starts_with('/') {
+        return Err(malformed("write a socket as unix:///path"));
+    }
+    if !server.contains(':') && server != "localhost" && !is_ip(server) {
+        return Err(malformed(EXPECTED));
+    }
+    check_authority(&format!("//{address}"))?;
+    Ok(format!("redis://{address}"))
+}
+
+/// Names the mistakes that a URL parser would misread, or reject without a cause.
+fn check_authority(after_scheme: &str) -> Result<(), AddressError> {
+    let rest = after_scheme.strip_prefix("//").ok_or_else(|| malformed(EXPECTED))?;
+    if rest.contains("://") {
+        return Err(malformed(
+            "this looks like several addresses: give each its own entry, and separate a list with commas",
+        ));
+    }
+    let (credentials, server) = rest.rsplit_once('@').unwrap_or(("", rest));
+    if credentials.contains(['/', '?', '#']) {
+        return Err(malformed(
+            "in a password, write / as %2F, ? as %3F and # as %23; after the host, write @ as %40",
+        ));
+    }
+    let server = server.split(['/', '?', '#']).next().unwrap_or_default();
+    let (host, port) = server.rsplit_once(':').filter(|_| !server.ends_with(']')).unwrap_or((server, ""));
+    let is_name = host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    let is_ipv6 = host.starts_with('[') && is_ip(host);
+    if server.contains([',', ';', ' ']) {
+        Err(malformed(format!(
+            "an address has one host and no options: {CREDENTIALS}, and separate a list with commas"
+        )))
+    } else if host.is_empty() {
+        Err(malformed(format!("the host is missing; {SEPARATORS}")))
+    } else if !is_name && !is_ipv6 {
+        Err(malformed("the host must be an ASCII name, an IPv4 address, or an IPv6 address in brackets"))
+    } else if !port.is_empty() && port.parse::<u16>().is_err() {
+        Err(malformed("the port must be a number up to 65535"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether a query option has no effect here.
+///
+/// Options with which other clients choose the server, keys, credentials or encryption are refused. Ignoring them would
+/// separate this client's locks from theirs, and obeying them from those of running clients that ignore them.
+fn is_ignored(name: &str, value: &str, info: &ConnectionInfo) -> Result<bool, AddressError> {
+    let is_socket = matches!(info.addr(), ConnectionAddr::Unix(_));
+    let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
+    if name == "protocol" || (is_socket && matches!(name, "db" | "user" | "pass")) {
+        return Ok(false);
+    }
+    let name = name.to_ascii_lowercase().replace(['_', '-'], "");
+    let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
+    let is_on = !matches!(value.to_ascii_lowercase().as_str(), "false" | "0" | "no" | "off");
+    Err(match name.as_str() {
+        "db" | "database" | "defaultdatabase" | "dbindex" => match value.parse::<u16>() {
+            Ok(db) if i64::from(db) == info.redis_settings().db() => return Ok(false),
+            _ if is_socket => malformed("write the database of a socket as ?db=NUMBER"),
+            Ok(db) => malformed(format!(
+                "the query does not select a database: write /{db} after the port. Earlier releases ignore the option \
+                 and use database {}, so stop such clients first",
+                info.redis_settings().db()
+            )),
+            Err(_) => malformed("write the database as /NUMBER after the port"),
+        },
+        "ssl" | "tls" | "usessl" | "usetls" | "secure" if is_on == is_tls => return Ok(false),
+        // Certificates are verified whatever these say.
+        "sslcertreqs" | "sslcheckhostname" if is_tls => return Ok(true),
+        _ if has(&["ssl", "tls", "secure", "cert", "scheme"]) => malformed(
+            "the query does not configure TLS: use rediss:// for TLS and redis:// without, and give certificates in the \
+             client's settings",
+        ),
+        _ if has(&["pass", "pwd", "user", "auth", "token", "secret"]) => {
+            malformed(format!("the query does not log in: {CREDENTIALS}, or as unix:///path?user=…&pass=…"))
+        }
+        "host" | "port" | "addr" | "path" | "socket" | "unixsocketpath" => {
+            malformed("the query does not select a server: give each server its own address")
+        }
+        _ if has(&["sentinel", "master", "cluster", "servicename"]) => {
+            malformed("Sentinel and Cluster options are not supported: each node is one independent server")
+        }
+        _ if has(&["prefix", "namespace"]) => {
+            malformed("the query does not set a key prefix: use the `prefix` setting")
+        }
+        _ => return Ok(true),
+    })
+}

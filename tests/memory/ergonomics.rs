@@ -1,0 +1,87 @@
+//! The API as a service uses it: fallible work, settings from a file, messages.
+
+use std::io;
+use std::time::Duration;
+
+use redquorum::testing::MemoryCluster;
+use redquorum::{Error, FencingToken, Key, NodeAddress, Redlock, Settings};
+use serde_json::json;
+
+#[derive(Debug, thiserror::Error)]
+enum ServiceError {
+    #[error(transparent)]
+    Lock(#[from] Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+#[tokio::test(start_paused = true)]
+async fn fallible_work_needs_one_question_mark() -> anyhow::Result<()> {
+    let cluster = MemoryCluster::new(3);
+    let redlock = cluster.builder().build().await?;
+    assert_eq!(redlock.run("k", async |_| anyhow::Ok("7".parse::<u32>()?)).await?, 7);
+    assert_eq!(tokio::spawn(redlock.lock("k").run(async |_| io::Result::Ok(7))).await??, 7);
+
+    let failing = async |_: &_| -> Result<(), ServiceError> { Err(io::Error::other("disk full"))? };
+    assert!(matches!(redlock.run("k", failing).await, Err(ServiceError::Io(_))));
+    let _released_after_the_failure = redlock.lock("k").without_waiting().keep_alive().await?;
+    assert!(matches!(redlock.run("k", failing).await, Err(ServiceError::Lock(error)) if error.is_contention()));
+
+    let lost = redlock.run("other", async |_| -> Result<(), Error> {
+        cluster.nodes().iter().for_each(|node| node.crash());
+        std::future::pending().await
+    });
+    assert!(matches!(lost.await, Err(Error::Lost { key: Some(key), .. }) if key == "other"));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_computed_ttl_is_rounded_down() -> Result<(), Error> {
+    let (cluster, ttl) = (MemoryCluster::new(1), Duration::from_secs(20) / 3);
+    let redlock = cluster.builder().ttl(ttl).build().await?;
+    let mut guard = redlock.acquire("k").await?;
+    assert_eq!(cluster.node(0).remaining("k"), Some(Duration::from_millis(6_666)));
+    guard.extend(ttl).await?;
+
+    let advice = redlock.lock("long").ttl(2 * ttl).await.unwrap_err().to_string();
+    assert!(advice.find("keep_alive").unwrap() < advice.find("max_ttl").unwrap(), "{advice}");
+    Ok(guard.release().await?)
+}
+
+#[test]
+fn settings_configure_the_builder() {
+    let seconds = Duration::from_secs;
+    let expected = Redlock::builder().nodes(NodeAddress::parse_list("a:1,b:2").unwrap()).prefix("app:").ttl(seconds(30)).restart_delay(seconds(90)).keep_alive();
+    for nodes in [json!("redis://:Zebra@a:1, b:2"), json!(["redis://:Zebra@a:1", "b:2"])] {
+        let written = json!({ "nodes": nodes, "prefix": "app:", "ttl": 30, "restart-delay": "1m30s", "keep_alive": true });
+        let settings: Settings = serde_json::from_value(written).unwrap();
+        assert_eq!(format!("{:?}", settings.builder()), format!("{expected:?}"));
+        assert!(!format!("{settings:?}").contains("Zebra"));
+    }
+    for wrong in [json!({ "tll": 1 }), json!({ "ttl": -1 }), json!({ "nodes": "redis://:Zebra/@a" })] {
+        assert!(!serde_json::from_value::<Settings>(wrong).unwrap_err().to_string().contains("Zebra"));
+    }
+}
+
+#[test]
+fn durations_are_read_as_people_write_them() {
+    for text in ["90", "90s", "1m30s", "1m 30s", "1.5m", "1.5M", " 90 seconds\r", ".025h", "90000ms", "90000000µs"] {
+        assert_eq!(Settings::parse_duration(text), Some(Duration::from_secs(90)), "{text}");
+    }
+    for text in ["", "s", "5 parsecs", "-1s", "1e300", "9999999999d", "1.2.3", "1,5s", "1m30", "1 30s", "nan", "inf s"] {
+        assert_eq!(Settings::parse_duration(text), None, "{text}");
+    }
+}
+
+#[test]
+fn a_fencing_token_is_serialised_as_a_number() {
+    assert_eq!(json!(FencingToken::new(7)), json!(7));
+    assert_eq!(serde_json::from_str::<FencingToken>("7").unwrap(), FencingToken::new(7));
+}
+
+#[test]
+fn keys_are_readable_and_cannot_control_a_terminal() {
+    assert_eq!(Key::new("müller 東京 हिन्दी".as_bytes()).to_string(), "müller 東京 हिन्दी");
+    assert_eq!(Key::new("\x1b\n\u{9b}\u{202e}".as_bytes()).to_string(), r"\x1b\n\u{9b}\u{202e}");
+    assert_eq!(Key::new(*b"a\xff").to_string(), r"a\xff");
+}
