@@ -2,7 +2,7 @@
 
 use std::io;
 
-use serde_json::Value;
+use redquorum::Report;
 
 /// All is well.
 pub const OK: u8 = 0;
@@ -37,16 +37,16 @@ pub const CODES: [(&str, &str); 14] = [
     ("1", "`doctor` found a warning"),
     ("2", "`doctor` found a danger for locks"),
     ("64", "wrong usage"),
-    ("69", "no quorum: too few nodes answer or vote, so that nothing can be locked, or known"),
-    ("70", "a flaw of the tool itself"),
+    ("69", "no quorum: too few nodes reply or can vote"),
+    ("70", "internal error"),
     ("71", "the operating system refused something"),
-    ("75", "another holds the lock (`run --held-code` sets another code)"),
+    ("75", "another client holds the lock (`run --held-code` sets another code)"),
     ("76", "the lock was lost; `run` stopped the command before the validity ended"),
     ("78", "the configuration cannot be used, or names no node"),
     ("124", "`run --max-hold` stopped the command"),
     ("126", "the command cannot be run"),
     ("127", "the command was not found"),
-    ("128+n", "signal n ended the command, or the tool"),
+    ("128+n", "signal n ended the command, or redquorum"),
 ];
 
 /// Why the tool ends without having done what it was asked to.
@@ -58,8 +58,8 @@ pub struct Failure {
     pub what: String,
     /// What to do about it.
     pub next: Option<String>,
-    /// What each node answered, for people and for machines.
-    pub nodes: Option<Box<(String, Value)>>,
+    /// What each node answered.
+    pub nodes: Option<Box<Report>>,
 }
 
 impl Failure {
@@ -69,6 +69,10 @@ impl Failure {
 
     pub fn usage(what: impl Into<String>) -> Self {
         Self::new(USAGE, "usage", what)
+    }
+
+    pub fn config(what: impl Into<String>) -> Self {
+        Self::new(CONFIG, "config", what)
     }
 
     pub fn system(what: impl Into<String>) -> Self {

@@ -3,34 +3,30 @@
 use std::time::Instant;
 
 use redquorum::{AcquireError, BuildError, Outcome, ReleaseError, Report};
-use serde_json::{Value, json};
 
-use crate::exit::{CONFIG, Failure, HELD, LOST, NO_QUORUM, SYSTEM, USAGE};
-use crate::output::format::{millis, strip_errno, time};
+use crate::config::is_login_refused;
+use crate::exit::{Failure, HELD, LOST, NO_QUORUM, SYSTEM, USAGE};
+use crate::output::format::{strip_errno, time, with_flag_names};
+
+const CHECK_NODES: &str = "run `redquorum doctor` to check each node";
 
 impl From<BuildError> for Failure {
     fn from(error: BuildError) -> Self {
-        let what = error.to_string();
+        let what = with_flag_names(&strip_errno(&format!("{error:#}")));
         match error {
-            BuildError::NotConnected { connected, nodes, needed, within, trouble } => Self::new(
-                NO_QUORUM,
-                "no_quorum",
-                format!("connected to {connected} of {nodes} nodes within {within:?}, {needed} are needed: {trouble}"),
-            )
-            .next("look after the nodes that are named; `redquorum doctor` checks each of them"),
-            BuildError::TlsNotCompiled { .. } => Self::new(CONFIG, "config", what)
-                .next("install the tool with TLS, in a checkout: cargo install --path cli --features tls"),
-            BuildError::DuplicateNode { .. } | BuildError::MalformedUrl { .. } | BuildError::NoNodes => {
-                Self::new(CONFIG, "config", what).next("mend the list of nodes; `redquorum help nodes` says where it comes from")
+            BuildError::NotConnected { .. } => {
+                Self::new(NO_QUORUM, "no_quorum", what).next(match is_login_refused(&error) {
+                    true => "the nodes reject the login: check the user and the password",
+                    false => CHECK_NODES,
+                })
             }
-            BuildError::OtherLists { given, in_use } => Self::new(
-                CONFIG,
-                "config",
-                format!("all other clients use the nodes {in_use}, and this one {given}: two of them could hold the same lock"),
-            )
-            .next("give this command the nodes that they use; if that is wrong, add --allow-other-lists"),
+            BuildError::OtherLists { given, in_use } => Self::config(format!(
+                "other clients use the nodes {in_use}, but this one {given}: both could hold the same lock"
+            ))
+            .next("use their nodes; if they take other locks, add --allow-other-lists"),
             BuildError::Invalid(_) | BuildError::TooManyNodes { .. } => Self::usage(what),
-            _ => Self::system(what),
+            BuildError::NoRuntime | BuildError::NoThread(_) => Self::system(what),
+            _ => Self::config(what).next("`redquorum help nodes` describes the settings"),
         }
     }
 }
@@ -48,8 +44,8 @@ pub fn not_acquired(error: AcquireError, began: Instant) -> Failure {
 impl From<AcquireError> for Failure {
     fn from(error: AcquireError) -> Self {
         let (code, kind, next) = classify(&error);
-        let what = strip_errno(&summarize(&error));
-        let nodes = error.report().map(|report| Box::new((report.to_string(), answers(report))));
+        let what = with_flag_names(&strip_errno(&summarize(&error)));
+        let nodes = error.report().cloned().map(Box::new);
         Self { nodes, ..Self::new(code, kind, what).next(next) }
     }
 }
@@ -64,7 +60,10 @@ fn summarize(error: &AcquireError) -> String {
             format!("{error}; {}", node_errors(report, false).join("; "))
         }
         AcquireError::NodesTooYoung { report, .. } => {
-            let all = [vec![error.to_string()], node_errors(report, true)].concat();
+            // The library's advice names its own API.
+            let text = error.to_string();
+            let cause = text.rsplit_once(". Wait").map_or(&*text, |(cause, _)| cause);
+            let all = [vec![cause.to_owned()], node_errors(report, true)].concat();
             all.join("; ")
         }
         AcquireError::Held { report, .. } => {
@@ -89,31 +88,6 @@ fn node_errors(report: &Report, is_delay_told: bool) -> Vec<String> {
     node_errors.map(|(number, node)| format!("n{number} {} {}", node.address, node.outcome)).collect()
 }
 
-/// What each node answered, for machines.
-pub fn answers(report: &Report) -> Value {
-    let nodes = (1..).zip(report.nodes()).map(|(number, node)| {
-        let outcome = match &node.outcome {
-            Outcome::Granted => "granted",
-            Outcome::Held { .. } => "held",
-            Outcome::TooYoung { .. } => "too_young",
-            Outcome::NonVoting(_) => "not_voting",
-            Outcome::NotOurs => "not_ours",
-            Outcome::Refused(_) => "refused",
-            Outcome::NotSent(_) => "not_asked",
-            Outcome::Pending => "pending",
-            _ => "unknown",
-        };
-        json!({
-            "node": format!("n{number}"),
-            "address": &*node.address,
-            "outcome": outcome,
-            "message": node.outcome.to_string(),
-            "elapsed_ms": millis(node.elapsed),
-        })
-    });
-    nodes.collect()
-}
-
 /// What stood in the way at last, and what to do about it.
 fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
     match error {
@@ -121,27 +95,23 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
         AcquireError::Held { .. } => {
             (HELD, "held", "wait longer with --wait; `redquorum status` shows the holder and who waits")
         }
-        AcquireError::NoQuorum { .. } => (
-            NO_QUORUM,
-            "no_quorum",
-            "look after the nodes that are named; `redquorum doctor` checks each of them",
-        ),
+        AcquireError::NoQuorum { .. } => (NO_QUORUM, "no_quorum", CHECK_NODES),
         AcquireError::NodesTooYoung { report, .. } if !node_errors(report, true).is_empty() => (
             NO_QUORUM,
             "too_young",
-            "look after the nodes that are named, `redquorum doctor` checks each of them; then wait for the restart \
-             delay with --wait",
+            "run `redquorum doctor` for the nodes that failed, then wait for the restart delay with --wait",
         ),
         AcquireError::NodesTooYoung { .. } => (
             NO_QUORUM,
             "too_young",
-            "wait for the restart delay with --wait; for new nodes that hold no locks, use --no-restart-delay",
+            "wait for the restart delay with --wait; it is as long as the TTL, which `run` renews and can keep short. \
+             Use --no-restart-delay only on new nodes that hold no locks",
         ),
         AcquireError::TooSlow { .. } => {
             (NO_QUORUM, "too_late", "use a longer --ttl; `redquorum bench` measures these nodes")
         }
         AcquireError::TokensExhausted { .. } => {
-            (NO_QUORUM, "tokens_exhausted", "go without --fenced, or repair the counter, KEY:redquorum:fence")
+            (NO_QUORUM, "tokens_exhausted", "`redquorum doctor` checks the counter {KEY}:redquorum:fence")
         }
         AcquireError::Invalid(_) => (USAGE, "usage", "see `redquorum help run`"),
         _ => (SYSTEM, "system", "try again"),

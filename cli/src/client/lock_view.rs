@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use redquorum::{Inspection, NodeInspection, NodeState, NodeStatus, NodeVote};
+use redquorum::{Inspection, NodeInspection, NodeState, NodeStatus, NodeVote, Redlock};
 
 use super::nodes::lists;
+use crate::exit::Failure;
 use crate::output::format::{millis, time};
 
 /// Whether a lock is held.
@@ -66,6 +67,11 @@ pub struct LockView {
 }
 
 impl LockView {
+    pub async fn fetch(redlock: &Redlock, key: &str) -> Result<Self, Failure> {
+        let inspection = redlock.inspect(key).await.map_err(|error| Failure::usage(error.to_string()))?;
+        Ok(Self::new(inspection, &redlock.nodes()))
+    }
+
     pub fn new(inspection: Inspection, nodes: &[NodeStatus]) -> Self {
         let lists = lists(nodes.iter().enumerate(), |(_, node)| node.list);
         let numbers = |(_, list): (_, Vec<(usize, _)>)| list.into_iter().map(|(number, _)| number).collect();
@@ -154,10 +160,10 @@ impl LockView {
             (_, Some((holder, Expiry::Never))) => format!("held by {holder}, never expires, {waiting}"),
             (State::Free, _) => format!("free, {waiting}"),
             _ if answered < needed => {
-                format!("not known: {answered} of {nodes} nodes answered, {needed} are needed")
+                format!("not known: {answered} of {nodes} nodes answered, need {needed}")
             }
             _ if young > 0 => format!(
-                "not known: {answered} of {nodes} nodes answered, but {young} may have forgotten a lock and do not vote yet"
+                "not known: {answered} of {nodes} nodes answered, but {young} cannot vote during the restart delay"
             ),
             _ => {
                 format!("not known: {answered} of {nodes} nodes answered, and no majority agrees on a holder")

@@ -19,8 +19,7 @@ pub async fn refuse_nested(redlock: &Redlock, key: &str) -> Result<(), Failure> 
     if around.is_empty() {
         return Ok(());
     }
-    let found = redlock.inspect(key).await.map_err(|error| Failure::usage(error.to_string()))?;
-    let found = LockView::new(found, &redlock.nodes());
+    let found = LockView::fetch(redlock, key).await?;
     if !found.value().is_some_and(|holder| around.iter().any(|value| value == holder)) {
         return Ok(());
     }

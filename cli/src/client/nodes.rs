@@ -3,18 +3,20 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use redquorum::{BuildError, Health, NodeList, NodeStatus, NodeVote, Outcome, Redlock, Scripts};
-use serde_json::{Value, json};
+use redquorum::{BuildError, Health, NodeAddress, NodeList, NodeStatus, NodeVote, Outcome, Redlock, Scripts};
 
 use crate::config::Config;
 use crate::output::format::{millis, strip_errno, time};
+use crate::output::json;
 use crate::output::style::Tone;
-
-/// The library's default.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a client that has been used may take to end.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Lets a healthy node catch up with the quorum on a busy machine.
+const MIN_GRACE: Duration = Duration::from_millis(150);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The name of clients that only look at the nodes.
 pub const OBSERVER_NAME: &str = "redquorum-look";
@@ -55,12 +57,13 @@ impl NodeProbe {
     }
 
     /// A node for machines.
-    pub fn value(&self, number: usize) -> Value {
+    pub fn value(&self, number: usize) -> json::Node {
         let Self { status: node, refused } = self;
         let (health, trouble) = match &node.health {
-            Health::Down(trouble) => ("down".to_owned(), Some(trouble)),
-            Health::Suspect => ("silent".to_owned(), None),
-            other => (other.to_string(), None),
+            Health::Down(trouble) => ("down", Some(trouble)),
+            Health::Suspect => ("silent", None),
+            Health::Up => ("up", None),
+            _ => ("connecting", None),
         };
         let (vote, remaining) = match &node.vote {
             _ if !matches!(node.health, Health::Up) => ("none", None),
@@ -72,35 +75,37 @@ impl NodeProbe {
             NodeVote::SeveralServers => ("several_servers", None),
             _ => ("none", None),
         };
-        json!({
-            "node": format!("n{number}"),
-            "address": &*node.address,
-            "state": health,
-            "vote": vote,
-            "list": list_name(node.list),
-            "votes_in_ms": remaining,
-            "trouble": trouble.or(refused.as_ref()),
-            "version": node.version.as_deref(),
-            "role": node.role.map(|role| role.to_string()),
-            "run_id": node.run_id.as_deref(),
-            "uptime_ms": node.uptime.map(|uptime| uptime.as_secs() * 1_000),
-            "persistence": node.persistence.as_ref().map(|persistence| persistence.to_string()),
-            "eviction_policy": node.eviction_policy.as_deref(),
-            "scripts": node.scripts.map(|scripts| match scripts {
+        json::Node {
+            node: format!("n{number}"),
+            address: node.address.to_string(),
+            state: health,
+            vote,
+            list: list_name(node.list),
+            votes_in_ms: remaining,
+            trouble: trouble.or(refused.as_ref()).cloned(),
+            version: node.version.as_deref().map(str::to_owned),
+            role: node.role.map(|role| role.to_string()),
+            run_id: node.run_id.as_deref().map(str::to_owned),
+            uptime_ms: node.uptime.map(|uptime| uptime.as_secs() * 1_000),
+            persistence: node.persistence.as_ref().map(|persistence| persistence.to_string()),
+            eviction_policy: node.eviction_policy.as_deref().map(str::to_owned),
+            scripts: node.scripts.map(|scripts| match scripts {
                 Scripts::Allowed => "allowed",
                 Scripts::Replaced => "replaced",
                 _ => "missing",
             }),
-            "round_trip_ms": node.round_trip.map(millis),
-        })
+            round_trip_ms: node.round_trip.map(millis),
+        }
     }
 }
 
 /// Every node of a client, each asked for a lock by a client of its own: with the others, one might not be waited for.
 pub async fn probe_nodes(config: &Config, redlock: &Redlock) -> Vec<NodeProbe> {
-    let refusals = join_all(config.every().iter().map(|url| refusal(config, url))).await;
-    let nodes = current(redlock).into_iter().zip(refusals);
-    nodes.map(|(status, refused)| NodeProbe { status, refused }).collect()
+    let probes = current(redlock).into_iter().zip(config.all_nodes()).map(async |(status, node)| {
+        let refused = if status.health == Health::Up { refusal(config, node).await } else { None };
+        NodeProbe { status, refused }
+    });
+    join_all(probes).await
 }
 
 /// How the nodes are now. What one told before it went away says nothing of what is there when it comes back.
@@ -113,9 +118,9 @@ pub fn current(redlock: &Redlock) -> Vec<NodeStatus> {
 }
 
 /// Why a node takes no lock; nothing if it does, or if that is known already: it is away, or does not vote.
-async fn refusal(config: &Config, url: &str) -> Option<String> {
+async fn refusal(config: &Config, node: &NodeAddress) -> Option<String> {
     // Clients that are here have more nodes than this one.
-    let one = config.settings().client_name(OBSERVER_NAME).node(config.node(url)).allow_other_lists();
+    let one = config.settings().client_name(OBSERVER_NAME).node(config.node(node)).allow_other_lists();
     let redlock = one.build().await.ok()?;
     let mut refusal = None;
     // A busy machine may miss an answer, but not all of them.
@@ -141,16 +146,31 @@ async fn refusal(config: &Config, url: &str) -> Option<String> {
     refusal
 }
 
-/// A client of which every node has been tried once, whether it answered or not.
+/// A client that takes no locks. Returns when every node has been tried, or shortly after a quorum can vote.
 pub async fn connect_observer(config: &Config) -> Result<Redlock, BuildError> {
-    let redlock = config.builder().client_name(OBSERVER_NAME).lazy().build().await?;
-    let limit = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT) + Duration::from_millis(100);
     let began = Instant::now();
-    let connecting = |node: &NodeStatus| node.health == Health::Connecting;
-    while began.elapsed() < limit && redlock.nodes().iter().any(connecting) {
-        tokio::time::sleep(Duration::from_millis(2)).await;
+    let redlock = config.builder().client_name(OBSERVER_NAME).lazy().build().await?;
+    while is_connecting(&redlock) && !redlock.has_quorum() {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
+    let _ = tokio::time::timeout(straggler_grace(began), try_all_nodes(&redlock)).await;
     Ok(redlock)
+}
+
+/// Waits until the first attempt to connect to each node has ended. The library bounds each attempt.
+pub async fn try_all_nodes(redlock: &Redlock) {
+    while is_connecting(redlock) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn is_connecting(redlock: &Redlock) -> bool {
+    redlock.nodes().iter().any(|node| node.health == Health::Connecting)
+}
+
+/// How long to wait for the other nodes once a quorum has completed a step: as long again as the quorum took.
+pub fn straggler_grace(began: Instant) -> Duration {
+    began.elapsed().max(MIN_GRACE)
 }
 
 /// Whether a node's grants count now, as far as a client knows that has not asked for any.

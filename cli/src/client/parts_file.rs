@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use redquorum::{LockGuard, LockParts, ResumeError};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use super::errors::answers;
+use crate::config::input::{read_text, unusable};
 use crate::exit::{self, Failure};
 use crate::output::Output;
 use crate::output::file::AtomicFile;
 use crate::output::format::{millis, sanitize, shell_quote, timestamp};
+use crate::output::json::{self, Event};
 
 /// How long the tool waits at its end for what is still to be released; the TTL frees the rest.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,28 +50,30 @@ pub async fn save_parts(
     }
 }
 
-/// Tells how it went. If standard output is closed, nothing changes: the file says the same.
+/// Prints the result of a step. A closed standard output is no failure: the file has the same information.
 pub fn print_result(
     output: &Output,
-    event: &str,
+    event: &'static str,
     key: &str,
     valid: Duration,
-    more: Value,
-    line: Option<String>,
+    fencing_token: Option<u64>,
 ) {
-    let told = if output.json {
-        let mut value =
-            json!({ "event": event, "time": timestamp(), "key": key, "validity_ms": millis(valid) });
-        if let (Some(fields), Value::Object(more)) = (value.as_object_mut(), more) {
-            fields.extend(more);
-        }
-        output.value(&value)
-    } else {
-        line.map_or(Ok(()), |line| output.line(line))
+    let printed = match output.json {
+        true => output.value(&json::Step {
+            event,
+            time: timestamp(),
+            key: key.to_owned(),
+            validity_ms: millis(valid),
+            fencing_token,
+        }),
+        false => fencing_token.map_or(Ok(()), |token| output.line(token.to_string())),
     };
-    if let Err(failure) = told {
-        let text = format!("standard output was not written: {}", failure.what);
-        output.remark("not_told", &text, json!({ "key": key }));
+    if let Err(failure) = printed {
+        output.remark(
+            &Event::NotTold,
+            Some(key),
+            &format!("cannot write to standard output: {}", failure.what),
+        );
     }
 }
 
@@ -89,10 +91,10 @@ pub fn resume_error(key: &str, error: ResumeError) -> Failure {
     let what = error.to_string();
     match error {
         ResumeError::Unconfirmed { report, .. } => {
-            let nodes = Some(Box::new((report.to_string(), answers(&report))));
+            let nodes = Some(Box::new(report));
             Failure { nodes, ..unconfirmed_error(key) }
         }
-        ResumeError::Lost { .. } => lost_error(key, "a majority of the nodes no longer carries it"),
+        ResumeError::Lost { .. } => lost_error(key, "a majority of the nodes no longer has its key"),
         ResumeError::Expired { .. } => lost_error(key, "its TTL is over"),
         ResumeError::NotPortable { .. } => Failure::usage(what).next(
             "extend and release it on the machine that acquired it; a node did not answer in time there",
@@ -104,18 +106,13 @@ pub fn resume_error(key: &str, error: ResumeError) -> Failure {
     }
 }
 
-fn unusable(path: &Path, why: &str) -> Failure {
-    Failure::new(exit::CONFIG, "config", format!("{} cannot be used: {why}", path.display()))
-}
-
 pub fn read_parts(path: &Path) -> Result<PartsFile, Failure> {
-    let text = fs::read_to_string(path).map_err(|error| {
-        unusable(path, &error.to_string())
-            .next("`redquorum acquire` writes such a file, `release` removes it")
+    let text = read_text(path).map_err(|error| {
+        unusable(path, error).next("`redquorum acquire` writes such a file, `release` removes it")
     })?;
-    // The parser's words quote no values but numbers and types.
+    // The parser's message may quote the file, and this may be the wrong file.
     serde_json::from_str(&text).map_err(|error| {
-        unusable(path, &format!("it holds no lock ({error})"))
+        unusable(path, format!("it holds no lock (line {}, column {})", error.line(), error.column()))
             .next("use a whole copy of the file; without one, the lock ends by itself at the end of its TTL")
     })
 }

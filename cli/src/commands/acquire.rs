@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
-
 use crate::client::errors::not_acquired;
 use crate::client::nested::refuse_nested;
 use crate::client::parts_file::{CLOSE_TIMEOUT, check_overwrite, print_result, save_parts};
@@ -40,8 +38,12 @@ pub struct Args {
     pub ttl: Option<Duration>,
 
     /// How long to wait for the lock: a time, 0 for one attempt, or `forever` [default: 30s]
-    #[arg(short, long, value_name = "TIME", value_parser = parse_wait)]
+    #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = parse_wait, default_value_if("nonblock", "true", "0"))]
     pub wait: Option<Wait>,
+
+    /// Fails at once if the lock is held: the same as --wait 0
+    #[arg(long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
+    nonblock: bool,
 
     /// Asks for a fencing token, and prints it
     #[arg(short, long)]
@@ -81,7 +83,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     };
     redlock.close(CLOSE_TIMEOUT).await;
     let (valid, token) = taken?;
-    let more = json!({ "fencing_token": token });
-    print_result(output, "acquired", &args.key, valid, more, token.map(|token| token.to_string()));
+
+    print_result(output, "acquired", &args.key, valid, token);
     Ok(exit::OK)
 }

@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde_json::json;
-
 use crate::client::parts_file::{CLOSE_TIMEOUT, print_result, read_parts, resume_error, save_parts};
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
@@ -13,7 +11,7 @@ use crate::exit::{self, Failure};
 use crate::output::Output;
 use crate::output::file::{AtomicFile, OWNER};
 
-/// Gives a lock of `acquire` another TTL.
+/// Extends a lock taken with `acquire`.
 ///
 /// The TTL counts from now.
 #[derive(clap::Args, Clone, Debug)]
@@ -41,6 +39,6 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         Err(error) => Err(resume_error(&saved.key, error)),
     };
     redlock.close(CLOSE_TIMEOUT).await;
-    print_result(output, "extended", &saved.key, extended?, json!({}), None);
+    print_result(output, "extended", &saved.key, extended?, None);
     Ok(exit::OK)
 }

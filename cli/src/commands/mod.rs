@@ -14,16 +14,16 @@ pub mod run;
 mod status;
 mod watch;
 
-use std::ffi::OsStr;
 use std::path::PathBuf;
 
-use clap::builder::{Resettable, TypedValueParser};
+use clap::builder::TypedValueParser;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::exit::{self, Failure};
-use crate::output::Output;
+use crate::output::log::{IGNORED_OPTIONS, SAFETY};
+use crate::output::{Output, json};
 use crate::runtime::{multi_threaded, single_threaded};
 
 /// A lock over several independent Redis-compatible servers, on the command line.
@@ -37,17 +37,6 @@ pub struct Cli {
     pub global: GlobalArgs,
     #[command(subcommand)]
     pub command: Command,
-}
-
-impl Cli {
-    /// What the parser goes by. An empty variable is not set: scripts and units hand on variables that may have no value.
-    pub fn parser() -> clap::Command {
-        let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
-        Self::command().mut_args(|arg| match arg.get_env().is_some_and(is_empty) {
-            true => arg.env(Resettable::Reset),
-            false => arg,
-        })
-    }
 }
 
 const EXAMPLES: &str = "\
@@ -65,9 +54,9 @@ Examples:
   redquorum run report -- ./report.sh    wait for the lock, then run the script
   redquorum run --wait 0 job -- ./job    do not wait
   redquorum status report                who has the lock, and who waits
-  redquorum nodes --json | jq .voting    how the nodes are, for scripts
+  redquorum nodes --json | jq .voting    count the voting nodes
   redquorum doctor || exit               is anything wrong with them?
-  redquorum bench --html bench.html      measure them, and draw it
+  redquorum bench --html bench.html      measure them, with plots
   redquorum watch report                 see it live
 
 Exit codes:
@@ -98,6 +87,8 @@ pub enum Command {
     },
     /// Shows each setting and its source
     Config,
+    /// Prints the JSON Schema of the output of --json
+    Schema,
     /// Prints the completions for a shell
     #[command(
         after_help = "Example:\n  redquorum completions bash > ~/.local/share/bash-completion/completions/redquorum"
@@ -121,6 +112,19 @@ pub enum Command {
 }
 
 impl Command {
+    /// The library's warnings that are shown without `--verbose`, by their marking fields.
+    pub fn shown_warnings(&self) -> &'static [&'static str] {
+        match self {
+            Self::Run(run) if run.quiet => &[],
+            Self::Nodes(nodes) if nodes.check => &[],
+            // These open many clients of their own, or own the screen.
+            Self::Nodes(_) | Self::Doctor(_) | Self::Bench(_) | Self::Watch(_) | Self::Demo { .. } => {
+                &[IGNORED_OPTIONS]
+            }
+            _ => &[SAFETY, IGNORED_OPTIONS],
+        }
+    }
+
     /// The lock that the command is about, if it is one.
     pub fn key(&self) -> Option<&str> {
         match self {
@@ -150,9 +154,10 @@ pub fn dispatch(cli: &Cli, output: &Output) -> Result<u8, Failure> {
         Command::Bench(args) => multi_threaded(bench::run(global, args, output)),
         Command::Watch(args) => single_threaded(watch::run(global, args, output)),
         Command::Demo { real } => {
-            let urls = if *real { Config::find(global)?.urls } else { Vec::new() };
-            multi_threaded(async { Ok(demo::play(&urls).await) })
+            let nodes = if *real { Config::find(global)?.nodes } else { Vec::new() };
+            multi_threaded(async { Ok(demo::play(&nodes).await) })
         }
+        Command::Schema => output.value(&json::schema()).map(|()| exit::OK),
         Command::Config => config::run(global, output).map(|()| exit::OK),
         Command::Completions { shell } => {
             output.raw(&completions::script(Cli::command(), *shell)).map(|()| exit::OK)

@@ -4,36 +4,36 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use redquorum::{Health, NodeList, NodeVote};
-use serde_json::json;
 
 use crate::client::nodes::{
-    NodeProbe, SAMPLES, connect_observer, list_name, lists, probe_nodes, state, vote,
+    NodeProbe, SAMPLES, connect_observer, list_name, lists, probe_nodes, state, try_all_nodes, vote,
 };
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::exit::{self, Failure};
 use crate::output::Output;
 use crate::output::file::{ANYONE, AtomicFile};
-use crate::output::format::{count, strip_errno, time, wrap};
+use crate::output::format::{strip_errno, time, wrap};
+use crate::output::json::{self, Event};
 use crate::output::metrics::Metrics;
 use crate::output::style::{Tone, width};
 use crate::output::table::{Table, cell, plain};
 
-/// Shows how each node is: state, version, vote, round trip
+/// Shows each node's state, version, vote and round-trip time
 #[derive(clap::Args, Clone, Debug)]
 #[command(long_about = NODES_LONG)]
 pub struct Args {
-    /// For probes: says nothing if a quorum votes
+    /// For health checks: prints nothing, and exits with 0 as soon as a quorum can vote
     #[arg(long)]
     pub check: bool,
 
-    /// Also writes the nodes to this file, in the text form of Prometheus
+    /// Also writes the nodes to this file, in the Prometheus text format
     #[arg(long, value_name = "FILE")]
     pub metrics: Option<PathBuf>,
 }
 
 const NODES_LONG: &str = "\
-Shows how each node is: state, version, vote, round trip
+Shows each node's state, version, vote and round-trip time
 
 The nodes are looked for in this order; the first place that names any is used:
   1. --nodes, repeated or with commas
@@ -42,7 +42,7 @@ The nodes are looked for in this order; the first place that names any is used:
      $XDG_CONFIG_HOME/redquorum/config.toml (~/.config if that is not set)
      and /etc/redquorum.toml
 
-Such a file may say, each flag being stronger:
+An example file:
   nodes = [\"redis://a\", \"redis://:password@b\", \"redis://c\"]
   prefix = \"app:\"
   ttl = \"10s\"
@@ -54,26 +54,33 @@ Such a file may say, each flag being stronger:
   retry-delay = [\"20ms\", \"250ms\"]   # pauses of waiters that have no queue
   tls-roots = \"/etc/ssl/our-roots.pem\"
 
-All clients of a lock must be given the same nodes, prefix and restart delay.";
+Each key also has an environment variable, such as REDQUORUM_TTL. A flag overrides the variable, which overrides the file.
+
+All clients of a lock need the same nodes and prefix, and a restart delay that covers the longest TTL that any of them uses.";
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
+    // The other nodes matter only if they are shown, or if a node of the first quorum refuses locks.
+    let is_silent = args.check && args.metrics.is_none() && !output.json;
+    if is_silent && require_quorum(&probe_nodes(&config, &redlock).await).is_ok() {
+        return Ok(exit::OK);
+    }
+    try_all_nodes(&redlock).await;
     for _ in 0..SAMPLES {
         let _ = redlock.inspect("redquorum-nodes").await;
     }
     let nodes = probe_nodes(&config, &redlock).await;
     redlock.close(Duration::ZERO).await;
     let needed = nodes.len() / 2 + 1;
-    let voting = |nodes: &[&NodeProbe]| nodes.iter().filter(|node| node.votes()).count();
-    let lists = lists(nodes.iter(), |node| node.status.list);
+
     if let Some(path) = &args.metrics {
         AtomicFile::new(path, ANYONE)?.finish(metrics(&nodes).as_bytes())?;
     }
     if output.json {
-        let voting = voting(&nodes.iter().collect::<Vec<_>>());
+        let voting = nodes.iter().filter(|node| node.votes()).count();
         let nodes: Vec<_> = (1..).zip(&nodes).map(|(number, node)| node.value(number)).collect();
-        output.value(&json!({ "needed": needed, "voting": voting, "nodes": nodes }))?;
+        output.value(&json::Nodes { needed, voting, nodes })?;
     } else if !args.check {
         show(output, &nodes)?;
     }
@@ -84,23 +91,28 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
                 index + 1
             );
             output.remark(
-                "same_server",
+                &Event::SameServer { node: format!("n{}", index + 1), earlier: format!("n{earlier}") },
+                None,
                 &text,
-                json!({ "node": format!("n{}", index + 1), "earlier": format!("n{earlier}") }),
             );
         }
     }
-    let lacking = lists.iter().find(|(_, list)| 2 * voting(list) <= list.len());
-    if let Some((called, list)) = lacking {
-        let (voting, needed) = (count(voting(list), "node"), list.len() / 2 + 1);
-        let what = format!("{voting} of {}{called} may vote, {needed} are needed", list.len());
-        return Err(Failure::new(exit::NO_QUORUM, "no_quorum", what)
-            .next("`redquorum doctor` says what is wrong with each, and how to mend it"));
-    }
-    Ok(exit::OK)
+    require_quorum(&nodes).map(|()| exit::OK)
 }
 
-/// The nodes in the text form of Prometheus.
+fn require_quorum(nodes: &[NodeProbe]) -> Result<(), Failure> {
+    for (label, list) in lists(nodes.iter(), |node| node.status.list) {
+        let (voting, needed) = (list.iter().filter(|node| node.votes()).count(), list.len() / 2 + 1);
+        if voting < needed {
+            let what = format!("{voting} of {}{label} nodes can vote, need {needed}", list.len());
+            return Err(Failure::new(exit::NO_QUORUM, "no_quorum", what)
+                .next("`redquorum doctor` shows what is wrong and how to fix it"));
+        }
+    }
+    Ok(())
+}
+
+/// The nodes in the Prometheus text format.
 fn metrics(nodes: &[NodeProbe]) -> String {
     let mut text = Metrics::default();
     let needed: Vec<_> = lists(nodes.iter(), |node| node.status.list)

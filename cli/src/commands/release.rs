@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use redquorum::ReleaseError;
-use serde_json::json;
 
+use crate::client::nodes::straggler_grace;
 use crate::client::parts_file::{
     CLOSE_TIMEOUT, lost_error, print_result, read_parts, resume_error, unconfirmed_error,
 };
@@ -16,7 +16,7 @@ use crate::config::duration::Wait;
 use crate::exit::{self, Failure};
 use crate::output::Output;
 
-/// Releases a lock of `acquire`, and removes its file.
+/// Releases a lock taken with `acquire`, and removes its file.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "\
 Exit codes: 0 released   69 no quorum confirmed it: try again   76 the lock was lost before: the work was not under it to its end")]
@@ -30,6 +30,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let saved = read_parts(&args.parts)?;
     let ttl = Duration::from_millis(saved.ttl_ms);
     let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
+    let began = Instant::now();
     let released = match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().await {
         Ok(guard) => match guard.release().await {
             Ok(()) => Ok(true),
@@ -41,7 +42,9 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         },
         Err(error) => Err(resume_error(&saved.key, error)),
     };
-    let is_settled = redlock.close(CLOSE_TIMEOUT).await;
+    // Once a quorum has confirmed, a key left on the other nodes blocks nobody.
+    let limit = if matches!(released, Ok(true)) { straggler_grace(began) } else { CLOSE_TIMEOUT };
+    let is_settled = redlock.close(limit).await;
     let released = released.and_then(|is_confirmed| match is_confirmed || is_settled {
         true => Ok(()),
         false => Err(unconfirmed_error(&saved.key)),
@@ -51,6 +54,6 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         fs::remove_file(&args.parts)?;
     }
     released?;
-    print_result(output, "released", &saved.key, Duration::ZERO, json!({}), None);
+    print_result(output, "released", &saved.key, Duration::ZERO, None);
     Ok(exit::OK)
 }

@@ -5,16 +5,16 @@
 use std::time::Duration;
 
 use redquorum::NodeInspection;
-use serde_json::{Value, json};
 
 use crate::client::lock_view::{Expiry, LockView, State};
-use crate::client::nodes::connect_observer;
+use crate::client::nodes::{connect_observer, try_all_nodes};
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::endpoint::pasteable;
 use crate::exit::{self, Failure};
 use crate::output::Output;
 use crate::output::format::{millis, sanitize, strip_errno, time};
+use crate::output::json::{self, Event};
 use crate::output::style::Tone;
 use crate::output::table::{Table, cell, plain};
 
@@ -34,10 +34,13 @@ pub struct Args {
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
-    let found = redlock.inspect(&args.key).await;
-    let nodes = redlock.nodes();
+    let mut found = LockView::fetch(&redlock, &args.key).await?;
+    if found.state() == State::Unknown {
+        // A slower node may decide it.
+        try_all_nodes(&redlock).await;
+        found = LockView::fetch(&redlock, &args.key).await?;
+    }
     redlock.close(Duration::ZERO).await;
-    let found = LockView::new(found.map_err(|error| Failure::usage(error.to_string()))?, &nodes);
     match output.json {
         true => output.value(&value(&args.key, &found))?,
         false => show(output, &config, &args.key, &found)?,
@@ -47,7 +50,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             .next("`redquorum doctor` checks each node")),
         // People have read the reason.
         State::Unknown => {
-            output.remark("unknown", "`redquorum doctor` checks each node", Value::Null);
+            output.remark(&Event::Warning, None, "`redquorum doctor` checks each node");
             Ok(exit::NO_QUORUM)
         }
         State::Held if args.free => Ok(exit::HELD),
@@ -74,7 +77,7 @@ fn show(output: &Output, config: &Config, key: &str, found: &LockView) -> Result
                 match (state.remaining, &state.holder) {
                     (Some(left), _) => plain(time(left)),
                     (None, Some(holder)) => {
-                        let endpoint = config.every().get(index).and_then(|url| config.endpoint(url));
+                        let endpoint = config.all_nodes().nth(index).and_then(|node| config.endpoint(node));
                         endless.extend(endpoint.filter(|_| holder != NO_LOCK));
                         cell(Tone::Warning, Expiry::Never.describe())
                     }
@@ -97,35 +100,35 @@ fn show(output: &Output, config: &Config, key: &str, found: &LockView) -> Result
 }
 
 /// A lock for machines.
-pub fn value(key: &str, found: &LockView) -> Value {
+pub fn value(key: &str, found: &LockView) -> json::Status {
     let node = |(number, node): (usize, &NodeInspection)| {
         let state = node.state.as_ref().ok();
         let holder = state.and_then(|state| state.value.as_ref());
-        json!({
-            "node": format!("n{number}"),
-            "address": &*node.address,
-            "holder": holder,
-            "remaining_ms": state.and_then(|state| state.remaining).map(millis),
-            "never_expires": holder.is_some() && state.is_some_and(|state| state.remaining.is_none()),
-            "waiting": state.map(|state| state.waiting),
-            "trouble": node.state.as_ref().err(),
-        })
+        json::StatusNode {
+            node: format!("n{number}"),
+            address: node.address.to_string(),
+            holder: holder.cloned(),
+            remaining_ms: state.and_then(|state| state.remaining).map(millis),
+            never_expires: holder.is_some() && state.is_some_and(|state| state.remaining.is_none()),
+            waiting: state.map(|state| state.waiting),
+            trouble: node.state.as_ref().err().cloned(),
+        }
     };
     let held = match found.state() {
         State::Held => Some(true),
         State::Free => Some(false),
         State::Unknown => None,
     };
-    json!({
-        "key": key,
-        "state": found.state().name(),
-        "held": held,
-        "holder": found.value(),
-        "remaining_ms": found.remaining().and_then(Expiry::millis),
-        "never_expires": found.remaining() == Some(Expiry::Never),
-        "waiting": found.waiting(),
-        "answered": found.answered(),
-        "needed": found.needed(),
-        "nodes": (1..).zip(found.nodes()).map(node).collect::<Vec<_>>(),
-    })
+    json::Status {
+        key: key.to_owned(),
+        state: found.state().name(),
+        held,
+        holder: found.value().map(str::to_owned),
+        remaining_ms: found.remaining().and_then(Expiry::millis),
+        never_expires: found.remaining() == Some(Expiry::Never),
+        waiting: found.waiting(),
+        answered: found.answered(),
+        needed: found.needed(),
+        nodes: (1..).zip(found.nodes()).map(node).collect(),
+    }
 }

@@ -8,66 +8,57 @@ use clap::ArgAction;
 use super::duration::parse_duration;
 use crate::output::style::Colours;
 
-/// The nodes, and how to talk to them and to people.
 #[derive(clap::Args, Clone, Debug)]
 pub struct GlobalArgs {
-    /// The nodes: URLs such as redis://[user:password@]host[:port][/db], with commas between them, or one in each --nodes.
-    /// Every user of this machine sees a password in a flag: use REDQUORUM_NODES or a file for it
-    #[arg(
-        short, long, global = true, env = "REDQUORUM_NODES", hide_env_values = true, value_name = "URL,…",
-        action = ArgAction::Append, help_heading = "Nodes"
-    )]
+    /// The nodes, separated by commas: host:port or redis://[user:password@]host[:port][/db]. Other users of this machine
+    /// can see a password in a flag [env: REDQUORUM_NODES]
+    #[arg(long, global = true, short, value_name = "URL,…", help_heading = "Nodes")]
     pub nodes: Vec<String>,
 
-    /// The nodes that are to replace them, while the nodes are being changed: then a lock needs a majority of each list. See
-    /// docs/operations.md for the order in which all clients get them
-    #[arg(
-        long, global = true, env = "REDQUORUM_NEXT_NODES", hide_env_values = true, value_name = "URL,…",
-        action = ArgAction::Append, help_heading = "Nodes"
-    )]
+    /// The new list during a change of nodes; a lock then needs a majority of each list [env: REDQUORUM_NEXT_NODES]
+    #[arg(long, global = true, value_name = "URL,…", help_heading = "Nodes")]
     pub next_nodes: Vec<String>,
 
-    /// Takes locks even if all other clients use other nodes. Without it, such a command ends with an error
+    /// Takes locks even if all other clients use a different list of nodes
     #[arg(long, global = true, help_heading = "Nodes")]
     pub allow_other_lists: bool,
 
-    /// A configuration file, instead of the user's or the system's
-    #[arg(long, global = true, env = "REDQUORUM_CONFIG", value_name = "FILE", help_heading = "Nodes")]
+    /// The configuration file; see `redquorum help nodes` [env: REDQUORUM_CONFIG]
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub config: Option<PathBuf>,
 
-    /// What stands before every key on the servers
-    #[arg(long, global = true, env = "REDQUORUM_PREFIX", value_name = "TEXT", help_heading = "Nodes")]
+    /// A prefix for every key on the servers [env: REDQUORUM_PREFIX]
+    #[arg(long, global = true, value_name = "TEXT", help_heading = "Nodes")]
     pub prefix: Option<String>,
 
-    /// How long a node that lost its memory does not vote. Use the longest TTL of all clients, and the same for all of them
-    /// [default: the TTL]
-    #[arg(long, alias = "restart-guard", global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
+    /// How long a node does not vote after it lost data. Must cover the longest TTL that any client uses for the same lock
+    /// names [default: the TTL]
+    #[arg(long, global = true, alias = "restart-guard", value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
     pub restart_delay: Option<Duration>,
 
-    /// Lets nodes vote at once. Only for new nodes that hold no locks: a node that restarts empty may give a held lock to a
-    /// second client
+    /// Lets nodes vote at once. Unsafe outside tests: a node that restarts empty may grant a held lock again
     #[arg(
         long,
-        alias = "no-restart-guard",
         global = true,
+        alias = "no-restart-guard",
         conflicts_with = "restart_delay",
         help_heading = "Nodes"
     )]
     pub no_restart_delay: bool,
 
-    /// How long an attempt to connect may take [default: 1s]
+    /// How long an attempt to connect may take [default: adapts to the network]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
     pub connect_timeout: Option<Duration>,
 
-    /// How long one round waits for replies [default: a fiftieth of the TTL, 10ms to 500ms]
+    /// How long a request waits for replies [default: adapts to the network]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
     pub reply_timeout: Option<Duration>,
 
-    /// Root certificates for rediss:// addresses, as a PEM file [default: the system's]
-    #[arg(long, global = true, env = "REDQUORUM_TLS_ROOTS", value_name = "FILE", help_heading = "Nodes")]
+    /// Root certificates for rediss:// addresses, as a PEM file [default: the system's] [env: REDQUORUM_TLS_ROOTS]
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub tls_roots: Option<PathBuf>,
 
-    /// For machines: JSON on standard output, remarks and errors as lines of JSON on standard error
+    /// Writes JSON to standard output, and events and errors as JSON lines to standard error
     #[arg(long, global = true, help_heading = "Output")]
     pub json: bool,
 
@@ -75,7 +66,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_enum, default_value_t, value_name = "WHEN", help_heading = "Output")]
     pub color: Colours,
 
-    /// Says what the library does, on standard error; twice for more. RUST_LOG sets it more finely
-    #[arg(short, long, global = true, action = ArgAction::Count, help_heading = "Output")]
+    /// Logs to standard error; repeat for more. RUST_LOG gives finer control
+    #[arg(long, global = true, short, action = ArgAction::Count, help_heading = "Output")]
     pub verbose: u8,
 }

@@ -4,7 +4,8 @@
 
 use std::path::PathBuf;
 
-use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError};
+use redis::{ConnectionAddr, ConnectionInfo, RedisError};
+use redquorum::IntoNode;
 
 use super::tls::Roots;
 use crate::output::format::{needs_escape, sanitize, shell_quote};
@@ -21,8 +22,8 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    pub fn of(url: &str) -> Option<Self> {
-        let info = url.into_connection_info().ok()?;
+    pub fn of(node: impl IntoNode) -> Option<Self> {
+        let info = node.into_node().ok()?.connection_info()?;
         let (name, host) = match info.addr() {
             ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
                 (named(host, *port), Some(host.clone()))
@@ -63,7 +64,7 @@ impl Endpoint {
     /// The beginning of a command line that speaks to this node as the client does.
     pub fn cli(&self) -> String {
         let settings = self.info.redis_settings();
-        self.cli_as(settings.username(), settings.password().is_some())
+        self.cli_as(settings.password().and(settings.username()), settings.password().is_some())
     }
 
     /// The same as another user; `None` is the default one.
@@ -88,7 +89,9 @@ impl Endpoint {
 
     /// Who the client is on this node.
     pub fn user(&self) -> &str {
-        self.info.redis_settings().username().unwrap_or("default")
+        // Without a password no user logs in, and the name in `redis://word@host` may be meant as the password.
+        let settings = self.info.redis_settings();
+        settings.password().and(settings.username()).unwrap_or("default")
     }
 
     /// The command line that deletes a key, whatever bytes it has.
@@ -156,6 +159,12 @@ pub fn pasteable(commands: &[String]) -> Vec<String> {
     }
 }
 
+/// Whether the text of an error says that the server rejected the credentials.
+pub fn is_auth_error(error: &str) -> bool {
+    ["WRONGPASS", "NOAUTH", "AUTH ", "uthentication", "invalid username"]
+        .iter()
+        .any(|sign| error.contains(sign))
+}
 #[cfg(test)]
 mod tests {
     use super::*;

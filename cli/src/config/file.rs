@@ -1,57 +1,43 @@
 //! Finding and parsing the configuration file. Errors never quote its values, which may hold passwords.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use serde::Deserialize;
+use toml::{Spanned, Value};
 
-use super::args::GlobalArgs;
-use super::duration::parse_duration;
-use crate::exit::{CONFIG, Failure};
+use super::input::{read_text, unusable};
+use crate::exit::Failure;
+use crate::output::format::shell_quote;
 
-/// What a configuration file may say. Anything else in it is a mistake that is told.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// The keys of the file. Each also has an environment variable.
+pub const KEYS: &[&str] = &[
+    "nodes",
+    "next-nodes",
+    "prefix",
+    "ttl",
+    "wait",
+    "restart-delay",
+    "no-restart-delay",
+    "connect-timeout",
+    "reply-timeout",
+    "retry-delay",
+    "tls-roots",
+];
+
+/// Each key with its line and its value.
+type Entries = BTreeMap<&'static str, (usize, Value)>;
+
 pub struct ConfigFile {
-    #[serde(default)]
-    pub nodes: Vec<String>,
-    #[serde(default)]
-    pub next_nodes: Vec<String>,
-    pub prefix: Option<String>,
-    #[serde(default, deserialize_with = "time")]
-    pub ttl: Option<Duration>,
-    #[serde(default, deserialize_with = "time")]
-    pub wait: Option<Duration>,
-    #[serde(default, deserialize_with = "time", alias = "restart-guard")]
-    pub restart_delay: Option<Duration>,
-    #[serde(default, alias = "no-restart-guard")]
-    pub no_restart_delay: bool,
-    #[serde(default, deserialize_with = "time")]
-    pub connect_timeout: Option<Duration>,
-    #[serde(default, deserialize_with = "time")]
-    pub reply_timeout: Option<Duration>,
-    #[serde(default, deserialize_with = "times")]
-    pub retry_delay: Option<[Duration; 2]>,
-    pub tls_roots: Option<PathBuf>,
+    pub path: PathBuf,
+    pub entries: Entries,
 }
 
 impl ConfigFile {
-    /// The one that applies, with its place; an empty one if there is none.
-    pub fn find(global: &GlobalArgs) -> Result<(Option<PathBuf>, Self), Failure> {
-        let path = global.config.clone().or_else(|| candidates().into_iter().find(|path| exists(path)));
-        let file = path.as_deref().map(read).transpose()?;
-        Ok((path, file.unwrap_or_default()))
+    /// Reads the named file, or else the first of the usual ones that exists.
+    pub fn find(named: Option<PathBuf>) -> Result<Option<Self>, Failure> {
+        let path = named.or_else(|| candidates().into_iter().find(|path| exists(path)));
+        path.map(|path| Ok(Self { entries: read(&path)?, path })).transpose()
     }
-}
-
-fn time<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-    let text = String::deserialize(deserializer)?;
-    parse_duration(&text).map(Some).map_err(serde::de::Error::custom)
-}
-
-fn times<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<[Duration; 2]>, D::Error> {
-    let [least, most] = <[String; 2]>::deserialize(deserializer)?.map(|text| parse_duration(&text));
-    least.and_then(|least| Ok([least, most?])).map(Some).map_err(serde::de::Error::custom)
 }
 
 /// The places of the file: the user's, then the system's. Not the current directory, in which a file could lead to other nodes.
@@ -70,60 +56,51 @@ fn exists(path: &Path) -> bool {
     !std::fs::symlink_metadata(path).is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory))
 }
 
-fn read(path: &Path) -> Result<ConfigFile, Failure> {
-    let failed = |what: String| {
-        let what = format!("{} cannot be used: {what}", path.display());
-        Failure::new(CONFIG, "config", what).next("`redquorum help nodes` shows what such a file may say")
-    };
+fn read(path: &Path) -> Result<Entries, Failure> {
+    #[cfg(unix)]
     if is_world_writable(path) {
-        let what =
-            format!("{} may be written by every user, who could lead locks to other nodes", path.display());
-        return Err(Failure::new(CONFIG, "config", what).next(format!("chmod o-w {}", path.display())));
+        let why = "every user may write to it, and could redirect locks to other nodes";
+        return Err(unusable(path, why).next(format!("chmod o-w {}", shell_quote(&path.to_string_lossy()))));
     }
-    let text = std::fs::read_to_string(path).map_err(|error| {
-        failed(error.to_string()).next("make it readable, or name another file with --config")
+    let text = read_text(path)
+        .map_err(|error| unusable(path, error).next("fix the file, or name another with --config"))?;
+    parse(&text).map_err(|why| unusable(path, why).next("`redquorum help nodes` shows an example file"))
+}
+
+fn parse(text: &str) -> Result<Entries, String> {
+    let line_at = |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+    let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text).map_err(|error| {
+        // The error's `Display` would quote the line.
+        format!("line {}: {}", line_at(error.span().unwrap_or_default().start), error.message())
     })?;
-    parse(&text).map_err(failed)
+    let mut entries = Entries::new();
+    for (key, value) in table {
+        let (line, written) = (line_at(key.span().start), key.get_ref());
+        let name = written.to_lowercase().replace('_', "-").replace("restart-guard", "restart-delay");
+        let Some(key) = KEYS.iter().find(|key| **key == name) else {
+            let is_word =
+                written.len() < 30 && written.chars().all(|c| c.is_ascii_lowercase() || "-_".contains(c));
+            let shown = if is_word { format!(" `{written}`") } else { String::new() };
+            return Err(format!("line {line}: unknown key{shown}; the keys are {}", KEYS.join(", ")));
+        };
+        if let Some((other, _)) = entries.insert(key, (line, value)) {
+            return Err(format!("line {line}: `{key}` is also set on line {other}"));
+        }
+    }
+    Ok(entries)
 }
 
 /// Whether every user of the machine may write a file.
+#[cfg(unix)]
 fn is_world_writable(path: &Path) -> bool {
-    #[cfg(unix)]
-    return std::fs::metadata(path).is_ok_and(|file| {
-        let mode = std::os::unix::fs::PermissionsExt::mode(&file.permissions());
-        file.is_file() && mode & 0o002 != 0
-    });
-    #[cfg(not(unix))]
-    return false;
-}
-
-/// What a file says, or the line and the reason of a mistake. Shows no value of the file.
-fn parse(text: &str) -> Result<ConfigFile, String> {
-    // The parser's longer words quote the line, which may hold a password.
-    toml::from_str(text).map_err(|error| {
-        let line = error.span().and_then(|span| Some(text.get(..span.start)?.lines().count().max(1)));
-        let line = line.map_or(String::new(), |line| format!("line {line}: "));
-        format!("{line}{}", unquoted(error.message()))
+    std::fs::metadata(path).is_ok_and(|file| {
+        file.is_file() && std::os::unix::fs::PermissionsExt::mode(&file.permissions()) & 0o002 != 0
     })
-}
-
-/// A parser's message without any value that it quotes.
-fn unquoted(message: &str) -> &str {
-    if message.contains("://") { "a value that does not belong there" } else { message }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// A misspelt setting is a mistake, not ignored.
-    #[test]
-    fn a_misspelt_setting_is_refused() {
-        assert!(toml::from_str::<ConfigFile>("ndoes = []").is_err());
-        let file: ConfigFile =
-            toml::from_str("nodes = [\"redis://a\"]\nttl = \"5s\"\nprefix = \"app:\"").unwrap();
-        assert_eq!((file.nodes.len(), file.ttl), (1, Some(Duration::from_secs(5))));
-    }
 
     /// Invariant: a file that every user may write names no nodes.
     #[cfg(unix)]
@@ -196,7 +173,6 @@ mod tests {
                     bad += 1;
                 }
             }
-            let _ = parse_duration(&text);
         }
         assert!(good > 0 && bad > 0, "{good} were read, {bad} refused");
     }

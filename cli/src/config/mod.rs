@@ -1,23 +1,24 @@
-//! The sources of all settings: flags, the environment, a file, in that order.
-//!
-//! Knows the names of the settings and the places of the file. Shows no value that it read, since addresses hold passwords.
+//! The settings of a call, and the clients that are built from them.
 
 pub mod args;
 pub mod duration;
 pub mod endpoint;
 pub mod file;
+pub mod input;
+pub mod sources;
 pub mod tls;
 
 use std::time::{Duration, Instant};
 
-use redquorum::{BuildError, Redlock, RedlockBuilder};
+use redquorum::{BuildError, NodeAddress, Redlock, RedlockBuilder};
 
 use crate::exit::{CONFIG, Failure};
-use crate::output::format::split;
+use crate::output::format::needs_escape;
 use args::GlobalArgs;
 use duration::Wait;
-use endpoint::Endpoint;
-use file::{ConfigFile, candidates};
+use endpoint::{Endpoint, is_auth_error};
+use file::candidates;
+use sources::{Origins, Resolver, Source};
 use tls::{Roots, Trusting};
 
 /// The library's defaults.
@@ -25,15 +26,14 @@ pub const TTL: Duration = Duration::from_secs(10);
 const WAIT: Duration = Duration::from_secs(30);
 
 /// The nodes, and what was said about a client of them.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Config {
-    /// URLs, which may hold passwords.
-    pub urls: Vec<String>,
+    pub nodes: Vec<NodeAddress>,
     /// Those of the nodes that are to replace them; mostly none.
-    pub next: Vec<String>,
+    pub next: Vec<NodeAddress>,
     pub prefix: String,
     pub ttl: Option<Duration>,
-    pub wait: Option<Duration>,
+    pub wait: Option<Wait>,
     pub delay: RestartDelay,
     pub connect_timeout: Option<Duration>,
     pub reply_timeout: Option<Duration>,
@@ -42,6 +42,7 @@ pub struct Config {
     pub roots: Option<Roots>,
     /// Whether to start in spite of clients with other nodes.
     pub allow_other_lists: bool,
+    pub origins: Origins,
 }
 
 /// What was said of the restart delay.
@@ -55,12 +56,11 @@ pub enum RestartDelay {
 impl Config {
     /// What flags, environment and file say together; without a node it is an error that says where to name one.
     pub fn find(global: &GlobalArgs) -> Result<Self, Failure> {
-        let (path, file) = ConfigFile::find(global)?;
-        let config = Self::of(global, file)?;
-        if config.urls.is_empty() {
-            let what = match path {
-                Some(path) => format!("no node is named, and {} names none either", path.display()),
-                None => "no node is named anywhere".to_owned(),
+        let config = Self::resolve(global)?;
+        if config.nodes.is_empty() {
+            let what = match &config.origins.file {
+                Some(path) => format!("no nodes are configured, and {} has none", path.display()),
+                None => "no nodes are configured".to_owned(),
             };
             let next = format!(
                 "name them with --nodes redis://host1,redis://host2,redis://host3, in REDQUORUM_NODES, or as \
@@ -78,41 +78,62 @@ impl Config {
         Ok(config)
     }
 
-    /// What flags and environment say, together with this file.
-    pub fn of(global: &GlobalArgs, file: ConfigFile) -> Result<Self, Failure> {
-        let split = |given: &[String]| given.iter().flat_map(|given| split(given)).collect::<Vec<_>>();
-        let (given, next) = (split(&global.nodes), split(&global.next_nodes));
-        // What a file says of the next nodes belongs to the nodes of that file.
-        let next = if next.is_empty() && given.is_empty() { file.next_nodes } else { next };
-        let delay = match (global.no_restart_delay, global.restart_delay) {
-            (true, _) => RestartDelay::Off,
-            (false, Some(delay)) => RestartDelay::Of(delay),
-            (false, None) if file.no_restart_delay => RestartDelay::Off,
-            (false, None) => file.restart_delay.map_or(RestartDelay::Default, RestartDelay::Of),
-        };
-        Ok(Self {
-            urls: if given.is_empty() { file.nodes } else { given },
-            next,
-            prefix: global.prefix.clone().or(file.prefix).unwrap_or_default(),
-            ttl: file.ttl,
-            wait: file.wait,
-            delay,
-            connect_timeout: global.connect_timeout.or(file.connect_timeout),
-            reply_timeout: global.reply_timeout.or(file.reply_timeout),
-            retry_delay: file.retry_delay,
-            roots: global
-                .tls_roots
-                .as_ref()
-                .or(file.tls_roots.as_ref())
-                .map(|path| Roots::read(path))
+    /// The same, but there may be no nodes.
+    pub fn resolve(global: &GlobalArgs) -> Result<Self, Failure> {
+        let mut resolver = Resolver::new(global.config.clone())?;
+        let nodes = resolver.nodes("nodes", &global.nodes)?;
+        // The file's next nodes belong to the file's nodes.
+        if resolver.origins.of("nodes") < Source::File {
+            resolver.ignore_in_file("next-nodes");
+        }
+        let delay = resolver.get("restart-delay", global.restart_delay)?;
+        let is_off = resolver.get("no-restart-delay", global.no_restart_delay.then_some(true))? == Some(true)
+            && resolver.origins.of("no-restart-delay") <= resolver.origins.of("restart-delay");
+        let config = Self {
+            nodes,
+            next: resolver.nodes("next-nodes", &global.next_nodes)?,
+            prefix: resolver.get("prefix", global.prefix.clone())?.unwrap_or_default(),
+            ttl: resolver.get("ttl", None)?,
+            wait: resolver.get("wait", None)?,
+            delay: if is_off {
+                RestartDelay::Off
+            } else {
+                delay.map_or(RestartDelay::Default, RestartDelay::Of)
+            },
+            connect_timeout: resolver.get("connect-timeout", global.connect_timeout)?,
+            reply_timeout: resolver.get("reply-timeout", global.reply_timeout)?,
+            retry_delay: resolver.get("retry-delay", None)?,
+            roots: resolver
+                .get("tls-roots", global.tls_roots.clone())?
+                .as_deref()
+                .map(Roots::read)
                 .transpose()?,
             allow_other_lists: global.allow_other_lists,
-        })
+            origins: resolver.origins,
+        };
+        config.check_prefix()?;
+        Ok(config)
+    }
+
+    /// Refuses what an env file or a CRLF script adds to a prefix. Removing it would separate this client's locks from those of
+    /// clients that already run with it.
+    fn check_prefix(&self) -> Result<(), Failure> {
+        let (prefix, source) = (&self.prefix, self.origins.of("prefix"));
+        let is_padded = prefix.trim().trim_matches(['"', '\'']) != prefix;
+        let stray = match source {
+            Source::Flag | Source::Environment if prefix.contains(needs_escape) => "an invisible character",
+            Source::Environment if is_padded => "quotes or spaces around it",
+            _ => return Ok(()),
+        };
+        let origin = self.origins.describe("prefix");
+        let what =
+            format!("{origin}: the prefix {prefix:?} has {stray}, so other clients would not see its locks");
+        Err(Failure::config(what).next("check for Windows line endings and quoting; if it is intended, set `prefix` in the configuration file"))
     }
 
     /// How long to wait for a lock. A flag is stronger than the file.
     pub fn wait(&self, given: Option<Wait>) -> Wait {
-        given.or(self.wait.map(Wait::AtMost)).unwrap_or(Wait::AtMost(WAIT))
+        given.or(self.wait).unwrap_or(Wait::AtMost(WAIT))
     }
 
     /// A client for locks with this TTL. If there is time to wait for the lock, there is time to wait for the nodes.
@@ -125,31 +146,33 @@ impl Config {
         };
         match builder.clone().build().await {
             // The error says why. A client that begins now would only say that it is connecting.
-            Err(BuildError::NotConnected { .. }) if !is_over() => builder.lazy().build().await,
+            Err(error @ BuildError::NotConnected { .. }) if !is_over() && !is_login_refused(&error) => {
+                builder.lazy().build().await
+            }
             built => built,
         }
     }
 
-    /// The URLs of all nodes in the order of the library: those of the present list, then those that only the next one has.
-    pub fn every(&self) -> Vec<String> {
-        let name = |url: &str| Endpoint::of(url).map(|endpoint| endpoint.name.to_lowercase());
-        let stays = |url: &&String| self.urls.iter().any(|present| name(present) == name(url));
-        self.urls.iter().chain(self.next.iter().filter(|url| !stays(url))).cloned().collect()
+    /// All nodes in the library's order: the present list, then those that only the next list has.
+    pub fn all_nodes(&self) -> impl Iterator<Item = &NodeAddress> {
+        let name = |node| Endpoint::of(node).map(|endpoint| endpoint.name.to_lowercase());
+        let is_new = move |node| self.nodes.iter().all(|present| name(present) != name(node));
+        self.nodes.iter().chain(self.next.iter().filter(move |node| is_new(*node)))
     }
 
     /// The server at an address, with what is needed to reach it.
-    pub fn endpoint(&self, url: &str) -> Option<Endpoint> {
-        Endpoint::of(url).map(|endpoint| endpoint.trusting(self.roots.as_ref()))
+    pub fn endpoint(&self, node: &NodeAddress) -> Option<Endpoint> {
+        Endpoint::of(node).map(|endpoint| endpoint.trusting(self.roots.as_ref()))
     }
 
     /// An address for the library.
-    pub fn node<'a>(&'a self, url: &'a str) -> Trusting<'a> {
+    pub fn node<'a>(&'a self, url: &'a NodeAddress) -> Trusting<'a> {
         Trusting(url, self.roots.as_ref())
     }
 
     /// A builder of a client of these nodes.
     pub fn builder(&self) -> RedlockBuilder {
-        let [nodes, next] = [&self.urls, &self.next].map(|urls| urls.iter().map(|url| self.node(url)));
+        let [nodes, next] = [&self.nodes, &self.next].map(|urls| urls.iter().map(|url| self.node(url)));
         self.settings().nodes(nodes).next_nodes(next)
     }
 
@@ -188,3 +211,9 @@ impl Config {
 /// In the environment of the command's processes: the values of all locks that they run under, with commas between them. Each
 /// lock has a value of its own, which marks its processes.
 pub const RUN_MARKER: &str = "REDQUORUM_RUN";
+
+/// Whether so many nodes reject the credentials that waiting cannot bring a quorum.
+pub fn is_login_refused(error: &BuildError) -> bool {
+    let BuildError::NotConnected { nodes, needed, trouble, .. } = error else { return false };
+    trouble.as_str().split("; n").filter(|error| is_auth_error(error)).count() + needed > *nodes
+}

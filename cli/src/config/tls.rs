@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use redis::{ConnectionInfo, IntoConnectionInfo};
+use redis::ConnectionInfo;
 use redquorum::{BuildError, IntoNode, NodeAddress};
 
+use super::input::read_bytes;
 use crate::exit::{CONFIG, Failure};
 
 /// A file of root certificates.
@@ -25,7 +26,7 @@ impl Roots {
             )
             .next("name a PEM file with --tls-roots, REDQUORUM_TLS_ROOTS or `tls-roots`")
         };
-        let text = std::fs::read(path).map_err(|error| cannot(error.to_string()))?;
+        let text = read_bytes(path).map_err(|error| cannot(error.to_string()))?;
         let begin = b"-----BEGIN CERTIFICATE-----";
         if !text.windows(begin.len()).any(|part| part == begin) {
             return Err(cannot("it has no certificate in PEM form".to_owned()));
@@ -56,13 +57,13 @@ impl Roots {
 
 /// The address of a node, as the caller wrote it, with the roots to trust.
 #[derive(Clone, Copy, Debug)]
-pub struct Trusting<'a>(pub &'a str, pub Option<&'a Roots>);
+pub struct Trusting<'a>(pub &'a NodeAddress, pub Option<&'a Roots>);
 
 impl IntoNode for Trusting<'_> {
     fn into_node(self) -> Result<NodeAddress, BuildError> {
         let Self(url, roots) = self;
         // The library has the words for an address that is wrong.
-        match roots.and_then(|roots| Some(roots.of(url.into_connection_info().ok()?))) {
+        match roots.and_then(|roots| Some(roots.of(url.connection_info()?))) {
             Some(info) => info.into_node(),
             None => url.into_node(),
         }

@@ -26,7 +26,10 @@ impl AtomicFile {
         let destination = fs::canonicalize(destination).unwrap_or_else(|_| destination.to_owned());
         let is_special = fs::metadata(&destination).is_ok_and(|found| !found.is_file());
         if is_special && mode == OWNER {
-            let what = format!("{} is no file, and could not be read again", destination.display());
+            let what = format!(
+                "{} is not a regular file, so the lock could not be read back",
+                destination.display()
+            );
             return Err(Failure::usage(what).next("name a file"));
         }
         let mut name = destination.file_name().unwrap_or_default().to_owned();
@@ -38,7 +41,7 @@ impl AtomicFile {
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
         let file = options.open(path.as_ref().unwrap_or(&destination)).map_err(|error| {
             Failure::system(format!("{} cannot be written: {error}", destination.display()))
-                .next("name a file in a directory that may be written to")
+                .next("name a file in a writable directory")
         })?;
         Ok(Self { file, path, destination })
     }

@@ -1,6 +1,6 @@
 //! Words and numbers for people.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// A time with the digits that matter.
 pub fn time(time: Duration) -> String {
@@ -17,24 +17,7 @@ pub fn time(time: Duration) -> String {
 
 /// Now, as logs have it: in UTC, with milliseconds.
 pub fn timestamp() -> String {
-    stamp(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-}
-
-/// A time since 1970 in UTC, by the calendar.
-fn stamp(since: Duration) -> String {
-    let (days, seconds) = (since.as_secs() / 86_400, since.as_secs() % 86_400);
-    // Counted from the first of March of the year 0, so that the odd day of a leap year is the last one.
-    let days = days + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year, month + 3);
-    let (year, month) = if month > 12 { (year + 1, month - 12) } else { (year, month) };
-    let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
-    let millis = since.subsec_millis();
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
+    format!("{:.3}", jiff::Timestamp::now())
 }
 
 /// The most characters of a text that a server said.
@@ -87,19 +70,17 @@ pub fn needs_escape(character: char) -> bool {
     character.is_control() || hidden
 }
 
-/// Breaks a text into lines of at most `width` characters, between words.
+/// Wraps text at spaces only, so that addresses and flags stay whole. Empty text has no lines.
 pub fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + 1 + word.chars().count() <= width => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines
+    let options =
+        textwrap::Options::new(width).break_words(false).word_splitter(textwrap::WordSplitter::NoHyphenation);
+    textwrap::fill(text, options).lines().map(str::to_owned).collect()
+}
+
+/// Whether an argument looks like an address with credentials, or like a piece of one.
+pub fn may_be_secret(text: &str) -> bool {
+    let text = text.to_lowercase();
+    ["@", "://", "pass=", "password="].iter().any(|sign| text.contains(sign))
 }
 
 /// "1 node", "2 nodes".
@@ -107,16 +88,22 @@ pub fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("{number} {noun}") } else { format!("{number} {noun}s") }
 }
 
-/// Addresses stand between commas or blanks. A comma inside a password is written `%2C`.
-pub fn split(given: &str) -> Vec<String> {
-    given.split([',', ' ', '\n', '\t']).filter(|part| !part.is_empty()).map(str::to_owned).collect()
-}
-
 /// A time for machines.
 pub fn millis(time: Duration) -> f64 {
     (time.as_secs_f64() * 1_000_000.0).round() / 1_000.0
 }
 
+/// A message of the library, with flags in place of the builder methods that it recommends.
+pub fn with_flag_names(message: &str) -> String {
+    let mut message = message.replace("`without_restart_delay`", "--no-restart-delay");
+    for name in ["restart_delay", "reply_timeout", "connect_timeout"] {
+        let flag = format!("--{}", name.replace('_', "-"));
+        message = message
+            .replace(&format!("`{name}`"), &flag)
+            .replace(&format!("set {name}"), &format!("set {flag}"));
+    }
+    message
+}
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -131,21 +118,6 @@ mod tests {
         assert_eq!(shown(9_898_000), "9.9 s");
         assert_eq!(shown(600_000_000), "10 min");
         assert_eq!(shown(7 * 86_400_000_000), "7 d");
-    }
-
-    /// The calendar: leap years, a century that has none, one that has.
-    #[test]
-    fn times_are_dated() {
-        for (seconds, shown) in [
-            (0, "1970-01-01T00:00:00.000Z"),
-            (951_782_400, "2000-02-29T00:00:00.000Z"),
-            (951_868_799, "2000-02-29T23:59:59.000Z"),
-            (1_735_689_599, "2024-12-31T23:59:59.000Z"),
-            (4_107_542_400, "2100-03-01T00:00:00.000Z"),
-        ] {
-            assert_eq!(stamp(Duration::from_secs(seconds)), shown);
-        }
-        assert_eq!(&stamp(Duration::from_millis(1_500))[17..], "01.500Z");
     }
 
     /// What a server said cannot end a line, and no terminal obeys it.
@@ -178,12 +150,5 @@ mod tests {
         ] {
             assert_eq!(shell_quote(word), shown);
         }
-    }
-
-    /// No line is longer than asked, unless one word is.
-    #[test]
-    fn words_are_filled_into_lines() {
-        assert_eq!(wrap("a quorum of nodes", 8), ["a quorum", "of nodes"]);
-        assert_eq!(wrap("", 8), [""; 0]);
     }
 }

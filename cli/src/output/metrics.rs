@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-/// Numbers in the text form of Prometheus, for a file that its node exporter collects.
+use super::format::escape_controls;
+
+/// Numbers in the Prometheus text format, for a file that its node exporter collects.
 #[derive(Debug, Default)]
 pub struct Metrics {
     pub text: String,
@@ -19,7 +21,11 @@ impl Metrics {
         let _ = write!(self.text, "# HELP {name} {help}.\n# TYPE {name} gauge\n");
         for (labels, value) in values {
             let labels = labels.iter().map(|(name, value)| {
-                let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+                // The format has an escape for line breaks, but none for other control characters.
+                let lines = value
+                    .split('\n')
+                    .map(|line| escape_controls(line).replace('\\', "\\\\").replace('"', "\\\""));
+                let value = lines.collect::<Vec<_>>().join("\\n");
                 format!("{name}=\"{value}\"")
             });
             let labels = labels.collect::<Vec<_>>().join(",");

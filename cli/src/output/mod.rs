@@ -4,6 +4,8 @@
 
 pub mod file;
 pub mod format;
+pub mod json;
+pub mod log;
 pub mod metrics;
 pub mod stderr;
 pub mod style;
@@ -11,10 +13,12 @@ pub mod table;
 
 use std::io::{self, IsTerminal, Write};
 
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use crate::exit::Failure;
-use format::{escape_controls, timestamp};
+use format::escape_controls;
+use json::Event;
 use style::{Colours, Tone, painted, width};
 use table::Table;
 
@@ -54,15 +58,15 @@ impl Output {
         Ok(out.flush()?)
     }
 
-    /// Writes a value to standard output.
-    pub fn value(&self, value: &Value) -> Result<(), Failure> {
-        self.line(format!("{value:#}"))
+    /// Writes a value to standard output as JSON.
+    pub fn value(&self, value: &impl Serialize) -> Result<(), Failure> {
+        self.line(format!("{:#}", json!(value)))
     }
 
     /// Says something beside the output: on standard error, which `run` shares with its command. Never waits.
-    pub fn remark(&self, event: &'static str, text: &str, more: Value) {
+    pub fn remark(&self, event: &Event, key: Option<&str>, text: &str) {
         match self.json {
-            true => stderr::event(event, text, more),
+            true => stderr::event(event, key, text),
             false => self.say(Tone::Faint, &escape_controls(text)),
         }
     }
@@ -83,7 +87,7 @@ impl Output {
         let verbose = self.verbosity == Verbosity::Verbose;
         let mut text = escape_controls(&failure.what);
         if let Some(nodes) = failure.nodes.as_ref().filter(|_| verbose) {
-            text += &format!("\n{} {}", self.paint_error(Tone::Strong, "  nodes:"), nodes.0);
+            text += &format!("\n{} {}", self.paint_error(Tone::Strong, "  nodes:"), nodes);
         }
         if let Some(next) = failure.next.as_ref().filter(|_| is_fault || verbose) {
             text += &format!("\n{} {}", self.paint_error(Tone::Strong, "  next:"), escape_controls(next));
@@ -107,7 +111,7 @@ impl Output {
     /// Shows a table, as wide as the terminal at most.
     pub fn show(&self, table: &Table) -> Result<(), Failure> {
         table
-            .lines(usize::from(width()), self.colours.on(io::stdout().is_terminal()))
+            .lines(width(), self.colours.on(io::stdout().is_terminal()))
             .into_iter()
             .try_for_each(|line| self.line(line))
     }
@@ -115,18 +119,5 @@ impl Output {
 
 /// Tells machines why the tool ends.
 pub fn print_json_error(failure: &Failure, key: Option<&str>) {
-    stderr::enqueue(format!("{}\n", failure_json(failure, key)).as_bytes());
-}
-
-fn failure_json(failure: &Failure, key: Option<&str>) -> Value {
-    json!({
-        "event": "error",
-        "time": timestamp(),
-        "key": key,
-        "error": failure.kind,
-        "code": failure.code,
-        "message": failure.what,
-        "next": failure.next,
-        "nodes": failure.nodes.as_ref().map(|nodes| &nodes.1),
-    })
+    stderr::event(&Event::error(failure), key, &failure.what);
 }

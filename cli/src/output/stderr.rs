@@ -3,14 +3,11 @@
 //! A lock must not wait for a reader. So all others queue their lines here, and go on. If standard error
 //! is closed, full, slow, or a terminal that stops who writes to it, lines are lost and nothing else happens.
 
+use crate::output::json::Event;
 use std::collections::VecDeque;
-use std::io::{self, Write};
+use std::io;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-
-use serde_json::{Value, json};
-
-use super::format::timestamp;
 
 /// What may wait for a slow reader. Later lines are lost, and counted.
 const MOST_BYTES: usize = 1024 * 1024;
@@ -50,7 +47,7 @@ impl Queue {
         }
         if let lost @ 1.. = std::mem::take(&mut self.lost) {
             let told = match self.json {
-                true => line_of("lines_lost", "standard error was not read", json!({ "lines": lost })),
+                true => Event::LinesLost { lines: lost }.line(None, "standard error was not read"),
                 false => format!("redquorum: {lost} lines are missing here: standard error was not read\n"),
             };
             self.bytes += told.len();
@@ -75,17 +72,9 @@ pub fn in_json() {
     queue().json = true;
 }
 
-/// An event for machines: one line, with its time, and a key if it is about a lock.
-pub fn event(name: &str, message: &str, more: Value) {
-    enqueue(line_of(name, message, more).as_bytes());
-}
-
-fn line_of(name: &str, message: &str, more: Value) -> String {
-    let mut value = json!({ "event": name, "time": timestamp(), "key": null, "message": message });
-    if let (Some(fields), Value::Object(more)) = (value.as_object_mut(), more) {
-        fields.extend(more);
-    }
-    format!("{value}\n")
+/// Queues an event as a line of JSON.
+pub fn event(event: &Event, key: Option<&str>, message: &str) {
+    enqueue(event.line(key, message).as_bytes());
 }
 
 /// Queues whole lines. Never waits, and never fails.
@@ -162,7 +151,7 @@ fn write_whole(mut line: &[u8]) {
 
 #[cfg(not(unix))]
 fn write_whole(line: &[u8]) {
-    let _ = io::stderr().write_all(line);
+    let _ = io::Write::write_all(&mut io::stderr(), line);
 }
 
 /// For a system that has no thread left: a pipe with room takes a short line at once.
@@ -180,27 +169,6 @@ fn write_if_there_is_room(line: &[u8]) {
 #[cfg(not(unix))]
 fn write_if_there_is_room(line: &[u8]) {
     write_whole(line);
-}
-
-/// For what wants a writer: each write is one whole entry of the log.
-#[derive(Clone, Copy, Debug)]
-pub struct Log {
-    /// Whether each entry becomes an event.
-    pub is_json: bool,
-}
-
-impl Write for Log {
-    fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
-        match self.is_json {
-            true => event("log", String::from_utf8_lossy(entry).trim(), Value::Null),
-            false => enqueue(entry),
-        }
-        Ok(entry.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 #[cfg(test)]

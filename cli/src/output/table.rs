@@ -1,113 +1,75 @@
-//! Tables as wide as the terminal at most: cells that do not fit are filled into several lines.
-//!
-//! A page of code in place of a crate, since colours must not count for the width, and nothing else is needed.
+//! Borderless tables that fit the terminal.
 
-use super::format::wrap;
-use super::style::{Tone, painted};
+use comfy_table::{Attribute, Cell, Color, ColumnConstraint, ContentArrangement, Width, presets};
 
-/// Between two columns.
-const GAP: usize = 2;
+use super::format::escape_controls;
+use super::style::Tone;
 
-/// A column is not made narrower than this.
-const NARROWEST: usize = 8;
+const GAP: u16 = 2;
 
-/// A table.
-#[derive(Clone, Debug, Default)]
-pub struct Table {
-    rows: Vec<Vec<Cell>>,
+pub struct Table(comfy_table::Table);
+
+/// A cell in this tone, with control characters escaped.
+pub fn cell(tone: Tone, text: impl AsRef<str>) -> Cell {
+    let cell = Cell::new(escape_controls(text.as_ref()));
+    match tone {
+        Tone::Plain => cell,
+        Tone::Strong => cell.add_attribute(Attribute::Bold),
+        Tone::Faint => cell.add_attribute(Attribute::Dim),
+        Tone::Good => cell.fg(Color::DarkGreen),
+        Tone::Warning => cell.fg(Color::DarkYellow),
+        Tone::Bad => cell.fg(Color::DarkRed),
+    }
 }
 
-/// A text and what it means.
-#[derive(Clone, Debug)]
-pub struct Cell {
-    text: String,
-    tone: Tone,
-}
-
-/// A text of this tone.
-pub fn cell(tone: Tone, text: impl Into<String>) -> Cell {
-    Cell { text: text.into(), tone }
-}
-
-/// A text.
-pub fn plain(text: impl Into<String>) -> Cell {
+pub fn plain(text: impl AsRef<str>) -> Cell {
     cell(Tone::Plain, text)
 }
 
 impl Table {
     pub fn new(head: &[&str]) -> Self {
-        Self { rows: vec![head.iter().map(|name| cell(Tone::Strong, *name)).collect()] }
+        let mut table = comfy_table::Table::new();
+        table
+            .load_style(presets::NOTHING)
+            
+            .force_no_tty();
+        table.add_row(head.iter().map(|name| cell(Tone::Strong, name))).style_text_only();
+        Self(table)
     }
 
     pub fn row(&mut self, cells: impl IntoIterator<Item = Cell>) {
-        self.rows.push(cells.into_iter().collect());
+        self.0.add_row(cells);
     }
 
-    /// The lines, none of them wider than `width` if possible.
-    pub fn lines(&self, width: usize, coloured: bool) -> Vec<String> {
-        let widths = self.widths(width);
-        let mut lines = Vec::new();
-        for row in &self.rows {
-            let filled: Vec<_> =
-                row.iter().zip(&widths).map(|(cell, width)| broken(&cell.text, *width)).collect();
-            for index in 0..filled.iter().map(Vec::len).max().unwrap_or(0) {
-                let mut line = String::new();
-                let mut blanks = 0;
-                for ((texts, cell), width) in filled.iter().zip(row).zip(&widths) {
-                    let text = texts.get(index).map_or("", String::as_str);
-                    if !text.is_empty() {
-                        line.extend(std::iter::repeat_n(' ', blanks));
-                        line += &painted(coloured, cell.tone, text);
-                        blanks = 0;
-                    }
-                    blanks += width - text.chars().count().min(*width) + GAP;
-                }
-                lines.push(line);
-            }
+    pub fn lines(&self, width: u16, coloured: bool) -> Vec<String> {
+        let mut table = self.0.clone();
+        // The gap after the last column is trimmed.
+        let room = width.saturating_add(GAP);
+let wanted: u32 = table.column_max_content_widths().into_iter().map(|text| u32::from(text) + u32::from(GAP)).sum();
+// Dynamic arrangement would wrap columns at their lower boundary even if everything fits.
+if wanted > room.into() { table.set_content_arrangement(ContentArrangement::Dynamic).set_width(room); }
+        for column in table.column_iter_mut() {
+            // An address should not be broken while other columns have spaces to break at.
+            let cells: Vec<_> = self.0.column_cells_iter(column.index).flatten().map(Cell::content).collect();
+            let words = cells.iter().flat_map(|text| text.split(' '));
+            let longest = words.map(textwrap::core::display_width).max().unwrap_or(0);
+            let least = u16::try_from(longest).unwrap_or(u16::MAX).min(width / 3 * 2) + GAP;
+            column.set_padding((0, GAP)).set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(least)));
         }
-        lines
-    }
-
-    /// What each column wants, less what the widest must give for all to fit. One that would have to break words gives last.
-    fn widths(&self, width: usize) -> Vec<usize> {
-        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let wanted = |column: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(column));
-            cells.map(|cell| cell.text.chars().count()).max().unwrap_or(0)
-        };
-        let mut widths: Vec<_> = (0..columns).map(wanted).collect();
-        let available = width.saturating_sub(GAP * columns.saturating_sub(1));
-        let longest_word = |column: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(column));
-            let words = cells.flat_map(|cell| cell.text.split_whitespace());
-            words.map(|word| word.chars().count()).max().unwrap_or(0)
-        };
-        for least in [(0..columns).map(longest_word).collect(), vec![0; columns]] {
-            while widths.iter().sum::<usize>() > available {
-                let able =
-                    widths.iter_mut().zip(&least).filter(|(width, least)| **width > NARROWEST.max(**least));
-                let Some((widest, _)) = able.max() else { break };
-                *widest -= 1;
-            }
+        if coloured {
+            // `--color always` overrides NO_COLOR.
+            ratatui::crossterm::style::force_color_output(true);
+            table.enforce_styling();
         }
-        widths
+        table.lines().map(|line| line.trim_end().to_owned()).collect()
     }
-}
-
-/// Lines of at most `width` characters, broken between words if possible.
-fn broken(text: &str, width: usize) -> Vec<String> {
-    let pieces = |line: String| {
-        let characters: Vec<_> = line.chars().collect();
-        characters.chunks(width.max(1)).map(|piece| piece.iter().collect()).collect::<Vec<String>>()
-    };
-    wrap(text, width).into_iter().flat_map(pieces).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn lines(width: usize, colours: bool) -> Vec<String> {
+    fn lines(width: u16, colours: bool) -> Vec<String> {
         let mut table = Table::new(&["node", "state"]);
         table.row([plain("10.0.0.1:6379"), cell(Tone::Bad, "down: connection refused by the server there")]);
         table.lines(width, colours)
@@ -136,6 +98,6 @@ mod tests {
     fn colours_take_no_room() {
         let coloured = lines(30, true);
         assert_eq!(coloured.len(), lines(30, false).len());
-        assert!(coloured.concat().contains("\x1b[31m"), "{coloured:?}");
+        assert!(coloured.concat().contains("\x1b["), "{coloured:?}");
     }
 }

@@ -26,7 +26,7 @@ fn nodes_come_from_flags_environment_or_a_file() {
     flag.env("REDQUORUM_NODES", "redis://127.0.0.1:1").args(["--nodes", &url]);
     assert_eq!(code(&run_to_end(flag)), 0);
 
-    let wrong = run_to_end(with_file("nodes = [\"redis://:hunter2@a\"]\nttl = 5\n"));
+    let wrong = run_to_end(with_file("nodes = [\"redis://:hunter2@a\"]\nttl = true\n"));
     assert_eq!(code(&wrong), 78);
     let message = err(&wrong);
     assert!(
@@ -149,4 +149,61 @@ fn the_former_names_of_the_restart_delay_are_hidden_aliases() {
         assert_eq!(setting(&config(file, &[], flags), "restart-delay"), expected);
     }
     assert!(!out(&run_to_end(cli_without_nodes(&["--help"]))).contains("restart-guard"));
+}
+
+#[test]
+fn files_are_read_as_people_write_and_save_them() {
+    let text =
+        "nodes = \"a:1, redis://b/3,\"\r\nttl = 30\r\nRESTART_DELAY = '1m30s'\r\nwait = \"forever\"\r\n";
+    let marked = format!("\u{feff}{text}");
+    let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for file in [text.into(), marked.into_bytes(), utf16] {
+        let output = config(file, &[], &[]);
+        let values = ["nodes", "ttl", "restart-delay", "wait"].map(|name| setting(&output, name));
+        assert_eq!(values, ["a:1, b:6379/3", "30s", "90s", "forever"]);
+    }
+}
+
+#[test]
+fn variables_override_the_file() {
+    let variables =
+        [("REDQUORUM_TTL", "30\r"), ("REDQUORUM_NODES", "\"a:1,b:2\"\r"), ("REDQUORUM_RESTART_DELAY", "1m")];
+    let output =
+        config("ttl = 5\nno-restart-delay = true\nnodes = 'c:3'\nnext-nodes = 'd:4'", &variables, &[]);
+    let values = ["ttl", "nodes", "next-nodes", "restart-delay"].map(|name| setting(&output, name));
+    assert_eq!(values, ["30s", "a:1, b:2", "", "60s"]);
+}
+
+#[test]
+fn bad_settings_are_refused_with_their_place_and_cause() {
+    for (file, variable, expected) in [
+        ("ttl = 1\n\n\nndoes = 'Zebra'", None, "line 4: unknown key `ndoes`"),
+        ("\nttl = 'Zebra'", None, "line 2: ttl: expected a duration"),
+        ("nodes = ['a:1', 'redis://b?db=3']", None, "node 2: the query does not select a database: write /3"),
+        ("nodes = redis://:Zebra@a", None, "line 1"),
+        ("", Some(("REDQUORUM_TTL", "soon")), "REDQUORUM_TTL: expected a duration"),
+        ("", Some(("REDQUORUM_NODES", "redis://:Zebra,Zebra@a")), "%2C"),
+        ("", Some(("REDQUORUM_PREFIX", "app:\r")), r#""app:\r" has an invisible character"#),
+        ("", Some(("REDQUORUM_PREFIX", "\"app:\"")), "quotes"),
+    ] {
+        let output = config(file, variable.as_slice(), &[]);
+        let message = event(&output, "error")["message"].as_str().expect("text").to_owned();
+        assert!(code(&output) == 78 && message.contains(expected) && !message.contains("Zebra"), "{message}");
+    }
+}
+
+#[test]
+fn an_option_without_effect_is_a_warning() {
+    let output = config("nodes = 'redis://a?socket_timeout=5'", &[], &[]);
+    assert_eq!(setting(&output, "nodes"), "a:6379");
+    assert!(event(&output, "warning")["message"].to_string().contains("socket_timeout"));
+    crate::schema::assert_events(&output);
+}
+
+#[test]
+fn every_file_has_a_size_limit() {
+    for [command, flag] in [["config", "--config"], ["config", "--tls-roots"], ["release", "--parts"]] {
+        let output = run_to_end(cli_without_nodes(&[command, flag, "/dev/zero"]));
+        assert!(code(&output) == 78 && err(&output).contains("4 MiB"), "{flag}: {output:?}");
+    }
 }

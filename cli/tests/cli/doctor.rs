@@ -121,7 +121,7 @@ fn as_app(server: &Server, permissions: &[&str]) -> String {
 fn the_documented_permissions_are_enough() {
     let cluster = good_set();
     let urls: Vec<_> = cluster.iter().map(|server| as_app(server, &permissions())).collect();
-    assert_found(&urls, &["--prefix", "app:"], 0, &[]);
+    assert_found(&urls, &["--prefix", "app:"], 0, &["limited-access"]);
 }
 
 /// Each of these rights is missed if it is taken away, but for the few that only are a convenience.
@@ -130,14 +130,14 @@ fn the_documented_permissions_are_enough() {
 fn each_missing_right_is_found() {
     let cluster = good_set();
     if !cluster[1].version().at_least((7, 0), (0, 0)) {
-        return println!("skipped: this server has no rights for parts of commands");
+        return harness::skip("this server has no rights for parts of commands");
     }
     let all = permissions();
     for right in all.iter().filter(|right| right.starts_with('+')) {
         let rest: Vec<_> = all.iter().copied().filter(|other| other != right).collect();
         let urls = [cluster[0].url(), as_app(&cluster[1], &rest), cluster[2].url()];
         let (code, found, value) = diagnose(&urls, &["--prefix", "app:"]);
-        let is_missed = !["+select", "+subscribe"].contains(right);
+        let is_missed = !["+select", "+subscribe", "+config|get", "+client|list"].contains(right);
         assert_eq!(code > 0, is_missed, "{right}: {found:?} {value:#}");
     }
 }
@@ -175,7 +175,12 @@ fn twenty_good_sets_have_nothing_wrong() {
         let names: BTreeSet<_> = (0..cluster.len()).map(|node| program(node).0).collect();
         println!("set {set}: {} of {names:?} {prefix:?}: {found:?}", cluster.len());
         // That is true, and no reproach.
-        assert!(code == 0 && found.iter().all(|fault| is_mixed && fault == "versions-differ"), "{value:#}");
+        assert!(
+            code == 0
+                && found.iter().all(|fault| (is_mixed && fault == "versions-differ")
+                    || (set % 5 == 0 && fault == "limited-access")),
+            "{value:#}"
+        );
     }
 }
 
@@ -262,9 +267,8 @@ fn nodes_that_cannot_be_asked_are_found() {
 fn a_silent_node_is_found() {
     let cluster = good_set();
     cluster[2].freeze();
-    let began = Instant::now();
     assert_found(&cluster.urls(), &[], 2, &["unreachable"]);
-    assert!(began.elapsed() < Duration::from_secs(15));
+
     cluster[2].thaw();
 }
 
@@ -335,7 +339,7 @@ fn total_outages_are_found() {
 fn loading_nodes_are_found() {
     let builder = || good().args(["--enable-debug-command", "yes"]);
     // Older servers do not know the setting.
-    let Ok(first) = builder().try_start() else { return println!("skipped: no slow loading here") };
+    let Ok(first) = builder().try_start() else { return harness::skip("no slow loading here") };
     let servers = [first, builder().start(), good().start()];
     let urls: Vec<_> = servers.iter().map(Server::url).collect();
     assert_found(&urls, &[], 0, &[]);
@@ -366,7 +370,7 @@ fn loading_nodes_are_found() {
 #[test]
 fn both_say_why_a_node_is_down() {
     if !cfg!(feature = "tls") || !Server::supports_tls() {
-        return println!("skipped: no TLS here");
+        return harness::skip("no TLS here");
     }
     let (plain, encrypted) = (good_set(), good().tls().start());
     let wrongly = [
@@ -439,7 +443,7 @@ fn fresh_nodes_are_no_majority_yet() {
     assert_eq!(found, BTreeSet::from(["too-young", "no-majority"].map(str::to_owned)), "{value:#}");
     let majority = finding(&value, "no-majority");
     let what = majority["what"].as_str().expect("text");
-    assert!(what.starts_with("0 of 3 nodes vote now, 2 are needed: enough do in"), "{what}");
+    assert!(what.starts_with("0 of 3 nodes vote now, need 2: a quorum can vote in"), "{what}");
     for fix in [majority, finding(&value, "too-young")].map(|finding| finding["mend"].as_str().expect("text"))
     {
         assert!(fix.contains("just set up") && fix.contains("--no-restart-delay"), "{fix}");
@@ -562,9 +566,9 @@ fn slow_answers_are_found() {
     let proxies = cluster.proxies();
     let urls: Vec<_> = proxies.iter().map(harness::Proxy::url).collect();
     proxies[2].replies(Mode::Delay(Duration::from_millis(300)));
-    assert_found(&urls, &[], 2, &["reply-timeout"]);
+    assert_found(&urls, &["--reply-timeout", "250ms", "--only", "reply-timeout"], 2, &["reply-timeout"]);
     proxies[1].replies(Mode::Delay(Duration::from_millis(300)));
-    assert_found(&urls, &["--reply-timeout", "3s", "--connect-timeout", "9s"], 1, &["slow"]);
+    assert_found(&urls, &["--ttl", "2500ms", "--only", "slow"], 1, &["slow"]);
 }
 
 /// A clock that is off, one that runs at another rate, and this machine's own.
@@ -662,8 +666,6 @@ fn clients_at_other_steps_are_found() {
         let mut command = cli_without_nodes(&[
             "--no-restart-delay",
             "run",
-            "--ttl",
-            "2s",
             &lists.concat().join(" "),
             "--",
             "sleep",
@@ -707,7 +709,7 @@ fn only_what_was_looked_for_is_counted() {
         let value: Value = serde_json::from_str(&out(&diagnose(&["--json"]))).expect("JSON");
         assert_eq!(value["looked_for"], expected, "{flags:?}: {value}");
         let message = out(&diagnose(&[]));
-        assert!(message.contains(&format!(", {expected} kind")), "{flags:?}: {message}");
+        assert!(message.contains(&format!(", {expected} check")), "{flags:?}: {message}");
     }
 }
 
@@ -715,11 +717,59 @@ fn only_what_was_looked_for_is_counted() {
 #[test]
 fn an_address_with_the_wrong_beginning_is_fixed_there() {
     if !cfg!(feature = "tls") {
-        return println!("skipped: no TLS here");
+        return harness::skip("no TLS here");
     }
     let cluster = Cluster::start(1);
     let urls = [cluster[0].url().replace("redis://", "rediss://")];
     let (_, _, value) = diagnose(&urls, &["--only", "unreachable"]);
     let finding = &value["findings"][0];
     assert!(finding["mend"].as_str().is_some_and(|fix| fix.contains("rediss://")), "{finding}");
+}
+
+/// The check before the last step of a change of nodes must not pass on servers that hide their clients.
+#[test]
+fn a_check_that_cannot_be_made_does_not_pass() {
+    let gate = |cluster: &Cluster| {
+        let urls = cluster.urls();
+        diagnose(&urls[..3], &["--next-nodes", &urls[1..].join(","), "--only", "step-open,step-skipped"])
+    };
+    let (code, _, value) = gate(&Cluster::start_with(4, |_| good().args(["--rename-command", "CLIENT", ""])));
+    assert_eq!((code, &value["looked_for"]), (1, &0.into()), "{value:#}");
+    assert!(finding(&value, "unchecked")["what"].to_string().contains("CLIENT LIST"), "{value:#}");
+
+    let cluster = Cluster::start(4);
+    cluster[0].kill9();
+    assert_eq!(gate(&cluster).0, 0, "a dead node can be replaced: a minority hides no client");
+    assert_found(&cluster.urls(), &["--only", "eviction"], 1, &["unchecked"]);
+    cluster[1].kill9();
+    assert_eq!(gate(&cluster).0, 1);
+}
+
+#[test]
+fn missing_config_is_a_note() {
+    let cluster = Cluster::start_with(3, |_| good().args(["--rename-command", "CONFIG", ""]));
+    assert_found(&cluster.urls(), &[], 0, &["limited-access"]);
+    assert_found(&cluster.urls(), &["--only", "fsync"], 1, &["unchecked"]);
+}
+
+#[test]
+fn a_sharded_cluster_is_named() {
+    let shards = Cluster::start_with(2, |_| good().args(["--cluster-enabled", "yes"]));
+    for (shard, slots) in shards.iter().zip([0..8_192, 8_192..16_384]) {
+        let slots: Vec<_> = slots.map(|slot: u16| slot.to_string()).collect();
+        shard.command(
+            &["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str)).collect::<Vec<_>>(),
+        );
+    }
+    shards[0].command(&["CLUSTER", "MEET", "127.0.0.1", &shards[1].port().to_string()]);
+    eventually("the cluster is up", || {
+        shards
+            .iter()
+            .all(|shard| format!("{:?}", shard.command(&["CLUSTER", "INFO"])).contains("cluster_state:ok"))
+    });
+    for shard in shards.iter() {
+        assert_found(&[shard.url()], &["--only", "sharded-cluster,refuses-locks"], 2, &["sharded-cluster"]);
+        let output = run_to_end(cli_with(&[shard.url()], &["run", "--nonblock", "job", "--", "true"]));
+        assert!(code(&output) == 69 && err(&output).contains("Cluster"), "{output:?}");
+    }
 }

@@ -49,7 +49,11 @@ pub fn pasted(shell: &str, finding: &Value) -> String {
 /// The shells that are there.
 fn shells() -> Vec<&'static str> {
     let is_there = |shell: &&str| Command::new(shell).args(["-c", "exit"]).output().is_ok();
-    ["sh", "bash", "zsh"].into_iter().filter(is_there).collect()
+    let (shells, missing): (_, Vec<_>) = ["sh", "bash", "zsh"].into_iter().partition(is_there);
+    if !missing.is_empty() {
+        harness::skip(&format!("needs {missing:?}"));
+    }
+    shells
 }
 
 /// A fault, and what brings it about on one node.
@@ -108,7 +112,7 @@ impl Planted {
             let permissions =
                 ["ACL", "SETUSER", user, "reset", "on", ">s3cret", "~*", "&*", "+@all", "-@admin", "-acl"];
             // What a client needs that belongs to those commands.
-            cluster[1].command(&[&permissions[..], &["+config|get"]].concat());
+            cluster[1].command(&[&permissions[..], &["+config|get", "+client|list"]].concat());
             urls[1] = cluster[1].url_with(Some(user), Some("s3cret"), 0);
         }
         let clients = if plant.fault == "few-clients-left" { 8 } else { 0 };
@@ -151,6 +155,9 @@ fn fix(plant: &Plant, shell: &str, with_file: bool) {
 /// Whether servers have users whose rights can be taken one by one.
 fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
     let able = Server::start().version().at_least((7, 0), (0, 0));
+    if !able {
+        harness::skip("the ACL fixes need Redis 7");
+    }
     PLANTS.iter().enumerate().filter(move |(_, plant)| able || plant.user.is_none())
 }
 
@@ -208,7 +215,7 @@ fn passwords_are_asked_for_one_by_one() {
 
     let mut shell = Command::new("sh");
     shell.arg("-i");
-    let Some(terminal) = Terminal::open(shell) else { return println!("skipped: no tmux") };
+    let Some(terminal) = Terminal::open(shell) else { return harness::skip("no tmux") };
     terminal.tmux(&["set-buffer", &format!("clear; {}\n", lines.join("\n"))]);
     terminal.tmux(&["paste-buffer"]);
     for asked in 1..=replicas.len() {
@@ -227,7 +234,7 @@ fn passwords_are_asked_for_one_by_one() {
 fn servers_with_tls_are_fixed() {
     let cli = Command::new("redis-cli").arg("--help").output().map(|help| out(&help) + &err(&help));
     if !cfg!(feature = "tls") || !Server::supports_tls() || !cli.is_ok_and(|help| help.contains("--tls")) {
-        return println!("skipped: no TLS here");
+        return harness::skip("no TLS here");
     }
     let (cluster, encrypted, scratch) =
         (Cluster::start_with(2, |_| good()), good().tls().start(), Scratch::new());
@@ -256,7 +263,10 @@ fn a_server_without_config_is_fixed_by_hand() {
     assert!(found.contains("eviction-armed"), "{value:#}");
     for finding in value["findings"].as_array().expect("findings") {
         assert_eq!(finding["commands"], serde_json::json!([]), "{finding}");
-        assert!(finding["mend"].as_str().expect("words").contains("restart it"), "{finding}");
+        assert!(
+            finding["level"] == "note" || finding["mend"].as_str().expect("words").contains("restart it"),
+            "{finding}"
+        );
     }
 }
 

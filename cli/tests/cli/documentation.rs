@@ -165,7 +165,7 @@ fn doctor_is_as_the_page_says() {
     let (calls, printed) = console("redquorum doctor");
     let shown = out(&home.shell(&calls));
     // What only those read who switch the guard off.
-    assert_alike(&shown.replace("The restart delay was not looked at (--no-restart-delay).\n", ""), &printed);
+    assert_alike(&shown.replace("The restart delay was not checked (--no-restart-delay).\n", ""), &printed);
 }
 
 /// How fast they are, also drawn, as the README calls it.

@@ -6,7 +6,8 @@ use crate::support::*;
 use crate::terminal::Terminal;
 use harness::{Cluster, Server};
 
-const COMMANDS: [&str; 13] = [
+const COMMANDS: &[&str] = &[
+    "schema",
     "run",
     "acquire",
     "extend",
@@ -27,7 +28,7 @@ const COMMANDS: [&str; 13] = [
 fn every_command_has_help() {
     let overview = run_to_end(cli_without_nodes(&["--help"]));
     assert_eq!(code(&overview), 0);
-    for command in COMMANDS {
+    for &command in COMMANDS {
         assert!(out(&overview).contains(command), "{command}");
         let help = run_to_end(cli_without_nodes(&[command, "--help"]));
         assert_eq!(code(&help), 0);
@@ -87,7 +88,7 @@ fn completions_are_there() {
     let mut fish = std::process::Command::new("fish");
     match fish.args(["-c", script]).arg(scratch.path("fish")).output() {
         Ok(shown) => assert!(out(&shown).contains("mkdir"), "{shown:?}"),
-        Err(_) => println!("skipped: no fish"),
+        Err(_) => harness::skip("no fish"),
     }
 }
 
@@ -105,7 +106,7 @@ fn zsh_completes_the_command() {
     let mut shell = std::process::Command::new("zsh");
     shell.arg("-i").env("ZDOTDIR", scratch.dir());
     let Some(terminal) = Terminal::open(shell).filter(|_| is_there) else {
-        return println!("skipped: no zsh, or no tmux");
+        return harness::skip("no zsh, or no tmux");
     };
     terminal.shows("ready");
     terminal.tmux(&["send-keys", "redquorum run --ttl 5s job -- mkdi", "Tab"]);
@@ -120,7 +121,10 @@ fn each_command_has_a_manual_page() {
     assert_eq!(code(&run_to_end(cli_without_nodes(&["man", "--all", folder.to_str().expect("a path")]))), 0);
     assert_eq!(code(&run_to_end(cli_without_nodes(&["man", "none"]))), 64);
     let has_man = std::process::Command::new("man").arg("--version").output().is_ok();
-    for command in COMMANDS {
+    if !has_man {
+        harness::skip("needs man");
+    }
+    for &command in COMMANDS {
         let page = folder.join(format!("redquorum-{command}.1"));
         let source = std::fs::read(&page).unwrap_or_else(|error| panic!("{command}: {error}"));
         assert_eq!(source, run_to_end(cli_without_nodes(&["man", command])).stdout);
@@ -200,15 +204,20 @@ fn help_has_what_errors_say_it_has() {
     }
 }
 
-/// If a node refuses the client until the wait is over, the error says why.
 #[test]
-fn a_wait_for_a_node_that_refuses_ends_with_the_reason() {
-    let server = Server::builder().args(["--requirepass", "s3cret"]).start();
-    let mut command = cli_without_nodes(&["run", "--wait", "1", "job", "--", "true"]);
-    command.env("REDQUORUM_NODES", server.url_with(None, None, 0));
-    let output = run_to_end(command);
-    assert_eq!(code(&output), 69);
-    assert!(err(&output).contains("NOAUTH"), "{}", err(&output));
+fn a_wrong_password_is_not_waited_out() {
+    let cluster = Cluster::start_with(3, |_| Server::builder().args(["--requirepass", "s3cret"]));
+    for password in [None, Some("wrong")] {
+        let mut urls: Vec<_> = cluster.iter().map(|server| server.url_with(None, password, 0)).collect();
+        urls[0] = cluster[0].url_with(None, Some("s3cret"), 0);
+        let mut running = spawn(cli_with(&urls, &["run", "--wait", "forever", "job", "--", "true"]));
+        assert!(running.ends_within(TIMEOUT));
+        let output = running.end();
+        assert!(
+            code(&output) == 69 && err(&output).contains("check the user and the password"),
+            "{output:?}"
+        );
+    }
 }
 
 /// No password shows, whatever goes wrong.
@@ -229,7 +238,7 @@ fn passwords_never_show() {
         (&right, &["-vvv", "bench", "--count", "10"]),
         ("redis://:hunter2@[bad", &["nodes"]),
         ("redis://:hunter2@[bad", &["--help"]),
-        ("rediss://:hunter2@host", &["doctor"]),
+        (&wrong.replace("redis:", "rediss:"), &["doctor"]),
     ] {
         let mut command = cli_without_nodes(&["--no-restart-delay"]);
         let output = run_to_end({
@@ -333,4 +342,65 @@ fn numbers_are_written_for_prometheus() {
     let nowhere =
         cli(&cluster, &["run", "--metrics", "/nonexistent/file", "job", "--", "sh", "-c", "exit 3"]);
     assert_eq!(code(&run_to_end(nowhere)), 3, "the file is no reason to fail");
+}
+
+#[test]
+fn usage_errors_show_no_password() {
+    for call in [
+        "-n unix:///a redis://:Zebra@b config",
+        "config -n redis://:Zebra Zebra Zebra@b",
+        "config -n unix:///a, password=Zebra",
+        "config --password=Zebra",
+        "config --color redis://:Zebra@b",
+        "config --reply-timeout redis://:Zebra@b",
+        "config --config redis://:Zebra@b",
+        "config --nodesredis://:Zebra@b",
+        "status -n unix:///a redis://:Zebra@b",
+    ] {
+        for format in [None, Some("--json")] {
+            let output =
+                run_to_end(cli_without_nodes(&format.into_iter().chain(call.split(' ')).collect::<Vec<_>>()));
+            assert!(
+                [64, 78].contains(&code(&output)) && !format!("{output:?}").contains("Zebra"),
+                "{call}: {output:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_habits_of_flock_work_or_get_a_hint() {
+    let cluster = Cluster::start(1);
+    cluster[0].command(&["SET", "müller", "somebody"]);
+    for (args, expected, text) in [
+        (&["--nonblock", "müller", "--", "true"][..], 75, "redquorum: lock \"müller\" is held"),
+        (&["--timeout", "0.2", "--conflict-exit-code", "1", "müller", "--", "true"], 1, "gave up after"),
+        (&["-n", "job", "--", "true"], 64, "--nonblock"),
+        (&["-n", "-q", "job", "--", "true"], 64, "--nonblock"),
+        (&["job", "--", "echo one && echo two"], 127, "sh -c"),
+        (&["job\r", "--", "true"], 0, "line endings"),
+    ] {
+        let output = run_to_end(cli(&cluster, &[&["run"], args].concat()));
+        assert!(code(&output) == expected && err(&output).contains(text), "{args:?}: {output:?}");
+    }
+}
+
+#[test]
+fn the_metrics_file_has_no_control_characters() {
+    let (cluster, scratch) = (Cluster::start(1), Scratch::new());
+    let path = scratch.path("metrics");
+    run_to_end(cli(&cluster, &["run", "--metrics", path.to_str().expect("a path"), "ü\x1b\r", "--", "true"]));
+    assert!(scratch.read("metrics").contains(r#"{key="ü\\u{1b}\\r"}"#), "{}", scratch.read("metrics"));
+}
+
+#[test]
+fn a_long_restart_delay_is_explained_in_hours() {
+    let server = Server::start();
+    let output =
+        run_to_end(cli_without_nodes(&["-n", &server.url(), "run", "--ttl", "1d", "job", "--", "true"]));
+    let text = err(&output);
+    assert!(
+        text.contains("for another 24 h") && text.contains("forgotten") && !text.contains("keep_alive"),
+        "{text}"
+    );
 }

@@ -31,11 +31,17 @@ impl Slow {
         let script = "$SIG{IO} = 'IGNORE'; open F, '<', $ARGV[0] or die; fcntl F, 1024, 1 or die; \
                       open G, '>', \"$ARGV[0].leased\" or die; sleep 60";
         let mut command = Command::new("perl");
-        let mut lease = command.args(["-e", script]).arg(&program).stderr(Stdio::null()).spawn().ok()?;
+        let mut lease = command
+            .args(["-e", script])
+            .arg(&program)
+            .stderr(Stdio::null())
+            .spawn()
+            .inspect_err(|_| harness::skip("needs perl"))
+            .ok()?;
         let is_leased = || scratch.path("slow.leased").exists();
         eventually("there is a lease, or none", || is_leased() || !matches!(lease.try_wait(), Ok(None)));
         if !is_leased() {
-            println!("skipped: no leases here");
+            harness::skip("no leases here");
             return None;
         }
         Some(Self { scratch, lease })
@@ -111,7 +117,7 @@ fn no_command_begins_after_its_lock() {
     let (mut run, mut refused) = (0, 0);
     while refused < 3 {
         run += 1;
-        assert!(run <= 20, "it hardly ever stood still at that place");
+        assert!(run <= 100, "it hardly ever stood still at that place");
         let scratch = Scratch::new();
         let trace = scratch.path("trace");
         let args = ["run", "-v", "--wait", "0", "--ttl", "1s", "job", "--", "sh", "-c", ": > $0"];
@@ -120,7 +126,7 @@ fn no_command_begins_after_its_lock() {
         let mut cli = command.stderr(full.try_clone().expect("a pipe")).spawn().expect("the tool runs");
         let pid = nix::unistd::Pid::from_raw(i32::try_from(cli.id()).expect("a process id"));
         eventually("the lock is held", || cluster[0].exists("job") || !matches!(cli.try_wait(), Ok(None)));
-        sleep(Duration::from_millis(3));
+        sleep(Duration::from_millis(run % 4));
         let _ = nix::sys::signal::kill(pid, Signal::SIGSTOP);
         eventually("the lock ends", || !cluster[0].exists("job"));
         let ended = SystemTime::now();

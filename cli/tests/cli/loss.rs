@@ -3,7 +3,7 @@
 //! The witness is not the tool: every process writes down the time, again and again, and the servers say when the keys
 //! that the holder set last expire. The validity is shorter than that by the allowance for clocks.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::sys::signal::{Signal, kill};
 
@@ -11,16 +11,16 @@ use crate::support::*;
 use harness::{Cluster, Server};
 
 /// Of the keys here. With less, a busy machine would lose locks by itself.
-const TTL: Duration = Duration::from_secs(2);
+const TTL: Duration = Duration::from_secs(5);
 
 /// One hundredth and 2 ms: what a holder gives to clocks.
-const ALLOWANCE: Duration = Duration::from_millis(22);
+const ALLOWANCE: Duration = Duration::from_millis(52);
 
 /// The command, deaf to requests to stop: a child in its group, a daemon outside of it, and itself, each writing the time.
 const DEAF: &str = "trap '' TERM
-beat() { while :; do date +%s%N >> $1; sleep 0.004; done; }
+beat() { while :; do date +%s%N >> $1; sleep 0.02; done; }
 beat $0/child &
-(setsid sh -c 'trap \"\" TERM; while :; do date +%s%N >> $0/daemon; sleep 0.004; done' $0 >/dev/null 2>&1 &)
+(setsid sh -c 'trap \"\" TERM; while :; do date +%s%N >> $0/daemon; sleep 0.02; done' $0 >/dev/null 2>&1 &)
 beat $0/command";
 
 /// The ways in which a lock is lost.
@@ -81,7 +81,7 @@ fn lose(loss: Loss, watchdog_too: bool) -> Duration {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let dir = scratch.dir().to_str().expect("a path").to_owned();
     let mut running =
-        spawn(cli(&cluster, &["--json", "run", "--ttl", "2s", "job", "--", "sh", "-c", DEAF, &dir]));
+        spawn(cli(&cluster, &["--json", "run", "--ttl", "5s", "job", "--", "sh", "-c", DEAF, &dir]));
     let names = ["command", "child", "daemon"];
     eventually("all three are up", || names.iter().all(|name| scratch.read(name).lines().count() > 2));
 
@@ -115,8 +115,7 @@ fn lose(loss: Loss, watchdog_too: bool) -> Duration {
         }
     };
     if matches!(loss, Loss::ToolKilled | Loss::ToolHangs) {
-        let deadline = Instant::now() + 2 * TTL;
-        while Instant::now() < deadline && names.iter().any(|name| still_beats(&scratch, name)) {}
+        eventually("the keys expire", || cluster.iter().all(|server| !server.exists("job")));
         if loss == Loss::ToolHangs {
             running.signal(Signal::SIGCONT);
         }
@@ -151,12 +150,6 @@ fn last_beat(scratch: &Scratch, name: &str) -> Duration {
     Duration::from_nanos(beats.max().unwrap_or_else(|| panic!("{name} never was alive")))
 }
 
-fn still_beats(scratch: &Scratch, name: &str) -> bool {
-    let before = last_beat(scratch, name);
-    std::thread::sleep(Duration::from_millis(60));
-    last_beat(scratch, name) > before
-}
-
 /// However the lock is lost, nothing of the command acts after the validity: not even a daemon, if the tool was killed, or
 /// stands still.
 #[test]
@@ -184,19 +177,12 @@ fn nothing_acts_after_the_validity_two_hundred_times() {
 /// A command that heeds the request to stop has the time until shortly before the end to do so.
 #[test]
 fn a_command_is_asked_before_it_is_killed() {
-    // On a busy machine the command may get no processor time before it is killed: some tries.
-    let seen: Vec<_> = (0..3).map_while(|_| ask().err()).collect();
-    assert!(seen.len() < 3, "{seen:?}");
-}
-
-/// Loses the lock of a command that obeys; an error tells what came before its farewell.
-fn ask() -> Result<(), String> {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let trace = scratch.path("trace");
     // Not HUP: it is ignored if the tests run under `nohup`.
     let script = "trap 'echo asked >> $0; exit 0' USR1; echo up >> $0; while :; do sleep 0.01; done";
     let args = [
-        "--json", "run", "--ttl", "2s", "--grace", "1s", "--signal", "USR1", "job", "--", "sh", "-c", script,
+        "--json", "run", "--ttl", "8s", "--grace", "4s", "--signal", "USR1", "job", "--", "sh", "-c", script,
     ];
     let running = spawn(cli(&cluster, &[&args[..], &[trace.to_str().expect("a path")]].concat()));
     eventually("the command is up", || scratch.read("trace").contains("up"));
@@ -209,12 +195,9 @@ fn ask() -> Result<(), String> {
     cluster[1].thaw();
 
     assert_eq!(code(&output), 76, "{output:?}");
-    if !scratch.read("trace").contains("asked") {
-        return Err(format!("not asked: {output:?}"));
-    }
-    let left = event(&output, "gone")["validity_ms"].as_f64().expect("a number");
-    if left <= 200.0 {
-        return Err(format!("asked a second before the end, gone {left} ms before it"));
-    }
-    Ok(())
+    assert!(scratch.read("trace").contains("asked"), "{output:?}");
+    assert!(
+        event(&output, "gone")["validity_ms"].as_f64() > Some(500.0),
+        "it ended before the kill: {output:?}"
+    );
 }

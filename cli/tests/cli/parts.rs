@@ -62,8 +62,8 @@ fn a_lock_passes_from_process_to_process() {
 fn a_lost_lock_is_reported() {
     let steps = Steps::new();
     for step in ["extend", "release"] {
-        assert_eq!(code(&steps.step(&["acquire", "--ttl", "200ms", "job"])), 0);
-        std::thread::sleep(Duration::from_millis(300));
+        assert_eq!(code(&steps.step(&["acquire", "--ttl", "3s", "job"])), 0);
+        eventually("the lock expires", || steps.cluster.iter().all(|server| !server.exists("job")));
         let late = steps.step(&[step]);
         assert!(code(&late) == 76 && err(&late).contains("was lost"), "{late:?}");
         assert!(!steps.is_held());

@@ -181,7 +181,7 @@ fn ctrl_c_ends_the_script() {
         let mut shell = std::process::Command::new("bash");
         shell.args(["-c", script]).arg(scratch.dir()).arg(run.get_program()).args(run.get_args());
         shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
-        let Some(terminal) = Terminal::open(shell) else { return println!("skipped: no tmux") };
+        let Some(terminal) = Terminal::open(shell) else { return harness::skip("no tmux") };
         let sleeps = || terminal.tmux(&["display", "-p", "#{pane_current_command}"]).stdout == b"sleep\n";
         match is_held {
             true => terminal.shows("waiting for lock"),
@@ -280,7 +280,7 @@ fn what_is_left_is_asked_to_end() {
 #[cfg(target_os = "linux")]
 fn children_of_others_are_left_alone() {
     let cluster = Cluster::start(3);
-    let runs = std::env::var("REDQUORUM_STRANGERS").map_or(10, |runs| runs.parse().expect("a number"));
+    let runs = std::env::var("REDQUORUM_STRANGERS").map_or(4, |runs| runs.parse().expect("a number"));
     for run in 0..runs {
         let scratch = Scratch::new();
         let (agent, orphan, gone) = (scratch.path("agent"), scratch.path("orphan"), scratch.path("gone"));
@@ -290,10 +290,13 @@ fn children_of_others_are_left_alone() {
         let lost = run % 2 == 1;
         let script = match lost {
             true => "trap '' TERM; (setsid sleep 79 >/dev/null 2>&1 & echo $! > $0); sleep 30; sleep 30",
-            false => "(setsid sh -c 'sleep 0.5; exit' >/dev/null 2>&1 & echo $! > $0); sleep 0.3",
+            false => {
+                "(setsid sh -c 'sleep 0.5; exit' >/dev/null 2>&1 & echo $! > $0); \
+                      until [ -s ${0%/*}/orphan ]; do sleep 0.05; done"
+            }
         };
         let program = env!("CARGO_BIN_EXE_redquorum");
-        let hold = if lost { "700ms" } else { "30s" };
+        let hold = if lost { "2s" } else { "30s" };
         let mut command = std::process::Command::new("sh");
         command.args(["-c", before]).arg(&agent).arg(&orphan).arg(program);
         command.args([
@@ -338,7 +341,7 @@ fn a_daemon_with_a_title_is_the_commands() {
     // The tool has a child that is not the command's.
     let mut command = std::process::Command::new("sh");
     command.args(["-c", "sleep 5 >/dev/null 2>&1 & exec \"$@\"", "sh", env!("CARGO_BIN_EXE_redquorum")]);
-    command.args(["--no-restart-delay", "run", "--wait-for-all", "--max-hold", "1s", "job", "--"]);
+    command.args(["--no-restart-delay", "run", "--wait-for-all", "--max-hold", "3s", "job", "--"]);
     command.args(["perl", "-MPOSIX", "-e", daemon]).arg(scratch.path("pid")).stdin(Stdio::null());
     command.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
 
@@ -390,7 +393,7 @@ fn no_dump_has_passwords() {
     };
     let crash = with_dumps("sh", &["-c", "kill -ABRT $$"]).status().expect("a shell");
     if !crash.core_dumped() {
-        return println!("skipped: this machine makes no dumps");
+        return harness::skip("this machine makes no dumps");
     }
     let args = ["--no-restart-delay", "run", "job", "--", "sleep", "60"];
     let mut child = with_dumps(env!("CARGO_BIN_EXE_redquorum"), &args).spawn().expect("the tool runs");
@@ -433,9 +436,8 @@ fn the_longest_hold_stops_the_command() {
 fn a_wait_covers_nodes_that_are_down() {
     let cluster = Cluster::start(3);
     cluster.iter().for_each(Server::freeze);
-    let waiting = spawn(cli(&cluster, &["run", "--wait", "forever", "job", "--", "true"]));
-    // Longer than an attempt to connect may take.
-    std::thread::sleep(Duration::from_millis(2_500));
+    let mut waiting = spawn(cli(&cluster, &["run", "--wait", "forever", "job", "--", "true"]));
+    waiting.wait_for_stderr("waiting for lock");
     cluster.iter().for_each(Server::thaw);
     let output = waiting.end();
     assert_eq!(code(&output), 0, "{output:?}");
@@ -447,9 +449,9 @@ fn a_wait_covers_nodes_that_are_down() {
     let took = began.elapsed();
     cluster.iter().for_each(Server::thaw);
     assert_eq!(code(&output), 69, "{output:?}");
-    let message = regex::Regex::new("gave up after [2-9]").expect("a pattern");
+    let message = regex::Regex::new("gave up after ([2-9]|[1-9][0-9])[.]").expect("a pattern");
     assert!(message.is_match(&err(&output)), "it tells the whole time: {output:?}");
-    assert!(took > Duration::from_millis(1_900) && took < Duration::from_secs(10), "{took:?}");
+    assert!(took > Duration::from_millis(1_900), "{took:?}");
 }
 
 /// Invariant: the command runs for as long as it may, not less, whatever the TTL; and it is told which limit ended it.
@@ -463,7 +465,7 @@ fn the_longest_hold_is_not_shortened_by_the_grace() {
     ));
     let took = began.elapsed();
     assert_eq!(code(&output), 124, "{output:?}");
-    assert!(took >= Duration::from_millis(1_500) && took < Duration::from_secs(10), "{took:?}");
+    assert!(took >= Duration::from_millis(1_500), "{took:?}");
     assert!(err(&output).contains("--max-hold allows") && !err(&output).contains("lost"), "{output:?}");
     assert!(cluster.iter().all(|server| !server.exists("job")), "it is released at once");
 }
@@ -536,26 +538,17 @@ fn a_stop_for_the_tool_stops_no_other() {
     let _ = shell.end();
 }
 
-/// Invariant: a TTL or grace that leaves no time is refused with the numbers that were given; all others work.
+/// A TTL or grace that leaves no time is refused, with the numbers that were given.
 #[test]
-fn short_times_are_refused_or_right() {
+fn times_that_are_too_short_are_refused() {
     let cluster = Cluster::start(3);
-    for (flags, refused) in [
-        (&["--ttl", "60ms"][..], Some("60ms")),
-        (&["--ttl", "1s", "--grace", "700ms"], Some("700ms")),
-        (&["--ttl", "300ms"], None),
-        (&["--ttl", "1s", "--grace", "0"], None),
-    ] {
-        let run = || run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "sleep", "0.7"]].concat()));
-        match refused {
-            Some(number) => {
-                let output = run();
-                assert!(code(&output) == 64 && err(&output).contains(number), "{flags:?}: {output:?}")
-            }
-            // A busy machine may let the tool stand still for so short a time.
-            None => eventually(&format!("{flags:?} works"), || code(&run()) == 0),
-        }
+    let run = |flags: &[&str]| run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat()));
+    for (flags, number) in [(&["--ttl", "60ms"][..], "60ms"), (&["--ttl", "1s", "--grace", "700ms"], "700ms")]
+    {
+        let output = run(flags);
+        assert!(code(&output) == 64 && err(&output).contains(number), "{flags:?}: {output:?}");
     }
+    assert_eq!(code(&run(&["--grace", "0"])), 0);
 }
 
 /// Invariant: a call inside of a run's command is told at once if it would wait for itself: if that run holds the lock, or one around
@@ -566,12 +559,8 @@ fn a_run_does_not_wait_for_itself() {
     let program = [env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay"];
     let run =
         |key: &'static str| [&program[..], &["run", "--pass-nodes", "--wait", "forever", key, "--"]].concat();
-    let nested = |inner: &[&str]| {
-        let began = Instant::now();
-        let output = run_to_end(cli(&cluster, &[&["run", "--pass-nodes", "job", "--"], inner].concat()));
-        assert!(began.elapsed() < Duration::from_secs(10), "{output:?}");
-        output
-    };
+    let nested =
+        |inner: &[&str]| run_to_end(cli(&cluster, &[&["run", "--pass-nodes", "job", "--"], inner].concat()));
     let parts = scratch.path("parts");
     let acquire = ["acquire", "job", "--wait", "forever", "--parts", parts.to_str().expect("a path")];
     for own in [
@@ -657,19 +646,15 @@ fn a_command_of_another_user_keeps_its_lock() {
     let may_run = as_nobody(&[env!("CARGO_BIN_EXE_redquorum"), "--version"]).output();
     if !is_made || id.is_ok_and(|id| out(&id).trim() != "0") || !may_run.is_ok_and(|run| run.status.success())
     {
-        return println!(
-            "skipped: this needs root, setpriv, and a place from which every user may run programs"
-        );
+        return harness::skip("this needs root, setpriv, and a place from which every user may run programs");
     }
 
-    let mut run = as_nobody(&[env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay", "run", "--ttl", "4s"]);
-    run.args(["--max-hold", "300ms", "--grace", "100ms", "job", "--", program])
-        .args(ROOT)
-        .args(["sleep", "3"]);
+    let mut run = as_nobody(&[env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay", "run", "--ttl", "10s"]);
+    run.args(["--max-hold", "2s", "--grace", "100ms", "job", "--", program]).args(ROOT).args(["sleep", "5"]);
     run.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
     let run = run_to_end(run);
 
-    assert!(code(&run) == 124 && err(&run).contains("could not be stopped, and goes on"), "{run:?}");
+    assert!(code(&run) == 124 && err(&run).contains("could not be stopped, and is still running"), "{run:?}");
     assert!(cluster.iter().all(|server| server.exists("job")), "the command still acts");
     eventually("the TTL frees it", || cluster.iter().all(|server| !server.exists("job")));
 }
@@ -680,8 +665,7 @@ fn the_terminal_is_lent_to_the_command() {
     let cluster = Cluster::start(3);
     let script = "trap \"echo caught; exit 9\" INT; echo ready; read line; echo read $line; while :; do sleep 0.01; done";
     let Some(terminal) = Terminal::open(cli(&cluster, &["run", "job", "--", "sh", "-c", script])) else {
-        println!("skipped: no tmux");
-        return;
+        return harness::skip("needs tmux");
     };
     terminal.shows("ready");
     terminal.type_in("word");

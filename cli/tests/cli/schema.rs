@@ -1,4 +1,4 @@
-//! Invariant: everything that the tool writes as JSON is as `docs/cli.schema.json` says, with no field more or less.
+//! All JSON output is valid against `docs/cli.schema.json`.
 
 use serde_json::Value;
 
@@ -8,62 +8,24 @@ use crate::support::*;
 use harness::{Cluster, Server};
 
 fn schema() -> Value {
-    serde_json::from_str(include_str!("../../../docs/cli.schema.json")).expect("JSON")
-}
-
-/// What is wrong with a value, by the few words of JSON Schema that the file uses. A field that the schema does not name is
-/// wrong here, though a reader must bear it.
-fn wrong(root: &Value, schema: &Value, value: &Value, at: &str) -> Option<String> {
-    if let Some(name) = schema["$ref"].as_str() {
-        let named = &root["$defs"][name.trim_start_matches("#/$defs/")];
-        assert!(named.is_object(), "{name} is nowhere");
-        return wrong(root, named, value, at);
-    }
-    if let Some(choices) = schema["anyOf"].as_array() {
-        let all: Option<Vec<_>> = choices.iter().map(|choice| wrong(root, choice, value, at)).collect();
-        return all.map(|all| all.join(" or "));
-    }
-    let kind = match value {
-        Value::Null => "null",
-        Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_f64() => "number",
-        Value::Number(_) => "integer",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
-    };
-    let types = match &schema["type"] {
-        Value::Array(types) => types.iter().filter_map(Value::as_str).collect(),
-        one => one.as_str().into_iter().collect::<Vec<_>>(),
-    };
-    let is_named = types.contains(&kind) || kind == "integer" && types.contains(&"number");
-    if !is_named {
-        return Some(format!("{at} is {value}, not {types:?}"));
-    }
-    if schema["enum"].as_array().is_some_and(|values| !values.contains(value)) {
-        return Some(format!("{at} is {value}, which is not one of {}", schema["enum"]));
-    }
-    if let Some(items) = value.as_array() {
-        let number = |(index, item)| wrong(root, &schema["items"], item, &format!("{at}[{index}]"));
-        return items.iter().enumerate().find_map(number);
-    }
-    let fields = value.as_object()?;
-    let required = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let missing = required.into_iter().find(|name| !fields.contains_key(*name));
-    missing.map(|name| format!("{at}.{name} is missing")).or_else(|| {
-        fields.iter().find_map(|(name, field)| match &schema["properties"][name] {
-            Value::Null => Some(format!("{at}.{name} is not in the schema")),
-            named => wrong(root, named, field, &format!("{at}.{name}")),
-        })
-    })
+    serde_json::from_slice(&std::fs::read(harness::top().join("docs/cli.schema.json")).expect("the schema")).expect("JSON")
 }
 
 #[track_caller]
 pub fn assert_as(name: &str, value: &Value) {
-    let root = schema();
-    assert!(root["$defs"][name].is_object(), "the schema has no {name}: {value:#}");
-    let found = wrong(&root, &root["$defs"][name], value, name);
-    assert!(found.is_none(), "{}: {value:#}", found.unwrap_or_default());
+    let mut schema = schema();
+    schema["$ref"] = format!("#/$defs/{name}").into();
+    schema["unevaluatedProperties"] = false.into();
+    if let Err(error) = jsonschema::validate(&schema, value) {
+        panic!("{name}: {error}: {value:#}");
+    }
+}
+
+#[test]
+fn the_published_schema_is_up_to_date() {
+    let generated: Value =
+        serde_json::from_str(&out(&run_to_end(cli_without_nodes(&["schema"])))).expect("JSON");
+    assert!(generated == schema(), "run: cargo run -p redquorum-cli -- schema > docs/cli.schema.json");
 }
 
 /// Every line of the tool's own on standard error is an event of the schema. The command may write others.
@@ -127,17 +89,17 @@ fn what_commands_write_is_as_the_schema_says() {
 #[test]
 fn events_are_as_the_schema_says() {
     let cluster = Cluster::start(3);
-    let run = |args: &[&str]| cli(&cluster, &[&["--json", "run", "--ttl", "1s"], args].concat());
+    let run = |args: &[&str]| cli(&cluster, &[&["--json", "run", "--ttl", "5s"], args].concat());
     assert_eq!(checked(None, &run_to_end(run(&["job", "--", "true"]))), ["acquired", "released"]);
-    let held = run_to_end(run(&["--max-hold", "300ms", "job", "--", "sleep", "9"]));
+    let held = run_to_end(run(&["--max-hold", "300ms", "job", "--", "sleep", "60"]));
     assert_eq!(checked(None, &held), ["acquired", "stopping", "gone", "error"]);
-    let left = run_to_end(run(&["job", "--", "sh", "-c", "(setsid sleep 1 >/dev/null 2>&1 &)"]));
+    let left = run_to_end(run(&["job", "--", "sh", "-c", "(setsid sleep 5 >/dev/null 2>&1 &)"]));
     assert_eq!(checked(None, &left), ["acquired", "left", "released"]);
 
-    let losing = spawn(run(&["job", "--", "sleep", "9"]));
+    let losing = spawn(run(&["job", "--", "sleep", "60"]));
     eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
-    let waiting = spawn(run(&["job", "--", "true"]));
-    std::thread::sleep(std::time::Duration::from_millis(1_500));
+    let mut waiting = spawn(run(&["job", "--", "true"]));
+    waiting.wait_for_stderr("waiting");
     waiting.signal(Signal::SIGTERM);
     assert_eq!(checked(None, &waiting.end()), ["waiting", "stopped"]);
     cluster.iter().for_each(Server::freeze);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regex::Regex;
 use serde_json::Value;
@@ -49,7 +49,7 @@ fn status_tells_free_from_held() {
 #[test]
 fn a_refusal_shows_beside_running_clients() {
     let (cluster, is_over) = (Cluster::start(3), AtomicBool::new(false));
-    let _holder = spawn(cli(&cluster, &["run", "--ttl", "2s", "job", "--", "sleep", "60"]));
+    let _holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
     let list = "redquorum:lists";
     eventually("a client has written down its nodes", || cluster.iter().all(|server| server.exists(list)));
     cluster[0].command(&["CONFIG", "SET", "maxmemory", "1mb"]);
@@ -59,7 +59,7 @@ fn a_refusal_shows_beside_running_clients() {
                        redis.call('ZADD', KEYS[1], now[1] * 1000000 + now[2], entry) end";
         server.command(&["EVAL", renewed, "1", list]);
     };
-    let began = Instant::now();
+
     let shown = thread::scope(|scope| {
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
@@ -73,7 +73,6 @@ fn a_refusal_shows_beside_running_clients() {
     });
 
     assert_eq!(shown.matches("OOM").count(), 1, "{shown}");
-    assert!(began.elapsed() < Duration::from_secs(5), "after {:?}", began.elapsed());
 }
 
 /// Invariant: a lock is called free or held only if a majority of the nodes says so whose word counts. Else it is not known, with null

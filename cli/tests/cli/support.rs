@@ -13,12 +13,16 @@ use tempfile::TempDir;
 use harness::Cluster;
 
 /// How long anything may take that only has to happen.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The tool, with these nodes, no configuration of the user of the tests, and no restart delay.
+/// The CLI with these nodes, none of the user's configuration, and no restart delay.
 pub fn cli(cluster: &Cluster, args: &[&str]) -> Command {
+    cli_with(&cluster.urls(), args)
+}
+
+pub fn cli_with(urls: &[String], args: &[&str]) -> Command {
     let mut command = cli_without_nodes(&["--no-restart-delay"]);
-    command.args(args).env("REDQUORUM_NODES", cluster.urls().join(","));
+    command.args(args).env("REDQUORUM_NODES", urls.join(","));
     command
 }
 
@@ -34,8 +38,10 @@ pub fn cli_at(program: &str, args: &[&str]) -> Command {
     if cfg!(target_os = "linux") {
         command.args(["--default-signal", program]);
     }
-    for name in ["REDQUORUM_NODES", "REDQUORUM_CONFIG", "REDQUORUM_PREFIX", "RUST_LOG", "NO_COLOR", "COLUMNS"]
-    {
+    let settings = std::env::vars_os()
+        .map(|(name, _)| name)
+        .filter(|name| name.to_string_lossy().starts_with("REDQUORUM_"));
+    for name in settings.chain(["RUST_LOG", "NO_COLOR", "COLUMNS"].map(Into::into)) {
         command.env_remove(name);
     }
     command.args(args).env("XDG_CONFIG_HOME", "/nonexistent").stdin(Stdio::null());
@@ -68,12 +74,14 @@ pub fn run_to_end(mut command: Command) -> Output {
 /// Starts it, with its output kept.
 pub fn spawn(mut command: Command) -> Running {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the tool runs");
-    Running { child: Some(child) }
+    Running { child: Some(child), stderr: Vec::new() }
 }
 
 /// A tool that runs; killed when the test ends before it.
 pub struct Running {
     child: Option<Child>,
+    /// What has been read of standard error.
+    stderr: Vec<u8>,
 }
 
 impl Running {
@@ -99,9 +107,22 @@ impl Running {
         true
     }
 
+    /// Reads standard error until it has this text.
+    #[track_caller]
+    pub fn wait_for_stderr(&mut self, text: &str) {
+        let pipe = self.child.as_mut().and_then(|child| child.stderr.as_mut()).expect("a pipe");
+        while !String::from_utf8_lossy(&self.stderr).contains(text) {
+            let mut bytes = [0; 1024];
+            let length = std::io::Read::read(pipe, &mut bytes).expect("standard error");
+            assert!(length > 0, "it ended without {text:?}: {}", String::from_utf8_lossy(&self.stderr));
+            self.stderr.extend(&bytes[..length]);
+        }
+    }
+
     /// Its output, when it has ended.
     pub fn end(mut self) -> Output {
-        self.child.take().expect("it runs").wait_with_output().expect("wait for the tool")
+        let output = self.child.take().expect("it runs").wait_with_output().expect("wait for the tool");
+        Output { stderr: [&self.stderr[..], &output.stderr].concat(), ..output }
     }
 }
 

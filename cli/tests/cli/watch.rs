@@ -9,8 +9,7 @@ use harness::Cluster;
 fn watch_shows_what_happens() {
     let cluster = Cluster::start(3);
     let Some(terminal) = Terminal::open(cli(&cluster, &["watch", "--every", "50ms", "job"])) else {
-        println!("skipped: no tmux");
-        return;
+        return harness::skip("needs tmux");
     };
     terminal.shows("3 of 3 vote");
     assert!(terminal.screen().contains("free"), "{}", terminal.screen());
@@ -41,8 +40,7 @@ fn watch_fits_any_terminal() {
     let args =
         [&["watch", "--every", "50ms", "--events", file.to_str().expect("a path")], &*each(&keys)].concat();
     let Some(terminal) = Terminal::open(cli(&cluster, &args)) else {
-        println!("skipped: no tmux");
-        return;
+        return harness::skip("needs tmux");
     };
     terminal.shows("3 of 3 vote");
     terminal.shows("lock-15");

@@ -61,20 +61,20 @@ pub fn page(measured: &Measured) -> String {
     let count = nodes.len();
     let needed = count / 2 + 1;
     let mut body = format!(
-        "<h1>Locks on {count} nodes</h1><p>{needed} of them decide. {asked} locks in each part, measured on {}.</p>",
+        "<h1>Locks on {count} nodes</h1><p>The quorum is {needed}. {asked} locks in each part, measured on {}.</p>",
         timestamp().split('T').next().unwrap_or_default()
     );
     for text in shortfalls(measured) {
         let _ = write!(body, "<p>{}</p>", escaped(&text));
     }
     let mut cards = vec![
-        (time(uncontended.quorum.percentile(50.0)), "until a lock is held, half of the time"),
-        (time(uncontended.quorum.percentile(99.0)), "in 99 of 100 cases at most"),
+        (time(uncontended.quorum.percentile(50.0)), "median time to acquire"),
+        (time(uncontended.quorum.percentile(99.0)), "99th percentile"),
         (format!("{:.0}/s", contended.rate()), "locks handed on under contention"),
         (time(contended.gaps.percentile(50.0)), "from one holder to the next"),
     ];
     if let Some(slowed) = slowed {
-        cards.push((time(slowed.quorum.percentile(50.0)), "until a lock is held, with one node slowed"));
+        cards.push((time(slowed.quorum.percentile(50.0)), "median with one slow node"));
     }
     body += "<div class=\"cards\">";
     for (value, meaning) in cards {
@@ -84,10 +84,9 @@ pub fn page(measured: &Measured) -> String {
 
     section(
         &mut body,
-        "How long an answer takes",
-        "Each ridge shows how the answers of one node are spread; below it the quorum, which is there with the answer that \
-         decides. Solid marks are medians, dotted ones the 99th percentile. The axis is logarithmic, the height a square root, \
-         so that rare late answers are to be seen.",
+        "Reply latency",
+        "The distribution of reply times for each node, and of the time to reach a quorum. Solid marks are medians, dotted \
+         marks the 99th percentile. Time is on a log scale and height on a square-root scale, which keeps outliers visible.",
         &spread(uncontended),
     );
     if let Some(slowed) = slowed {
@@ -112,7 +111,7 @@ pub fn page(measured: &Measured) -> String {
     legend += " <span class=\"entry\"><span class=\"key good\"></span>hand-over under contention</span>";
     section(
         &mut body,
-        "One after the other",
+        "Latency over time",
         &format!("Each dot is one lock, at its moment from the start of its part. {legend}"),
         &both(|size| timeline(&series, size)),
     );
@@ -131,7 +130,7 @@ pub fn page(measured: &Measured) -> String {
     if contended.shares.len() <= 16 {
         section(
             &mut body,
-            "Who had it how often",
+            "Acquisitions per contender",
             "Waiters are served in turn.",
             &both(|size| shares(&contended.shares, size)),
         );

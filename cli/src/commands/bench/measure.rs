@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use redquorum::{Health, LockGuard, Outcome, Redlock, RedlockBuilder};
+use redquorum::{LockGuard, Outcome, Redlock, RedlockBuilder};
 
 use super::series::Series;
+use crate::client::nodes::try_all_nodes;
 use crate::exit::Failure;
 
 /// How long answers that were not needed are waited for, to be measured, too; and as much longer as a node was slowed by.
@@ -87,7 +88,7 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
         last_error: None,
         took: Duration::ZERO,
     };
-    connected(redlock).await;
+    try_all_nodes(redlock).await;
     let began = Instant::now();
     let mut open = VecDeque::with_capacity(OUTSTANDING + 1);
     for number in 0..pace.count {
@@ -147,14 +148,6 @@ impl Uncontended {
         if open.guard.release().await.is_ok() {
             self.release.add(asked, began.elapsed() - asked);
         }
-    }
-}
-
-/// Waits until the first attempt to connect to each node has ended. A client is ready with a quorum, and a short measurement
-/// could be over before a slow node is there. The connect timeout bounds it.
-async fn connected(redlock: &Redlock) {
-    while redlock.nodes().iter().any(|node| node.health == Health::Connecting) {
-        tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 

@@ -12,19 +12,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use redis::{ConnectionAddr, IntoConnectionInfo};
+use redis::ConnectionAddr;
 use redquorum::RedlockBuilder;
-use serde_json::{Value, json};
 
-use crate::client::nodes::{CONNECT_TIMEOUT, NodeProbe};
+use crate::client::nodes::NodeProbe;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
 use crate::exit::{self, Failure};
-use crate::output::Output;
+use crate::output::file::{ANYONE, AtomicFile};
 use crate::output::format::{millis, time, wrap};
 use crate::output::style::{Tone, width};
 use crate::output::table::{Table, cell};
+use crate::output::{Output, json};
 use measure::{Pace, Uncontended};
 use results::{Measured, shortfalls};
 use series::{PERCENTILES, Series, tail};
@@ -53,7 +53,7 @@ pub struct Args {
     #[arg(long, default_value = "50ms", value_name = "TIME", value_parser = parse_duration)]
     pub slow: Duration,
 
-    /// Draws it: one page that needs nothing else
+    /// Writes plots to this self-contained HTML file
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
 }
@@ -67,6 +67,7 @@ const CONNECTING: Duration = Duration::from_secs(5);
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
+    let page = args.html.as_deref().map(|path| AtomicFile::new(path, ANYONE)).transpose()?;
     let key = format!("redquorum-bench:{:016x}", rand::random::<u64>());
     let redlock = config.builder().build().await?;
     // One lock before the first that is measured: scripts are loaded, and what cannot work is told.
@@ -107,9 +108,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         contenders: args.contenders,
     };
 
-    if let Some(file) = &args.html {
-        std::fs::write(file, html::page(&measured))
-            .map_err(|error| Failure::system(format!("{} cannot be written: {error}", file.display())))?;
+    if let Some(page) = page {
+        page.finish(html::page(&measured).as_bytes())?;
     }
     match output.json {
         true => output.value(&value(&measured))?,
@@ -128,24 +128,25 @@ fn bar(output: &Output, length: u64) -> ProgressBar {
 
 /// A builder of a client whose last node answers later; `None` if that cannot be.
 async fn slowed(config: &Config, args: &Args) -> Result<Option<RedlockBuilder>, Failure> {
-    let Some((last, others)) = config.urls.split_last().filter(|(_, others)| !others.is_empty()) else {
+    let Some((last, others)) = config.nodes.split_last().filter(|(_, others)| !others.is_empty()) else {
         return Ok(None);
     };
-    let info =
-        last.as_str().into_connection_info().map_err(|_| Failure::usage("the last address is none"))?;
+    let Some(info) = last.connection_info() else { return Ok(None) };
     let ConnectionAddr::Tcp(host, port) = info.addr() else { return Ok(None) };
     let port = delay_proxy::start(format!("{host}:{port}"), args.slow).await?;
     let slow = info.clone().set_addr(ConnectionAddr::Tcp("127.0.0.1".to_owned(), port));
-    // Only answers to locks are to be late: to connect takes some round trips, and a node that is away is not a slow one.
-    let connecting = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT) + (args.slow * 10).min(CONNECTING);
-    let settings = config.settings().connect_timeout(connecting);
+    let mut settings = config.settings();
+    if let Some(timeout) = config.connect_timeout {
+        // The proxy delays the handshake, too.
+        settings = settings.connect_timeout(timeout + (args.slow * 10).min(CONNECTING));
+    }
     Ok(Some(settings.nodes(others.iter().map(|url| config.node(url))).node(slow)))
 }
 
 fn show(output: &Output, measured: &Measured, args: &Args) -> Result<(), Failure> {
     let needed = measured.nodes.len() / 2 + 1;
     output.line(format!(
-        "{} nodes, {needed} decide; {} locks in each part\n",
+        "{} nodes, quorum {needed}; {} locks in each part\n",
         measured.nodes.len(),
         measured.count
     ))?;
@@ -185,37 +186,35 @@ fn show(output: &Output, measured: &Measured, args: &Args) -> Result<(), Failure
         output.line("No node was slowed down: that takes two nodes, the last of them at redis://")?;
     }
     match &args.html {
-        Some(file) => output.line(format!("Drawn in {}", file.display())),
+        Some(file) => output.line(format!("Plots written to {}", file.display())),
         None => Ok(()),
     }
 }
 
 /// All of it for machines.
-pub fn value(measured: &Measured) -> Value {
-    let uncontended = |uncontended: &Uncontended| {
-        json!({
-            "quorum": uncontended.quorum.value(),
-            "release": uncontended.release.value(),
-            "nodes": uncontended.nodes.iter().map(Series::value).collect::<Vec<_>>(),
-            "failed": uncontended.failed,
-            "last_error": uncontended.last_error,
-        })
+pub fn value(measured: &Measured) -> json::Bench {
+    let uncontended = |uncontended: &Uncontended| json::Uncontended {
+        quorum: uncontended.quorum.value(),
+        release: uncontended.release.value(),
+        nodes: uncontended.nodes.iter().map(Series::value).collect(),
+        failed: uncontended.failed,
+        last_error: uncontended.last_error.clone(),
     };
     let contended = &measured.contended;
-    json!({
-        "nodes": (1..).zip(&measured.nodes).map(|(number, node)| NodeProbe::of(node).value(number)).collect::<Vec<_>>(),
-        "needed": measured.nodes.len() / 2 + 1,
-        "one_client": uncontended(&measured.uncontended),
-        "one_node_slowed": measured.slowed.as_ref().map(uncontended),
-        "slowed_by_ms": millis(measured.slowed_by),
-        "contended": {
-            "contenders": measured.contenders,
-            "per_second": (contended.rate() * 10.0).round() / 10.0,
-            "fairness": (contended.fairness() * 1e4).round() / 1e4,
-            "shares": contended.shares,
-            "wait": contended.wait.value(),
-            "hand_over": contended.gaps.value(),
-            "failed": contended.failed,
+    json::Bench {
+        nodes: (1..).zip(&measured.nodes).map(|(number, node)| NodeProbe::of(node).value(number)).collect(),
+        needed: measured.nodes.len() / 2 + 1,
+        one_client: uncontended(&measured.uncontended),
+        one_node_slowed: measured.slowed.as_ref().map(uncontended),
+        slowed_by_ms: millis(measured.slowed_by),
+        contended: json::Contended {
+            contenders: measured.contenders,
+            per_second: (contended.rate() * 10.0).round() / 10.0,
+            fairness: (contended.fairness() * 1e4).round() / 1e4,
+            shares: contended.shares.clone(),
+            wait: contended.wait.value(),
+            hand_over: contended.gaps.value(),
+            failed: contended.failed,
         },
-    })
+    }
 }

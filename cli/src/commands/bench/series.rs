@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use crate::output::format::{millis, time};
+use crate::output::json;
 
 /// The percentiles that are told.
 pub const PERCENTILES: [(&str, f64); 4] = [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9)];
@@ -62,22 +61,21 @@ impl Series {
         u32::try_from(self.len()).ok().filter(|count| *count > 0).map_or(Duration::ZERO, |count| all / count)
     }
 
-    pub fn value(&self) -> Value {
-        let mut value = json!({
-            "name": self.name,
-            "count": self.len(),
-            "missing": self.missing,
-            "min_ms": millis(self.least()),
-            "max_ms": millis(self.most()),
-            "mean_ms": millis(self.mean()),
-        });
-        if let Some(fields) = value.as_object_mut() {
-            for (name, percentile) in PERCENTILES {
-                let took = self.has(percentile).then(|| millis(self.percentile(percentile)));
-                fields.insert(format!("{}_ms", name.replace('.', "_")), took.into());
-            }
+    pub fn value(&self) -> json::Series {
+        let [p50_ms, p90_ms, p99_ms, p99_9_ms] = PERCENTILES
+            .map(|(_, percentile)| self.has(percentile).then(|| millis(self.percentile(percentile))));
+        json::Series {
+            name: self.name.clone(),
+            count: self.len(),
+            missing: self.missing,
+            min_ms: millis(self.least()),
+            max_ms: millis(self.most()),
+            mean_ms: millis(self.mean()),
+            p50_ms,
+            p90_ms,
+            p99_ms,
+            p99_9_ms,
         }
-        value
     }
 }
 

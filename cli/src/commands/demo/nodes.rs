@@ -8,9 +8,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
-use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
+use redis::{ConnectionAddr, ConnectionInfo};
 use redquorum::testing::{MemoryCluster, MemoryNode};
-use redquorum::{Redlock, RedlockBuilder};
+use redquorum::{NodeAddress, Redlock, RedlockBuilder};
 
 use super::proxy::{Mode, Proxy};
 
@@ -54,10 +54,9 @@ impl Nodes {
     }
 
     /// The servers at these addresses, each behind a proxy.
-    pub async fn real(urls: &[String]) -> Result<Self, Box<dyn Error>> {
-        let mut nodes = Vec::with_capacity(urls.len());
-        for url in urls {
-            let info = url.as_str().into_connection_info()?;
+    pub async fn real(addresses: &[NodeAddress]) -> Result<Self, Box<dyn Error>> {
+        let mut nodes = Vec::with_capacity(addresses.len());
+        for info in addresses.iter().filter_map(NodeAddress::connection_info) {
             let ConnectionAddr::Tcp(host, port) = info.addr() else {
                 return Err(
                     "the demo puts a proxy before each node, and takes plain redis:// addresses".into()

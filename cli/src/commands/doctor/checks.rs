@@ -1,268 +1,329 @@
 //! What the doctor looks for: the list, with the reason why each matters. How each is found is in [`super::node_checks`] and
 //! [`super::quorum_checks`].
 
-use super::model::{Check, Finding, Level, Survey};
+use super::model::{Check, Finding, Level, Needs, Survey};
 use super::{node_checks, quorum_checks};
 
-macro_rules! fault {
-    ($name:literal, $level:ident, $find:path, $why:literal) => {
-        Check { name: $name, level: Level::$level, why: $why, find: $find }
+macro_rules! check {
+    ($name:literal, $level:ident, $needs:expr, $find:path, $why:literal) => {
+        Check { name: $name, level: Level::$level, why: $why, needs: $needs, find: $find }
     };
 }
 
 /// Everything that is looked for, in the order in which it should be mended.
 pub const CHECKS: &[Check] = &[
-    fault!(
+    check!(
         "unreachable",
         Danger,
+        Needs::Nothing,
         node_checks::unreachable,
         "a node that does not answer has no vote; with one more, there may be no quorum"
     ),
-    fault!("denied", Danger, node_checks::denied, "a node that refuses the client has no vote"),
-    fault!(
+    check!(
+        "denied",
+        Danger,
+        Needs::Connection,
+        node_checks::denied,
+        "a node that refuses the client has no vote"
+    ),
+    check!(
         "same-server",
         Danger,
+        Needs::Info("run_id"),
         quorum_checks::same_server,
         "one server under two addresses would vote twice, so that a minority could grant a lock"
     ),
-    fault!(
+    check!(
         "copied-data",
         Danger,
+        Needs::Connection,
         quorum_checks::copied_data,
         "a node that was started from another's data carries its marker: the two count as one, with one vote"
     ),
-    fault!(
+    check!(
         "several-servers",
         Danger,
+        Needs::Info("run_id"),
         node_checks::several_servers,
         "servers that answer in turn at one address do not know of each other's locks, and have no vote"
     ),
-    fault!(
+    check!(
+        "sharded-cluster",
+        Danger,
+        Needs::Connection,
+        node_checks::sharded_cluster,
+        "a shard serves only some keys and redirects the others, so it cannot vote on every lock"
+    ),
+    check!(
         "replica",
         Danger,
+        Needs::Info("role"),
         node_checks::replica,
         "a replica may not have heard of a lock that its primary granted, and does not vote"
     ),
-    fault!(
-        "old-version",
-        Danger,
-        node_checks::old_version,
-        "the library needs what Redis has from 6.2 on, and Valkey from 8.0 on"
-    ),
-    fault!(
+    check!(
         "eviction",
         Danger,
+        Needs::Info("maxmemory-policy"),
         node_checks::eviction,
         "eviction may delete the key of a held lock; another client then gets the lock"
     ),
-    fault!("memory-full", Danger, node_checks::memory_full, "a full node refuses new locks: it stops voting"),
-    fault!(
+    check!(
+        "memory-full",
+        Danger,
+        Needs::Info("maxmemory"),
+        node_checks::memory_full,
+        "a full node refuses new locks: it stops voting"
+    ),
+    check!(
         "write-stopped",
         Danger,
+        Needs::Connection,
         node_checks::write_stopped,
         "a node that cannot write to its disk refuses every write"
     ),
-    fault!(
+    check!(
         "needs-replicas",
         Danger,
+        Needs::Setting("min-replicas-to-write"),
         node_checks::needs_replicas,
         "a node that wants replicas before it writes refuses every lock while it has too few"
     ),
-    fault!(
+    check!(
         "lock-command-refused",
         Danger,
+        Needs::Connection,
         node_checks::lock_command_refused,
         "no lock can be taken or released without this command"
     ),
-    fault!(
+    check!(
         "reply-timeout",
         Danger,
+        Needs::Connection,
         node_checks::reply_timeout,
-        "a node that answers later than a round waits never grants in time"
+        "a node that replies after the reply timeout cannot vote"
     ),
-    fault!(
+    check!(
         "clock-rate",
         Danger,
+        Needs::ClockRate,
         quorum_checks::clock_rate,
         "clocks that run at different rates use up the allowance for drift (1 %): a key may end before its holder expects it"
     ),
-    fault!(
+    check!(
         "fencing-clocks",
         Danger,
+        Needs::Time,
         quorum_checks::fencing_clocks,
         "clients that know only nodes with such clocks draw smaller fencing tokens; if nodes lose counters, a token may be smaller than the last"
     ),
-    fault!(
+    check!(
         "refuses-locks",
         Danger,
+        Needs::Nothing,
         unexplained_refusals,
         "a node that takes no lock has no vote; with one more, there may be no quorum"
     ),
-    fault!(
+    check!(
         "no-majority",
         Danger,
+        Needs::Nothing,
         quorum_checks::no_majority,
         "fewer nodes than a quorum are fit to vote: no lock can be taken now"
     ),
-    fault!(
+    check!(
         "step-skipped",
         Danger,
+        Needs::ClientList,
         quorum_checks::step_skipped,
         "in a change of nodes, clients that have no list in common may hold the same lock"
     ),
-    fault!(
+    check!(
+        "old-version",
+        Warning,
+        Needs::Info("redis_version"),
+        node_checks::old_version,
+        "versions before Redis 6.2 and Valkey 8.0 are not tested"
+    ),
+    check!(
         "clock-offset",
         Warning,
+        Needs::Time,
         quorum_checks::clock_offset,
         "such a clock will be corrected some day; keys then end early or late, and the node does not vote for a time"
     ),
-    fault!(
+    check!(
         "client-clock",
         Warning,
+        Needs::Time,
         quorum_checks::client_clock,
         "fencing tokens follow the clock of the client: a clock that is behind costs a second round trip, one that is far ahead is held back"
     ),
-    fault!(
+    check!(
         "slow",
         Warning,
+        Needs::Connection,
         quorum_checks::slow,
-        "each round trip is taken from the validity of a lock; a TTL should be fifty of them"
+        "each round trip is taken from the validity of a lock; a TTL should be at least ten of them"
     ),
-    fault!(
+    check!(
         "no-append-only-file",
         Warning,
+        Needs::Info("aof_enabled"),
         node_checks::no_append_only_file,
         "a node that forgets its keys does not vote after a restart, for the longest TTL; two at a time may be an outage"
     ),
-    fault!(
+    check!(
         "fsync",
         Warning,
+        Needs::Setting("appendfsync"),
         node_checks::fsync,
         "a crash forgets what was not yet on disk, so that the node does not vote after a restart"
     ),
-    fault!(
+    check!(
         "fsync-on-rewrite",
         Warning,
+        Needs::Setting("appendfsync"),
         node_checks::fsync_on_rewrite,
         "while the file is rewritten nothing is written to disk, and a crash then forgets locks"
     ),
-    fault!(
+    check!(
         "aof-load-truncated",
         Warning,
+        Needs::Setting("appendfsync"),
         node_checks::aof_load_truncated,
         "a file that was cut is loaded without its end: the node forgets what it confirmed, and votes as if it had not"
     ),
-    fault!(
+    check!(
         "io-threads",
         Warning,
+        Needs::Setting("appendfsync"),
         node_checks::io_threads,
         "Redis 8 with several I/O threads may forget what it confirmed if it crashes, and votes as if it had not"
     ),
-    fault!(
+    check!(
         "eviction-armed",
         Warning,
+        Needs::Info("maxmemory-policy"),
         node_checks::eviction_armed,
         "once this node gets a memory limit, it may delete the keys of held locks"
     ),
-    fault!(
+    check!(
         "has-replicas",
         Warning,
+        Needs::Info("role"),
         node_checks::has_replicas,
         "a replica that is promoted may not have heard of a lock; failover does not make a quorum safer"
     ),
-    fault!(
+    check!(
         "cluster",
         Warning,
+        Needs::Info("redis_version"),
         node_checks::cluster,
         "a node in cluster mode fails over to replicas, and serves only a part of the keys"
     ),
-    fault!(
+    check!(
         "line-command-refused",
         Warning,
+        Needs::Connection,
         node_checks::queue_command_refused,
         "without this command there is no queue, no restart delay, or no waking up"
     ),
-    fault!(
+    check!(
         "no-scripts",
         Warning,
+        Needs::Connection,
         node_checks::no_scripts,
         "without scripts waiters have no order, and fenced locks get no vote of this node"
     ),
-    fault!(
+    check!(
         "no-tracking",
         Warning,
+        Needs::Connection,
         node_checks::no_tracking,
         "a node that cannot report a flush is checked every five seconds; until then it may grant a held lock"
     ),
-    fault!(
+    check!(
         "no-wake-up",
         Warning,
+        Needs::Connection,
         node_checks::no_wake_up,
-        "without RESP3 no waiter can be woken: each one has to ask again and again"
+        "without RESP3 no waiter can be woken: they poll instead"
     ),
-    fault!(
+    check!(
         "tells-password",
         Warning,
+        Needs::Setting("appendfsync"),
         node_checks::reveals_password,
         "a user that may read the settings reads the password of the default user, who may do everything"
     ),
-    fault!(
+    check!(
         "fencing-counter",
         Warning,
+        Needs::Scan,
         quorum_checks::fencing_counter,
         "no correct client writes such a number; on a majority of the nodes it is believed, and uses up the tokens"
     ),
-    fault!(
+    check!(
         "few-clients-left",
         Warning,
+        Needs::Info("maxclients"),
         node_checks::few_clients_left,
         "once the connections are used up, no further client can lock"
     ),
-    fault!(
+    check!(
         "idle-timeout",
         Warning,
+        Needs::Setting("timeout"),
         node_checks::idle_timeout,
-        "a node that closes quiet connections makes clients connect again and again"
+        "a node that closes idle connections forces clients to reconnect"
     ),
-    fault!(
+    check!(
         "too-young",
         Warning,
+        Needs::Connection,
         node_checks::too_young,
         "the node may have forgotten a lock that is still held, and does not vote yet"
     ),
-    fault!(
+    check!(
         "step-open",
         Warning,
+        Needs::ClientList,
         quorum_checks::step_open,
         "in a change of nodes, no step may begin before all clients have taken the one before"
     ),
-    fault!(
+    check!(
         "even",
         Warning,
+        Needs::Nothing,
         quorum_checks::even,
         "an even number of nodes survives no more losses than one node less, and has one more to lose"
     ),
-    fault!(
+    check!(
         "one-node",
         Warning,
+        Needs::Nothing,
         quorum_checks::one_node,
         "the loss of this one node is the loss of all locks"
     ),
-    fault!(
+    check!(
         "other-lists",
         Note,
+        Needs::ClientList,
         quorum_checks::other_lists,
         "two clients exclude each other only if they have a list of nodes in common"
     ),
-    fault!(
+    check!(
         "promoted",
         Note,
+        Needs::Info("role"),
         node_checks::promoted,
         "a promoted replica may not know a lock that its primary granted; clients let it vote again after the restart delay"
     ),
-    fault!(
+    check!(
         "versions-differ",
         Note,
+        Needs::Info("redis_version"),
         quorum_checks::versions_differ,
         "nodes of different versions are correct, but behave a little differently; an upgrade may have been forgotten"
     ),
@@ -277,6 +338,25 @@ fn unexplained_refusals(survey: &Survey) -> Vec<Finding> {
     quorum_checks::refuses_locks(survey, &named)
 }
 
+/// Findings about other checks, which [`super::diagnosis`] reports.
+pub const UNCHECKED: Check = Check {
+    name: "unchecked",
+    level: Level::Warning,
+    why: "a check that you asked for, or that safety depends on, could not be made",
+    needs: Needs::Nothing,
+    find: |_| Vec::new(),
+};
+pub const LIMITED_ACCESS: Check = Check {
+    name: "limited-access",
+    level: Level::Note,
+    why: "hosted servers and restricted users hide some information; locks work without it",
+    ..UNCHECKED
+};
+
+/// Everything that a finding can be named after.
+pub fn all_checks() -> impl Iterator<Item = &'static Check> {
+    CHECKS.iter().chain([&UNCHECKED, &LIMITED_ACCESS])
+}
 #[cfg(test)]
 mod tests {
     use super::super::probe::{Clock, ServerInfo};
@@ -314,7 +394,7 @@ mod tests {
     fn steps_of_clients_are_told() {
         let with = |next: Option<&str>, names: &[&str]| {
             let clients = names.iter().map(|name| ((*name).to_owned(), "10.0.0.7".to_owned())).collect();
-            let server = vec![ServerInfo { clients, ..told(&[]) }, told(&[]), told(&[])];
+            let server = vec![ServerInfo { clients: Some(clients), ..told(&[]) }, told(&[]), told(&[])];
             Survey { lists: ("aa".to_owned(), next.map(str::to_owned)), ..survey(server) }
         };
         let joint = Some("bb");
@@ -358,8 +438,7 @@ mod tests {
         };
         let fix = |findings: Vec<Finding>| findings.into_iter().next().expect("a fault").fix;
         let forbidden = refuses("NOPERM User app has no permissions to run the 'config|get' command");
-        let allow = fix(node_checks::queue_command_refused(&forbidden));
-        assert!(allow.commands.is_empty() && allow.advice.contains("requirepass"), "{allow:?}");
+        assert_eq!(node_checks::queue_command_refused(&forbidden), []);
 
         let renamed = refuses("ERR unknown command 'CONFIG'");
         let durable = fix(node_checks::no_append_only_file(&renamed));

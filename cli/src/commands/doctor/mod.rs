@@ -1,6 +1,7 @@
-//! `redquorum doctor`: what is wrong with the nodes, why it matters, and how to mend it.
+//! `redquorum doctor`: what is wrong with the nodes, why it matters, and how to fix it.
 
 mod checks;
+mod diagnosis;
 mod model;
 mod node_checks;
 mod probe;
@@ -13,24 +14,23 @@ use std::time::Duration;
 use clap::builder::PossibleValuesParser;
 use redquorum::BuildError;
 
-use crate::client::nodes::{connect_observer, probe_nodes};
+use crate::client::nodes::{connect_observer, probe_nodes, try_all_nodes};
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
 use crate::config::{Config, RestartDelay, TTL};
 use crate::exit::{self, Failure};
 use crate::output::Output;
-use checks::CHECKS;
-use model::{Check, Level, Survey};
+use checks::all_checks;
+use diagnosis::diagnose;
+use model::{Level, Survey};
 use report::{list, show, value};
 
-/// Finds what is wrong with the nodes, why it matters, and how to mend it.
+/// Finds what is wrong with the nodes, why it matters, and how to fix it.
 ///
-/// It prints commands that mend the faults, for you to paste. It changes nothing except the key that names a node, which every
+/// It prints commands that fix the faults, for you to paste. It changes nothing except the key that names a node, which every
 /// client sets, and locks of its own, which it releases.
 #[derive(clap::Args, Clone, Debug)]
-#[command(
-    after_help = "Exit codes:\n  0 nothing found   1 something to look at   2 something that endangers locks"
-)]
+#[command(after_help = "Exit codes:\n  0 nothing found   1 warnings   2 locks are in danger")]
 pub struct Args {
     /// The TTL of your locks: round trips and timeouts are judged by it [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
@@ -40,7 +40,7 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1s")]
     pub clocks: Duration,
 
-    /// Looks for these faults only; separate several by commas
+    /// Runs only these checks, separated by commas; exits with 1 if one cannot be made
     #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = faults(), hide_possible_values = true)]
     pub only: Vec<String>,
 
@@ -48,13 +48,13 @@ pub struct Args {
     #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = faults(), hide_possible_values = true)]
     pub ignore: Vec<String>,
 
-    /// Lists all faults, and ends
+    /// Lists all checks
     #[arg(long)]
     pub list: bool,
 }
 
 fn faults() -> PossibleValuesParser {
-    PossibleValuesParser::new(CHECKS.iter().map(|fault| fault.name))
+    PossibleValuesParser::new(all_checks().map(|fault| fault.name))
 }
 
 /// What was found wants to be looked at.
@@ -68,17 +68,12 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     }
     let config = Config::find(global)?;
     let survey = examine(&config, args).await?;
-    let is_named = |names: &[String], fault: &Check| names.iter().any(|name| name == fault.name);
-    let chosen = || CHECKS.iter().filter(|fault| args.only.is_empty() || is_named(&args.only, fault));
-    let (ignored, found): (Vec<_>, Vec<_>) = chosen()
-        .flat_map(|fault| (fault.find)(&survey).into_iter().map(move |finding| (fault, finding)))
-        .partition(|(fault, _)| is_named(&args.ignore, fault));
-    let looked_for = chosen().filter(|fault| !is_named(&args.ignore, fault)).count();
+    let diagnosis = diagnose(&survey, &args.only, &args.ignore);
     match output.json {
-        true => output.value(&value(&survey, &found, looked_for, ignored.len()))?,
-        false => show(output, &survey, &found, looked_for, ignored.len())?,
+        true => output.value(&value(&survey, &diagnosis))?,
+        false => show(output, &survey, &diagnosis)?,
     }
-    Ok(match found.iter().map(|(fault, _)| fault.level).max() {
+    Ok(match diagnosis.findings.iter().map(|(fault, _)| fault.level).max() {
         Some(Level::Danger) => ENDANGERED,
         Some(Level::Warning) => WARNED,
         Some(Level::Note) | None => exit::OK,
@@ -96,6 +91,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
             Err(error) => return Err(Failure::from(error)),
             Ok(redlock) => redlock,
         };
+        try_all_nodes(&redlock).await;
         let probes = probe_nodes(config, &redlock).await;
         redlock.close(Duration::ZERO).await;
         let name = redlock.client_name();
@@ -105,9 +101,10 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         Ok((probes, (present.to_owned(), next.map(str::to_owned)), prefix.to_owned()))
     };
     let (probes, lists, short_prefix) = looked.await?;
-    let known: Vec<_> = config.every().iter().filter_map(|url| config.endpoint(url)).collect();
+    let known: Vec<_> = config.all_nodes().filter_map(|node| config.endpoint(node)).collect();
     let servers = probe::all(&known, config, args.clocks).await;
-    let derived = (ttl / 50).clamp(Duration::from_millis(10), Duration::from_millis(500));
+    // The adaptive timeout follows a slow node only while a lock can still be renewed in time.
+    let derived = ttl / 4;
     Ok(Survey {
         endpoints: known,
         servers,

@@ -34,6 +34,7 @@ pub struct Check {
     pub level: Level,
     /// Why it matters.
     pub why: &'static str,
+    pub needs: Needs,
     pub find: fn(&Survey) -> Vec<Finding>,
 }
 
@@ -111,4 +112,29 @@ impl Survey {
         };
         self.reachable().map(|(other, ..)| other).take_while(|other| *other < index).find(is_same)
     }
+}
+
+/// What a check needs from a server. Without it, finding nothing proves nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Needs {
+    Nothing,
+    Connection,
+    /// This field of `INFO`, or the setting of the same name.
+    Info(&'static str),
+    /// A setting that only `CONFIG GET` shows.
+    Setting(&'static str),
+    Time,
+    /// Clock readings that are exact enough to compare rates.
+    ClockRate,
+    ClientList,
+    Scan,
+}
+
+/// The result of the selected checks.
+pub struct Diagnosis {
+    pub findings: Vec<(&'static Check, Finding)>,
+    pub completed: usize,
+    pub not_checked: Vec<&'static str>,
+    /// Findings that `--ignore` left out.
+    pub ignored: usize,
 }

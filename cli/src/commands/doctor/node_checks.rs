@@ -55,10 +55,13 @@ fn configure(endpoint: &Endpoint, server: &ServerInfo, settings: &[(&str, &str)]
         // A server that starts with `appendonly` for the first time reads the empty file, and not its snapshot.
         let (first, then) = match settings.iter().any(|(name, _)| *name == "appendonly") {
             true => (
-                "replace it by a new, empty server with",
+                "change its parameters at your provider, or replace it by a new, empty server with",
                 "in its configuration: without CONFIG, a restart with these settings would lose all data",
             ),
-            false => ("put", "into the server's configuration and restart it: it has no CONFIG"),
+            false => (
+                "put",
+                "into your provider's parameters, or into the server's configuration and restart it: it has no CONFIG",
+            ),
         };
         return Fix::advice(format!("{first} \"{}\" {then}", lines()));
     }
@@ -106,7 +109,7 @@ fn info_number(server: &ServerInfo, name: &str) -> Option<u64> {
 }
 
 /// A setting, as `INFO` or as `CONFIG GET` tells it.
-fn setting<'a>(server: &'a ServerInfo, name: &str) -> Option<&'a str> {
+pub fn setting<'a>(server: &'a ServerInfo, name: &str) -> Option<&'a str> {
     server.settings.get(name).map(String::as_str).or_else(|| info(server, &name.replace('-', "_")))
 }
 
@@ -118,7 +121,7 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
     let mut found = each_error(survey, |_, error| match error {
         ProbeError::Unreachable(why) => Some((
             format!("cannot be reached: {why}"),
-            Fix::advice("start the server, or open the way to it from this machine"),
+            Fix::advice("start the server, or check the firewall and the route"),
         )),
         ProbeError::Denied(_) => None,
     });
@@ -130,7 +133,7 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
             if finding.what.contains("speak TLS?") {
                 finding.fix = Fix::advice(
                     "begin the address with rediss:// for a port with TLS, with redis:// for one without; if that is \
-                     right, start the server, or open the way to it from this machine",
+                     right, start the server, or check the firewall and the route",
                 );
             }
         }
@@ -252,7 +255,7 @@ pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
             ),
             false => allow(endpoint, server, &["+client|tracking", "+client|caching"].map(str::to_owned)),
         };
-        Some((format!("does not tell of a flush: {why}"), fix))
+        Some((format!("does not report a flush: {why}"), fix))
     })
 }
 
@@ -291,7 +294,7 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
     each(survey, |endpoint, server| {
         let (policy, _) = evicts(server).filter(|(_, limited)| !limited)?;
         Some((
-            format!("would evict keys ({policy}), were its memory limited"),
+            format!("would evict keys ({policy}) if it had a memory limit"),
             configure(endpoint, server, &[("maxmemory-policy", "noeviction")]),
         ))
     })
@@ -358,9 +361,7 @@ fn refusals(
         // A user that must not touch the keys or channels may well run the command.
         let (patterns, commands): (Vec<_>, Vec<_>) =
             refused.iter().copied().partition(|(_, why)| why.contains("access"));
-        // Who may read the settings may read the password of the default user.
-        let (settings, commands): (Vec<_>, Vec<_>) =
-            commands.into_iter().partition(|(name, _)| *name == "CONFIG GET");
+
         let mut permissions: Vec<_> =
             commands.iter().map(|(name, _)| format!("+{}", name.to_lowercase().replace(' ', "|"))).collect();
         if patterns.iter().any(|(_, why)| why.contains("key")) {
@@ -369,21 +370,16 @@ fn refusals(
         if patterns.iter().any(|(_, why)| why.contains("channel")) {
             permissions.push(format!("&{prefix}redquorum:wake:*"));
         }
-        let fix = if permissions.is_empty() { Fix::default() } else { allow(endpoint, server, &permissions) };
-        fix.and(if settings.is_empty() {
-            ""
-        } else {
-            "`+config|get` shows whether the node keeps locks over a restart; allow it only if the server has no requirepass"
-        })
+        allow(endpoint, server, &permissions)
     };
     Some((format!("refuses {} to \"{}\": {why}", names.join(", "), endpoint.user()), fix))
 }
 
-/// What a node refuses for another reason than its present state.
+/// What a node refuses for another reason than its present state. Locks work without CONFIG.
 fn refused(server: &ServerInfo) -> Vec<&(&'static str, String)> {
     let state = ["misconf", "noreplicas", "oom"];
     let is_state = |why: &str| state.iter().any(|word| why.to_lowercase().contains(word));
-    server.refused.iter().filter(|(_, why)| !is_state(why)).collect()
+    server.refused.iter().filter(|(name, why)| *name != "CONFIG GET" && !is_state(why)).collect()
 }
 
 /// Whether no lock can be had without one of these commands. If the server has commands in place of scripts, those that
@@ -418,7 +414,11 @@ pub fn queue_command_refused(survey: &Survey) -> Vec<Finding> {
 pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
     each(survey, |_, server| {
         let took = server.round_trip.filter(|took| *took > survey.reply_timeout)?;
-        let what = format!("answers after {}, a round waits for {}", time(took), time(survey.reply_timeout));
+        let what = format!(
+            "answers after {}, but requests time out after {}",
+            time(took),
+            time(survey.reply_timeout)
+        );
         let wanted =
             Duration::from_millis(u64::try_from(took.as_millis()).unwrap_or(u64::MAX).saturating_mul(3) + 1);
         let fix = format!(
@@ -517,9 +517,16 @@ fn detach_replicas(endpoint: &Endpoint, server: &ServerInfo) -> Fix {
     Fix { advice: String::new(), commands: commands.collect() }
 }
 
+pub fn sharded_cluster(survey: &Survey) -> Vec<Finding> {
+    each(survey, |_, server| {
+        let fix = Fix::advice("use a standalone server, or a cluster with a single shard, for each node");
+        server.is_shard.then(|| ("is one shard of a Redis Cluster".to_owned(), fix))
+    })
+}
+
 pub fn cluster(survey: &Survey) -> Vec<Finding> {
     each(survey, |_, server| {
-        (info(server, "cluster_enabled") == Some("1")).then(|| {
+        (info(server, "cluster_enabled") == Some("1") && !server.is_shard).then(|| {
             let fix = "use a server of its own, started with cluster-enabled no";
             ("is in cluster mode".to_owned(), Fix::advice(fix))
         })
@@ -531,7 +538,7 @@ pub fn no_wake_up(survey: &Survey) -> Vec<Finding> {
         (!server.speaks_resp3).then(|| {
             let fix = "take HELLO out of the renamed commands of the server's configuration, or connect without the proxy \
                         that does not know it";
-            ("does not take HELLO: only RESP2 can be spoken to it".to_owned(), Fix::advice(fix))
+            ("does not support HELLO, so clients use RESP2".to_owned(), Fix::advice(fix))
         })
     })
 }
@@ -553,7 +560,7 @@ pub fn idle_timeout(survey: &Survey) -> Vec<Finding> {
     each(survey, |endpoint, server| {
         let seconds = setting_number(server, "timeout")
             .filter(|seconds| (1..=PROBE_INTERVAL_SECS).contains(seconds))?;
-        let what = format!("closes connections that are quiet for {seconds} s");
+        let what = format!("closes connections that are idle for {seconds} s");
         Some((what, configure(endpoint, server, &[("timeout", "0")])))
     })
 }
@@ -563,10 +570,10 @@ pub fn too_young(survey: &Survey) -> Vec<Finding> {
                 If it was neither, find out why it lost its memory";
     let young = survey.distinct().filter_map(|(index, ..)| match survey.probes.get(index)?.status.vote {
         NodeVote::TooYoung { remaining } => {
-            let left = remaining.map_or("until it was looked at and marked".to_owned(), |left| {
+            let left = remaining.map_or("until a client has written its marker".to_owned(), |left| {
                 format!("for another {}", time(left))
             });
-            let what = format!("does not vote {left}: its memory is younger than the longest TTL");
+            let what = format!("does not vote {left}: it is new, restarted or lost data");
             Some(Finding { node: Some(index), what, fix: Fix::advice(fix) })
         }
         _ => None,

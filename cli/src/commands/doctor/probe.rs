@@ -10,13 +10,16 @@ use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, Redis
 use tokio::time::timeout;
 
 use super::stream::Bounded;
-use crate::client::nodes::{CONNECT_TIMEOUT, OBSERVER_NAME};
+use crate::client::nodes::OBSERVER_NAME;
 use crate::config::Config;
-use crate::config::endpoint::Endpoint;
+use crate::config::endpoint::{Endpoint, is_auth_error};
 use crate::output::format::sanitize;
 
 /// How long one answer may take before the node counts as one that does not answer.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// TCP, TLS and the login take up to five round trips.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the clock is read at each end of the comparison; the quickest answer counts.
 const CLOCK_READINGS: usize = 5;
@@ -70,10 +73,14 @@ pub struct ServerInfo {
     pub clock: Option<Clock>,
     /// Who may change the node's settings.
     pub administrator: Administrator,
-    /// The clients of this library that are connected, by name and host. Nothing if the user must not ask.
-    pub clients: Vec<(String, String)>,
+    /// The clients of this library that are connected, by name and host. `None` if the server hides them.
+    pub clients: Option<Vec<(String, String)>>,
     /// Fencing counters by their keys, as far as they were found.
     pub counters: HashMap<Vec<u8>, u64>,
+    /// Whether the scan for counters reached its end.
+    pub has_all_counters: bool,
+    /// Whether it is one of several shards of a cluster.
+    pub is_shard: bool,
 }
 
 /// Who may change a node's settings and rights, as far as that can be known.
@@ -113,10 +120,12 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
         Ok(connection) => connection,
         Err(error) => {
             let text = endpoint.redacted(&error);
-            let denied = ["WRONGPASS", "NOAUTH", "AUTH", "uthentication", "invalid username"];
-            let is_denied = denied.iter().any(|word| text.contains(word));
-            server.error =
-                Some(if is_denied { ProbeError::Denied(text) } else { ProbeError::Unreachable(text) });
+
+            server.error = Some(if is_auth_error(&text) {
+                ProbeError::Denied(text)
+            } else {
+                ProbeError::Unreachable(text)
+            });
             return server;
         }
     };
@@ -144,7 +153,12 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     let password = query::<HashMap<String, String>>(&mut connection, &["CONFIG", "GET", "requirepass"]).await;
     server.reveals_password = password.is_ok_and(|found| found.values().any(|value| !value.is_empty()));
     let marker = format!("{}redquorum:node", config.prefix);
-    server.marker = query(&mut connection, &["GET", &marker]).await.ok().flatten();
+    let stored = query(&mut connection, &["GET", &marker]).await;
+    let is_redirected = stored.as_ref().is_err_and(|error| error.code() == Some("MOVED"));
+    server.marker = stored.ok().flatten();
+    let cluster = fields(&query::<String>(&mut connection, &["CLUSTER", "INFO"]).await.unwrap_or_default());
+    server.is_shard =
+        is_redirected || cluster.get("cluster_size").and_then(|size| size.parse().ok()) > Some(1_u32);
     server.round_trip = round_trip(&mut connection, &marker).await;
     server.refused = refused(&connection, endpoint, &config.prefix).await;
     let settings = endpoint.info.redis_settings().clone().set_protocol(redis::ProtocolVersion::RESP3);
@@ -156,8 +170,10 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     };
     server.administrator = administrator(&mut connection, endpoint, within).await;
     let list = query::<String>(&mut connection, &["CLIENT", "LIST"]).await;
-    server.clients = clients(&list.unwrap_or_default());
-    server.counters = counters(&mut connection, &config.prefix).await;
+    // The list is of no use if it omits connections or their names, as it does behind some proxies.
+    server.clients =
+        list.ok().filter(|list| list.contains("name=redquorum-doctor")).map(|list| clients(&list));
+    (server.counters, server.has_all_counters) = counters(&mut connection, &config.prefix).await;
     server.runs = server.info.get("run_id").cloned().into_iter().collect();
     for _ in 0..CONNECTIONS {
         let Ok(mut other) = connect(&endpoint.info, within).await else { continue };
@@ -256,8 +272,8 @@ fn clients(list: &str) -> Vec<(String, String)> {
     clients
 }
 
-/// The fencing counters of a node. Who may not look for them sees none.
-async fn counters(connection: &mut MultiplexedConnection, prefix: &str) -> HashMap<Vec<u8>, u64> {
+/// The fencing counters of a node. Also returns whether these are all.
+async fn counters(connection: &mut MultiplexedConnection, prefix: &str) -> (HashMap<Vec<u8>, u64>, bool) {
     let pattern: String = prefix.chars().flat_map(|char| ['\\', char]).collect();
     let pattern = [pattern.as_bytes(), b"*", COUNTER].concat();
     let (mut cursor, mut found) = (0_u64, HashMap::new());
@@ -277,10 +293,10 @@ async fn counters(connection: &mut MultiplexedConnection, prefix: &str) -> HashM
         found.extend(futures::future::join_all(asking).await.into_iter().flatten());
         cursor = next;
         if cursor == 0 || found.len() >= COUNTERS {
-            break;
+            return (found, cursor == 0);
         }
     }
-    found
+    (found, false)
 }
 
 /// Sends commands one after the other, without waiting for the answer to the one before: a node may be far away.
@@ -306,6 +322,8 @@ async fn query<T: redis::FromRedisValue>(
 /// `name:value` lines.
 fn fields(text: &str) -> HashMap<String, String> {
     let pairs = text.lines().filter_map(|line| line.trim().split_once(':'));
+    // Some hosted services give every server the run ID 0.
+    let pairs = pairs.filter(|(name, value)| *name != "run_id" || value.bytes().any(|byte| byte != b'0'));
     pairs.map(|(name, value)| (sanitize(name), sanitize(value))).collect()
 }
 
@@ -432,7 +450,7 @@ pub async fn all(known: &[Endpoint], config: &Config, clocks: Duration) -> Vec<S
         // Each answer is waited for; this is for a node that answers everything just in time.
         timeout(clocks + 30 * REPLY_TIMEOUT, probe(endpoint, config, clocks)).await.unwrap_or_else(|_| {
             ServerInfo {
-                error: Some(ProbeError::Unreachable("it answers too slowly to be asked".to_owned())),
+                error: Some(ProbeError::Unreachable("it replies too slowly to be examined".to_owned())),
                 ..ServerInfo::default()
             }
         })

@@ -14,7 +14,7 @@ use crate::output::format::{count, sanitize, time};
 const OFFSET: f64 = 1e6;
 
 /// Half of the allowance that the library makes for clocks of different rates.
-const RATE: f64 = 0.005;
+pub const RATE: f64 = 0.005;
 
 /// By so much a counter may be ahead of the foremost clock, and be honest: clocks are read by several.
 const COUNTER_AHEAD: f64 = 60e6;
@@ -79,7 +79,7 @@ fn clocks(survey: &Survey, of: impl Fn(&Clock) -> f64) -> (Vec<(usize, Clock)>, 
 /// Servers take their time from their machine.
 fn synchronise(survey: &Survey, index: usize) -> Fix {
     let host = survey.endpoints[index].host.as_deref().unwrap_or("this machine");
-    Fix::advice(format!("have the clock of {host} kept by NTP: start chrony or systemd-timesyncd there"))
+    Fix::advice(format!("synchronise the clock of {host} with NTP: start chrony or systemd-timesyncd there"))
 }
 
 pub fn clock_offset(survey: &Survey) -> Vec<Finding> {
@@ -145,7 +145,7 @@ pub fn client_clock(survey: &Survey) -> Vec<Finding> {
     let way = if middle < 0.0 { "ahead of" } else { "behind" };
     of_set(
         format!("the clock of this machine is {} {way} the nodes'", micros(middle)),
-        "have the clock of this machine kept by NTP: start chrony or systemd-timesyncd",
+        "synchronise this machine's clock with NTP: start chrony or systemd-timesyncd",
     )
 }
 
@@ -187,14 +187,14 @@ pub fn slow(survey: &Survey) -> Vec<Finding> {
     took.sort();
     // The one that completes a quorum decides.
     let Some(deciding) = took.get(survey.endpoints.len() / 2).copied() else { return Vec::new() };
-    if deciding * 50 <= survey.ttl {
+    if deciding * 10 <= survey.ttl {
         return Vec::new();
     }
     of_set(
-        format!("a quorum answers after {}, which is much for a TTL of {:?}", time(deciding), survey.ttl),
+        format!("a quorum answers after {}, which is slow for a TTL of {:?}", time(deciding), survey.ttl),
         format!(
             "use a TTL of {:?} or more (--ttl, or `ttl` of the builder), or nearer nodes",
-            deciding.max(Duration::from_millis(1)) * 50
+            deciding.max(Duration::from_millis(1)) * 10
         ),
     )
 }
@@ -213,7 +213,7 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
         } else if why.contains("no connection within") {
             "set a longer connect timeout, or use a nearer node"
         } else {
-            "mend what the server says; its log may have more"
+            "fix the cause that the server names; its log may have details"
         };
         Some(Finding { node: Some(index), what: format!("takes no locks: {why}"), fix: Fix::advice(fix) })
     });
@@ -255,16 +255,15 @@ fn no_majority_of(survey: &Survey, called: &str, probes: &[&NodeProbe]) -> Vec<F
                 wait => format!("in {}", time(wait)),
             };
             of_set(
-                format!("{voting} of {nodes}{called} nodes vote now, {needed} are needed: enough do {when}"),
+                format!(
+                    "{voting} of {nodes}{called} nodes vote now, need {needed}: a quorum can vote {when}"
+                ),
                 "wait for the restart delay; if the nodes were just set up and hold nothing, use --no-restart-delay",
             )
         }
         None => of_set(
-            format!(
-                "{} of {nodes}{called} nodes are fit to vote, {needed} are needed",
-                waits.len().max(voting)
-            ),
-            "mend the nodes that are named above",
+            format!("{} of {nodes}{called} nodes are fit to vote, need {needed}", waits.len().max(voting)),
+            "fix the nodes listed above",
         ),
     }
 }
@@ -281,7 +280,8 @@ pub fn parts_of_name(name: &str) -> Option<(&str, &str, &str)> {
 fn other_steps(survey: &Survey) -> [Vec<String>; 4] {
     let mut steps = [const { Vec::new() }; 4];
     let (present, next) = &survey.lists;
-    let mut clients: Vec<_> = survey.distinct().flat_map(|(.., server)| &server.clients).collect();
+    let mut clients: Vec<_> =
+        survey.distinct().flat_map(|(.., server)| server.clients.iter().flatten()).collect();
     clients.sort();
     clients.dedup();
     for (name, host) in clients {
@@ -318,7 +318,7 @@ pub fn step_open(survey: &Survey) -> Vec<Finding> {
     if told.is_empty() {
         return Vec::new();
     }
-    of_set(told.join(", "), "wait until all clients have the lists that this command has, and look again")
+    of_set(told.join(", "), "wait until all clients have the lists that this command has, then check again")
 }
 
 pub fn other_lists(survey: &Survey) -> Vec<Finding> {

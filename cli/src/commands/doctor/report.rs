@@ -1,26 +1,19 @@
 //! Prints the doctor's findings.
 
-use serde_json::{Value, json};
-
-use super::checks::CHECKS;
-use super::model::{Check, Finding, Level, Survey};
+use super::checks::all_checks;
+use super::model::{Check, Diagnosis, Finding, Level, Survey};
 use crate::config::endpoint::pasteable;
 use crate::exit::Failure;
-use crate::output::Output;
 use crate::output::format::{count, wrap};
 use crate::output::style::{Tone, width};
 use crate::output::table::{Table, plain};
+use crate::output::{Output, json};
 
-pub fn show(
-    output: &Output,
-    survey: &Survey,
-    found: &[(&Check, Finding)],
-    looked_for: usize,
-    ignored: usize,
-) -> Result<(), Failure> {
+pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(), Failure> {
+    let &Diagnosis { ref findings, completed, ref not_checked, ignored } = diagnosis;
     let width = usize::from(width()).clamp(40, 100);
     let (mut explained, mut last_advice) = ("", "");
-    for (fault, finding) in found {
+    for (fault, finding) in findings {
         let (tone, mark) = match fault.level {
             Level::Danger => (Tone::Bad, "danger "),
             Level::Warning => (Tone::Warning, "warning"),
@@ -53,8 +46,8 @@ pub fn show(
             .flat_map(|command| wrap_command(&command, width - 15));
         let commands: Vec<_> = commands.collect();
         // Words beside a command must not be copied with it.
-        let note = if commands.is_empty() { "mend:" } else { "note:" };
-        for (title, lines) in [("mend:", commands), (note, wrap(words, width - 15))] {
+        let note = if commands.is_empty() { "fix: " } else { "note:" };
+        for (title, lines) in [("fix: ", commands), (note, wrap(words, width - 15))] {
             for (index, line) in lines.into_iter().enumerate() {
                 let label = if index == 0 { output.paint(Tone::Good, title) } else { "     ".to_owned() };
                 output.line(format!("        {label} {line}"))?;
@@ -63,13 +56,10 @@ pub fn show(
         output.line("")?;
     }
     let nodes = count(survey.endpoints.len(), "node");
-    let of = |level: Level| found.iter().filter(|(fault, _)| fault.level == level).count();
+    let of = |level: Level| findings.iter().filter(|(fault, _)| fault.level == level).count();
     let (dangers, warnings) = (of(Level::Danger), of(Level::Warning));
     let verdict = match (dangers, warnings) {
-        (0, 0) => output.paint(
-            Tone::Good,
-            &format!("{nodes}, {} of fault looked for: all is well", count(looked_for, "kind")),
-        ),
+        (0, 0) => output.paint(Tone::Good, &format!("{nodes}, {} passed", count(completed, "check"))),
         (0, warnings) => output.paint(Tone::Warning, &format!("{nodes}: {}", count(warnings, "warning"))),
         (dangers, warnings) => output.paint(
             Tone::Bad,
@@ -77,44 +67,52 @@ pub fn show(
         ),
     };
     let ignored = if ignored > 0 { format!(" ({ignored} ignored)") } else { String::new() };
-    output.line(verdict + &ignored)?;
+    let skipped = match not_checked.len() {
+        0 => String::new(),
+        checks => format!("; {} could not be completed", count(checks, "check")),
+    };
+    output.line(verdict + &ignored + &skipped)?;
     if survey.delay_is_off {
-        output
-            .line(output.paint(Tone::Faint, "The restart delay was not looked at (--no-restart-delay)."))?;
+        output.line(output.paint(Tone::Faint, "The restart delay was not checked (--no-restart-delay)."))?;
     }
     Ok(())
 }
 
-pub fn value(survey: &Survey, found: &[(&Check, Finding)], looked_for: usize, ignored: usize) -> Value {
-    let finding = |(fault, finding): &(&Check, Finding)| {
-        json!({
-            "fault": fault.name,
-            "level": fault.level.name(),
-            "node": finding.node.map(|index| format!("n{}", index + 1)),
-            "address": finding.node.and_then(|index| survey.endpoints.get(index)).map(|endpoint| &endpoint.name),
-            "what": finding.what,
-            "why": fault.why,
-            "mend": finding.fix.advice,
-            "commands": finding.fix.commands,
-        })
+pub fn value(survey: &Survey, diagnosis: &Diagnosis) -> json::Doctor {
+    let &Diagnosis { ref findings, completed, ref not_checked, ignored } = diagnosis;
+    let finding = |(fault, finding): &(&Check, Finding)| json::Finding {
+        fault: fault.name,
+        level: fault.level.name(),
+        node: finding.node.map(|index| format!("n{}", index + 1)),
+        address: finding
+            .node
+            .and_then(|index| survey.endpoints.get(index))
+            .map(|endpoint| endpoint.name.clone()),
+        what: finding.what.clone(),
+        why: fault.why,
+        mend: finding.fix.advice.clone(),
+        commands: finding.fix.commands.clone(),
     };
-    json!({
-        "nodes": survey.endpoints.len(),
-        "looked_for": looked_for,
-        "ignored": ignored,
-        "findings": found.iter().map(finding).collect::<Vec<_>>(),
-    })
+    json::Doctor {
+        nodes: survey.endpoints.len(),
+        looked_for: completed,
+        not_checked: not_checked.clone(),
+        ignored,
+        findings: findings.iter().map(finding).collect(),
+    }
 }
 
 pub fn list(output: &Output) -> Result<(), Failure> {
     if output.json {
-        let faults = CHECKS
-            .iter()
-            .map(|fault| json!({ "fault": fault.name, "level": fault.level.name(), "why": fault.why }));
-        return output.value(&faults.collect());
+        let faults = all_checks().map(|fault| json::Check {
+            fault: fault.name,
+            level: fault.level.name(),
+            why: fault.why,
+        });
+        return output.value(&faults.collect::<Vec<_>>());
     }
     let mut table = Table::new(&["fault", "level", "why it matters"]);
-    for fault in CHECKS {
+    for fault in all_checks() {
         table.row([fault.name, fault.level.name(), fault.why].map(plain));
     }
     output.show(&table)
@@ -123,7 +121,7 @@ pub fn list(output: &Output) -> Result<(), Failure> {
 fn name(survey: &Survey, finding: &Finding) -> String {
     match finding.node.and_then(|index| Some((index, survey.endpoints.get(index)?))) {
         Some((index, endpoint)) => format!("n{} {}", index + 1, endpoint.name),
-        None => "all nodes:".to_owned(),
+        None => "nodes:".to_owned(),
     }
 }
 
@@ -164,9 +162,9 @@ mod tests {
         let lines = wrap_command("redis-cli -h a -p 1 DEL '{a long name}:x' && redis-cli CONFIG REWRITE", 30);
         let whole = ["redis-cli -h a -p 1 DEL \\", "'{a long name}:x' && \\", "redis-cli CONFIG REWRITE"];
         assert_eq!(lines, whole);
-        let mut all: Vec<_> = CHECKS.iter().map(|fault| fault.name).collect();
+        let mut all: Vec<_> = all_checks().map(|fault| fault.name).collect();
         all.sort_unstable();
         all.dedup();
-        assert_eq!(all.len(), CHECKS.len());
+        assert_eq!(all.len(), all_checks().count());
     }
 }

@@ -22,20 +22,24 @@ use crate::exit::Failure;
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = RUN_EXAMPLES, override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>...")]
 pub struct Args {
-    /// The life of the lock after a crash of this machine. The restart delay of all clients must be as long: see
+    /// How long the lock stays held after a crash. The restart delay of every client of this lock must cover it: see
     /// --restart-delay [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub ttl: Option<Duration>,
 
     /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or `forever` [default: 30s]
-    #[arg(short, long, value_name = "TIME", value_parser = parse_wait)]
+    #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = parse_wait, default_value_if("nonblock", "true", "0"))]
     pub wait: Option<Wait>,
+
+    /// Fails at once if the lock is held: the same as --wait 0
+    #[arg(long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
+    nonblock: bool,
 
     /// Asks for a fencing token
     #[arg(short, long)]
     pub fenced: bool,
 
-    /// What asks the command to stop when the lock is lost: TERM, INT, HUP, … or a number
+    /// The signal that stops the command when the lock is lost: TERM, INT, HUP, … or a number
     #[arg(short, long, value_name = "SIGNAL", default_value = "TERM", value_parser = SignalName, hide_possible_values = true)]
     pub signal: String,
 
@@ -55,15 +59,15 @@ pub struct Args {
     #[arg(long)]
     pub pass_nodes: bool,
 
-    /// Writes how it went to this file at the end, in the text form of Prometheus
+    /// Writes the outcome to this file, in the Prometheus text format
     #[arg(long, value_name = "FILE")]
     pub metrics: Option<PathBuf>,
 
-    /// Exit code if another holds the lock
-    #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::HELD)]
+    /// Exit code if another client holds the lock
+    #[arg(short = 'E', long, alias = "conflict-exit-code", value_name = "CODE", default_value_t = crate::exit::HELD)]
     pub held_code: u8,
 
-    /// Says nothing but errors; another holder is none, see --held-code
+    /// Prints errors only: no warnings, and nothing if the lock is held
     #[arg(short, long)]
     pub quiet: bool,
 

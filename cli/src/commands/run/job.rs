@@ -1,10 +1,10 @@
 //! The settings of one `run`, and how it reports events.
 
+use crate::output::json::Event;
 use std::cell::Cell;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use serde_json::{Value, json};
 
 use super::args::Args;
 use super::deadlines::Deadlines;
@@ -24,23 +24,17 @@ pub struct Job<'a> {
 }
 
 impl Job<'_> {
-    /// Tells machines what happened, and people if it is worth a line.
-    pub fn event(&self, name: &'static str, text: Option<&str>, mut more: Value) {
-        if self.output.json {
-            if more.is_null() {
-                more = json!({});
-            }
-            more["key"] = self.args.key.as_str().into();
-            self.output.remark(name, text.unwrap_or(name), more);
-        } else if let Some(text) = text.filter(|_| !self.args.quiet) {
-            self.output.remark(name, text, more);
+    /// Reports an event. `--quiet` suppresses the text form.
+    pub fn event(&self, event: Event, text: &str) {
+        if self.output.json || !self.args.quiet {
+            self.output.remark(&event, Some(&self.args.key), text);
         }
     }
 
-    /// Tells how it goes on: people only if they asked for more.
-    pub fn progress(&self, name: &'static str, text: &str, more: Value) {
+    /// Reports a routine event, only with `--json` or `--verbose`.
+    pub fn progress(&self, event: Event, text: &str) {
         if self.output.json || self.output.verbosity == Verbosity::Verbose {
-            self.event(name, Some(text), more);
+            self.event(event, text);
         }
     }
 }

@@ -80,6 +80,9 @@ impl Launch {
 fn not_run(program: &OsStr, error: &io::Error) -> Failure {
     let exhausted = [Errno::EAGAIN, Errno::ENOMEM, Errno::EMFILE, Errno::ENFILE];
     let (code, next) = match error.kind() {
+        io::ErrorKind::NotFound if program.to_string_lossy().contains([' ', ';', '|', '&', '>']) => {
+            (NOT_FOUND, "no shell reads the command: give each argument separately, or use -- sh -c 'LINE'")
+        }
         io::ErrorKind::NotFound => {
             (NOT_FOUND, "check its name and the PATH; a script also needs its interpreter")
         }

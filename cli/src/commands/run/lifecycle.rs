@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use redquorum::{AcquireError, LockGuard, Redlock};
-use serde_json::{Value, json};
 
 use super::args::Args;
 use super::deadlines::Deadlines;
@@ -26,6 +25,7 @@ use crate::config::duration::Wait;
 use crate::config::{Config, RUN_MARKER, TTL};
 use crate::exit::{self, Failure};
 use crate::output::format::{millis, time};
+use crate::output::json::Event;
 use crate::output::{Output, stderr};
 use crate::runtime::start_runtime;
 use crate::signals::ctrl_c;
@@ -95,9 +95,8 @@ impl Job<'_> {
         self.waited.set(Some(after));
         let fenced = token.map_or_else(String::new, |token| format!(", fencing token {token}"));
         self.progress(
-            "acquired",
+            Event::Acquired { fencing_token: token, validity_ms: millis(valid), after_ms: millis(after) },
             &format!("lock \"{}\" acquired after {}{fenced}", self.args.key, time(after)),
-            json!({ "fencing_token": token, "validity_ms": millis(valid), "after_ms": millis(after) }),
         );
         let code = self.hold(guard, watchdog, &mut signals).await;
         tokio::select! {
@@ -127,9 +126,12 @@ impl Job<'_> {
                 let found = LockView::new(found, &redlock.nodes());
                 let text = format!("waiting for lock \"{}\": {}", self.args.key, found.summary());
                 self.event(
-                    "waiting",
-                    Some(&text),
-                    json!({ "state": found.state().name(), "holder": found.value(), "waiting": found.waiting() }),
+                    Event::Waiting {
+                        state: found.state().name(),
+                        holder: found.value().map(str::to_owned),
+                        waiting: found.waiting(),
+                    },
+                    &text,
                 );
             }
             std::future::pending().await
@@ -151,7 +153,7 @@ impl Job<'_> {
         let mut watchdog = match watchdog {
             Ok(watchdog) => Some(watchdog),
             Err(error) => {
-                self.event("unguarded", Some(&no_watchdog_message(&error)), Value::Null);
+                self.event(Event::Unguarded, &no_watchdog_message(&error));
                 None
             }
         };
@@ -230,8 +232,8 @@ impl Job<'_> {
         signals: &mut Signals,
     ) -> Result<u8, Failure> {
         if group.is_left() {
-            let text = "the command has ended, but processes that it started go on, without the lock (--wait-for-all keeps it)";
-            self.event("left", Some(text), Value::Null);
+            let text = "the command has ended, but processes that it started continue without the lock (--wait-for-all keeps it)";
+            self.event(Event::Left, text);
         }
         let released = tokio::select! {
             biased;
@@ -240,9 +242,8 @@ impl Job<'_> {
             _ = signals.next_end() => Ok(()),
         };
         self.progress(
-            "released",
+            Event::Released { code: ended, released: released.is_ok() },
             &format!("the command ended with {ended}; lock \"{}\" is released", self.args.key),
-            json!({ "code": ended, "released": released.is_ok() }),
         );
         let Err(error) = released else { return Ok(ended) };
         use redquorum::ReleaseError::{Expired, TakenOver};
@@ -250,7 +251,7 @@ impl Job<'_> {
             Expired { .. } | TakenOver { .. } => {
                 let failure = Failure::from(error);
                 let what = format!(
-                    "the command ended with {ended}, but not under the lock to its end: {}",
+                    "the command ended with {ended}, but the lock was lost before that: {}",
                     failure.what
                 );
                 Err(Failure { what, ..failure }
@@ -258,7 +259,7 @@ impl Job<'_> {
             }
             _ => {
                 let text = format!("{error}; the TTL frees it within {}", time(self.ttl));
-                self.event("unconfirmed", Some(&text), Value::Null);
+                self.event(Event::Unconfirmed, &text);
                 Ok(ended)
             }
         }
@@ -268,7 +269,7 @@ impl Job<'_> {
         match stopped {
             Stopped::By(signal) => {
                 ctrl_c::ended_work(signal);
-                self.event("stopped", None, json!({ "signal": signal.as_str() }));
+                self.progress(Event::Stopped { signal: signal.as_str() }, "stopped by a signal");
                 Ok(exit::SIGNALLED.saturating_add(signal as u8))
             }
             Stopped::Failed(failure) if failure.code == exit::HELD => {

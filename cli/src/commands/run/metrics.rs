@@ -4,11 +4,10 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use serde_json::Value;
-
 use super::job::Job;
 use crate::exit::{self, Failure};
 use crate::output::file::{ANYONE, AtomicFile};
+use crate::output::json::Event;
 use crate::output::metrics::Metrics;
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,6 +41,6 @@ pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, t
     // Without a thread there is no file either.
     let _ = std::thread::Builder::new().spawn(write);
     if let Ok(Err(failure)) = written.recv_timeout(WRITE_TIMEOUT) {
-        job.event("unmeasured", Some(&failure.what), Value::Null);
+        job.event(Event::Unmeasured, &failure.what);
     }
 }

@@ -77,7 +77,7 @@ pub fn parse(text: &str) -> Result<Signal, Failure> {
     let signal = text.parse().ok().and_then(|number: i32| Signal::try_from(number).ok());
     let signal = signal.or_else(|| name.parse().ok());
     signal.ok_or_else(|| {
-        Failure::usage(format!("\"{text}\" is no signal"))
+        Failure::usage(format!("\"{text}\" is not a signal"))
             .next("use a name such as TERM, INT or HUP, or a number")
     })
 }

@@ -3,12 +3,12 @@
 //! The command is asked to stop and killed by what is known here of the lock's validity, on this machine's own clock: no node
 //! has to be heard for that. What is known is never later than the truth: an extension may have made it longer since.
 
+use crate::output::json::Event;
 use std::pin::pin;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use redquorum::{LockGuard, Lost};
-use serde_json::json;
 
 use super::deadlines::{Moment, now};
 use super::group::{Change, Ended, Group};
@@ -29,9 +29,9 @@ const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 const STOPS_WITHIN: Duration = Duration::from_secs(1);
 
 /// What to do after a loss, by its cause.
-const AFTER_OUTAGE: &str = "check the nodes with `redquorum doctor`; a longer --ttl outlives longer outages";
-const AFTER_TAKEOVER: &str = "find out who deleted or overwrote the key; all clients need the same nodes, prefix and \
-                              restart delay";
+const AFTER_OUTAGE: &str = "check the nodes with `redquorum doctor`; a longer --ttl survives longer outages";
+const AFTER_TAKEOVER: &str =
+    "find out who deleted or overwrote the key; all clients need the same nodes and prefix";
 const AFTER_FORGETTING: &str = "find out who deleted the key, or why nodes lost their memory; `redquorum doctor` \
                                 checks each of them";
 
@@ -241,7 +241,7 @@ impl<'a> Supervisor<'a> {
                 no_watchdog_message(&error)
             }
         };
-        self.job.event("guardian_lost", Some(&text), json!({ "replaced": self.watchdog.is_some() }));
+        self.job.event(Event::GuardianLost { replaced: self.watchdog.is_some() }, &text);
     }
 
     fn lost(&mut self, reason: Lost) -> Option<End> {
@@ -283,13 +283,13 @@ impl<'a> Supervisor<'a> {
             true => format!("{reason}. The command is killed"),
             false => format!("{reason}. The command gets {signal}, and SIGKILL in {}", time(kill_in)),
         };
-        let more = json!({
-            "reason": why.name(),
-            "signal": signal.as_str(),
-            "kill_in_ms": millis(kill_in),
-            "validity_ms": millis(self.until.saturating_sub(now)),
-        });
-        self.job.event("stopping", Some(&text), more);
+        let event = Event::Stopping {
+            reason: why.name(),
+            signal: signal.as_str(),
+            kill_in_ms: millis(kill_in),
+            validity_ms: millis(self.until.saturating_sub(now)),
+        };
+        self.job.event(event, &text);
         self.stopping = Some(Stopping { why, kill_at });
         self.group.request_stop(signal);
     }
@@ -321,7 +321,7 @@ impl<'a> Supervisor<'a> {
             true => "the command runs as another user, and this one may not stop it",
             false => "a killed process hangs in the kernel, and may act when it wakes up",
         };
-        self.job.event("hanging", Some(text), json!({}));
+        self.job.event(Event::Hanging, text);
         self.still_running()
     }
 
@@ -335,11 +335,11 @@ impl<'a> Supervisor<'a> {
         let (code, why) = match why {
             StopReason::MaxHold => (exit::TIMED_OUT, format!("the command has run for {}", self.longest())),
             StopReason::Lock { reason, .. } => (exit::LOST, format!("lock \"{key}\" was lost: {reason}")),
-            StopReason::Paused => (exit::LOST, format!("lock \"{key}\" was lost: this process stood still")),
+            StopReason::Paused => (exit::LOST, format!("lock \"{key}\" was lost: this process was paused")),
         };
-        let what = format!("{why}. The command could not be stopped, and goes on");
+        let what = format!("{why}. The command could not be stopped, and is still running");
         End::StillRunning(Failure::new(code, "goes_on", what).next(
-            "stop it yourself before the TTL ends; to run a command as another user, run the whole tool as that user",
+            "stop it yourself before the TTL ends; to run a command as another user, run redquorum as that user",
         ))
     }
 
@@ -354,13 +354,13 @@ impl<'a> Supervisor<'a> {
             self.watchdog.as_mut().filter(|_| why == StopReason::Paused).and_then(Watchdog::killed_at);
         let gone = killed.unwrap_or(now);
         let (left, late) = (self.until.saturating_sub(gone), gone.saturating_sub(self.until));
-        let more = json!({
-            "reason": why.name(),
-            "by": if killed.is_some() { "guardian" } else { "tool" },
-            "validity_ms": millis(left),
-            "late_ms": millis(late),
-        });
-        self.job.event("gone", None, more);
+        let event = Event::Gone {
+            reason: why.name(),
+            by: if killed.is_some() { "guardian" } else { "tool" },
+            validity_ms: millis(left),
+            late_ms: millis(late),
+        };
+        self.job.progress(event, "the command has ended");
         let key = &self.job.args.key;
         let when = match late.is_zero() {
             true => format!("{} before the end of validity", time(left)),
@@ -375,7 +375,7 @@ impl<'a> Supervisor<'a> {
                 Failure::new(exit::TIMED_OUT, "max_hold", what)
             }
             StopReason::Lock { reason, next } => {
-                let what = format!("lock \"{key}\" was lost: {reason}. The command was gone {when}");
+                let what = format!("lock \"{key}\" was lost: {reason}. The command ended {when}");
                 Failure::new(exit::LOST, "lost", what).next(next)
             }
             StopReason::Paused => {
@@ -384,15 +384,15 @@ impl<'a> Supervisor<'a> {
                         "Its watchdog killed the command {when}, {} ago",
                         time(now.saturating_sub(gone))
                     ),
-                    None => format!("The command was gone {when}"),
+                    None => format!("The command ended {when}"),
                 };
                 let what = format!(
-                    "lock \"{key}\" was lost: this process stood still and could not extend it. {who}"
+                    "lock \"{key}\" was lost: this process was paused and could not extend it. {who}"
                 );
                 let next = match late.is_zero() {
                     true => "find out who stopped this process, or suspended the machine",
                     false => {
-                        "the whole machine stood still: another may have held the lock meanwhile; use --fenced"
+                        "the whole machine was paused: another client may have held the lock meanwhile; use --fenced"
                     }
                 };
                 Failure::new(exit::LOST, "lost", what).next(next)

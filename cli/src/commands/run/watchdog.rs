@@ -4,6 +4,7 @@
 //! A signal that the system sends when a parent dies would need unsafe code here, and would not come from a parent that
 //! stands still.
 
+use crate::output::json::Event;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
@@ -177,8 +178,8 @@ pub fn guard() -> u8 {
                 // The tool tells of it when it goes on.
                 let _ = writeln!(std::io::stdout(), "killed {}", gone.as_nanos());
                 let text =
-                    "the tool stood still, and its watchdog killed the command before the lock could end";
-                target.say("guardian_killed", text);
+                    "redquorum was paused, and its watchdog killed the command before the lock could end";
+                target.say(&Event::GuardianKilled, text);
             }
             return exit::LOST;
         }
@@ -226,7 +227,7 @@ impl Target {
         if self.signal(None) {
             self.signal(Signal::try_from(self.signal).unwrap_or(Signal::SIGTERM));
             self.signal(Signal::SIGCONT);
-            self.say("tool_killed", "the tool was killed; its command is asked to stop");
+            self.say(&Event::ToolKilled, "redquorum was killed; its command is asked to stop");
         }
         while now() < until && self.signal(None) {
             std::thread::sleep(POLL_INTERVAL);
@@ -269,9 +270,9 @@ impl Target {
     }
 
     /// Its standard error is the tool's, and may not be read.
-    fn say(&self, event: &str, text: &str) {
+    fn say(&self, event: &Event, text: &str) {
         match &self.key {
-            Some(key) => stderr::event(event, text, json!({ "key": key })),
+            Some(key) => stderr::event(event, Some(key), text),
             None => stderr::enqueue(format!("redquorum: {}\n", escape_controls(text)).as_bytes()),
         }
     }
@@ -282,7 +283,9 @@ fn timespec(time: Duration) -> Timespec {
 }
 
 pub fn no_watchdog_message(error: &std::io::Error) -> String {
-    format!("there is no watchdog ({error}): if this process is killed, its command goes on without the lock")
+    format!(
+        "there is no watchdog ({error}): if this process is killed, its command continues without the lock"
+    )
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ use model::{Lock, Model};
 /// Times are in UTC.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// How often to look
+    /// The refresh interval
     #[arg(long, default_value = "500ms", value_name = "TIME", value_parser = parse_duration)]
     pub every: Duration,
 
@@ -58,7 +58,7 @@ const PAGE: isize = 10;
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     if output.json || !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
         return Err(Failure::usage("`watch` needs a terminal")
-            .next("for machines, ask again and again: redquorum --json status KEY, redquorum --json nodes"));
+            .next("in scripts, poll instead: redquorum --json status KEY, redquorum --json nodes"));
     }
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
@@ -113,7 +113,7 @@ impl Log {
 
     /// Takes the events with the newest first. What finds no room is lost: the watch goes on.
     fn write<'a>(&mut self, events: impl DoubleEndedIterator<Item = &'a model::Event>) {
-        let lines: String = events.rev().map(|event| format!("{}\n", event.value())).collect();
+        let lines: String = events.rev().map(model::Event::json_line).collect();
         let _ = self.0.write_all(lines.as_bytes());
     }
 }

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use redquorum::NodeStatus;
-use serde_json::{Value, json};
 
 use crate::client::lock_view::{Expiry, LockView, State};
 use crate::client::nodes::{state, vote};
 use crate::output::format::{sanitize, time, timestamp};
+use crate::output::json;
 use crate::output::style::Tone;
 
 /// Older events are forgotten.
@@ -68,12 +68,12 @@ impl Event {
     }
 
     /// For machines.
-    pub fn value(&self) -> Value {
+    pub fn json_line(&self) -> String {
         let (node, key) = match &self.of {
             Subject::Node(number, _) => (Some(format!("n{number}")), None),
-            Subject::Lock(key) => (None, Some(key)),
+            Subject::Lock(key) => (None, Some(key.as_str())),
         };
-        json!({ "event": "changed", "time": self.at, "node": node, "key": key, "message": self.text })
+        json::Event::Changed { node }.line(key, &self.text)
     }
 }
 

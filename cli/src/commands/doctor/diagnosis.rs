@@ -1,0 +1,93 @@
+//! Runs the selected checks, and reports those that could not be made.
+
+use std::collections::BTreeMap;
+
+use super::checks::{CHECKS, LIMITED_ACCESS, UNCHECKED};
+use super::model::{Check, Diagnosis, Finding, Fix, Level, Needs, Survey};
+use super::node_checks::setting;
+use super::probe::ServerInfo;
+use super::quorum_checks::RATE;
+use crate::client::nodes::lists;
+
+pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosis {
+    let is_named = |names: &[String], check: &Check| names.iter().any(|name| name == check.name);
+    let (mut findings, mut not_checked, mut completed) = (Vec::new(), Vec::new(), 0);
+    let mut gaps: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for check in CHECKS.iter().filter(|check| only.is_empty() || is_named(only, check)) {
+        findings.extend((check.find)(survey).into_iter().map(|finding| (check, finding)));
+        if is_named(ignore, check) {
+            continue;
+        }
+        let is_requested = is_named(only, check);
+        let blind = blind_nodes(survey, check.needs, is_requested);
+        if blind.is_empty() {
+            completed += 1;
+            continue;
+        }
+        not_checked.push(check.name);
+        let is_required = is_requested
+            || match check.needs {
+                Needs::ClientList => survey.lists.1.is_some(),
+                Needs::Info("role" | "maxmemory-policy") => check.level == Level::Danger,
+                _ => false,
+            };
+        let is_reachable = survey.reachable().any(|(index, ..)| blind.contains(&index));
+        // In a full run, `unreachable` and `denied` report the other case.
+        if is_reachable || is_requested {
+            let needs = if is_reachable { check.needs } else { Needs::Connection };
+            gaps.entry((!is_required, explain(needs), blind)).or_default().push(check.name);
+        }
+    }
+    for ((is_optional, (missing, advice), nodes), checks) in gaps {
+        let nodes: Vec<_> = nodes.iter().map(|index| format!("n{}", index + 1)).collect();
+        let what = format!("could not check {}: {missing} on {}", checks.join(", "), nodes.join(", "));
+        let check = if is_optional { &LIMITED_ACCESS } else { &UNCHECKED };
+        findings.push((check, Finding { node: None, what, fix: Fix::advice(advice) }));
+    }
+    let (ignored, findings): (Vec<_>, Vec<_>) =
+        findings.into_iter().partition(|(check, _)| is_named(ignore, check));
+    Diagnosis { findings, completed, not_checked, ignored: ignored.len() }
+}
+
+/// The nodes that keep a check from being completed.
+fn blind_nodes(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize> {
+    let provides = |server: &ServerInfo| match needs {
+        Needs::Nothing => true,
+        Needs::Connection => server.error.is_none(),
+        Needs::Info(name) | Needs::Setting(name) => setting(server, name).is_some(),
+        // A full run looks for gross errors only: at a distance, an exact comparison takes minutes.
+        Needs::ClockRate if is_requested => {
+            server.clock.is_some_and(|clock| clock.rate_uncertainty <= RATE / 2.0)
+        }
+        Needs::Time | Needs::ClockRate => server.clock.is_some(),
+        Needs::ClientList => server.clients.is_some(),
+        Needs::Scan => server.has_all_counters,
+    };
+    let servers = survey.servers.iter().enumerate();
+    let blind: Vec<_> = servers.filter(|(_, server)| !provides(server)).map(|(index, _)| index).collect();
+    // A client that can lock is connected to a majority of its list, so a minority cannot hide it.
+    let is_minority = lists(survey.probes.iter().enumerate(), |(_, node)| node.status.list)
+        .iter()
+        .all(|(_, list)| 2 * list.iter().filter(|(index, _)| blind.contains(index)).count() < list.len());
+    if needs == Needs::ClientList && is_minority { Vec::new() } else { blind }
+}
+
+/// What is missing, and what to do instead.
+fn explain(needs: Needs) -> (&'static str, &'static str) {
+    const ASK_PROVIDER: &str = "check these in the server's configuration, or at your provider";
+    match needs {
+        Needs::Nothing | Needs::Connection => {
+            ("no connection", "run `redquorum doctor` without --only to see why")
+        }
+        Needs::Info(_) => ("INFO lacks the fields", ASK_PROVIDER),
+        Needs::Setting(_) => ("CONFIG GET is not available", ASK_PROVIDER),
+        Needs::Time | Needs::ClockRate => {
+            ("no exact clock readings", "allow TIME, and compare for longer with --clocks")
+        }
+        Needs::ClientList => (
+            "CLIENT LIST is not available",
+            "use a user with +client|list and +client|setname, or confirm in your deployment which nodes each client has",
+        ),
+        Needs::Scan => ("SCAN is refused, or there are too many keys", "use a user with +scan"),
+    }
+}

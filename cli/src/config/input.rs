@@ -1,0 +1,44 @@
+//! Reads the files that a user names, up to a size limit.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use crate::exit::Failure;
+
+/// The limit for every file: configuration, parts, certificates, password. A large bundle of roots has a tenth of it.
+const MAX_MIB: u64 = 4;
+
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut limited = File::open(path)?.take((MAX_MIB << 20) + 1);
+    limited.read_to_end(&mut bytes)?;
+    match limited.limit() {
+        0 => Err(io::Error::other(format!("it is larger than the limit of {MAX_MIB} MiB"))),
+        _ => Ok(bytes),
+    }
+}
+
+/// Reads UTF-8, or UTF-16 with a byte order mark as Windows tools write it.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let utf16 = |bytes: &[u8], decode: fn([u8; 2]) -> u16| {
+        let (units, []) = bytes.as_chunks() else { return None };
+        char::decode_utf16(units.iter().copied().map(decode)).collect::<Result<_, _>>().ok()
+    };
+    let text = match read_bytes(path)?.as_slice() {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
+    };
+    text.filter(|text| !text.contains('\0'))
+        .ok_or_else(|| io::Error::other("its encoding is not supported: save it as UTF-8"))
+}
+
+/// The error for a file that cannot be used. The path is masked if it is a misplaced address.
+pub fn unusable(path: &Path, why: impl Display) -> Failure {
+    match path.to_string_lossy() {
+        path if path.contains("://") => Failure::config("expected the path of a file, not a URL"),
+        path => Failure::config(format!("{path} cannot be used: {why}")),
+    }
+}

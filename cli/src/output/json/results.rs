@@ -1,0 +1,194 @@
+//! What commands write to standard output with `--json`. Doc comments become the descriptions in the schema.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The result of `status`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "status")]
+pub struct Status {
+    pub key: String,
+    #[schemars(extend("enum" = ["held", "free", "unknown"]))]
+    pub state: &'static str,
+    /// Null if it is not known.
+    pub held: Option<bool>,
+    /// The value that a majority of the nodes stores.
+    pub holder: Option<String>,
+    /// How long a majority keeps that value.
+    pub remaining_ms: Option<f64>,
+    pub never_expires: bool,
+    pub waiting: u32,
+    pub answered: usize,
+    pub needed: usize,
+    pub nodes: Vec<StatusNode>,
+}
+
+/// A lock on one node.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "status_node")]
+pub struct StatusNode {
+    /// The position in the list: n1 is the first.
+    pub node: String,
+    pub address: String,
+    pub holder: Option<String>,
+    pub remaining_ms: Option<f64>,
+    pub never_expires: bool,
+    pub waiting: Option<u32>,
+    /// Why the node did not reply.
+    pub trouble: Option<String>,
+}
+
+/// The result of `nodes`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "nodes")]
+pub struct Nodes {
+    pub needed: usize,
+    pub voting: usize,
+    pub nodes: Vec<Node>,
+}
+
+/// The state of one node.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "node")]
+pub struct Node {
+    /// The position in the list: n1 is the first.
+    pub node: String,
+    pub address: String,
+    #[schemars(extend("enum" = ["up", "connecting", "silent", "down"]))]
+    pub state: &'static str,
+    #[schemars(extend("enum" = ["counts", "too_young", "replica", "same_server", "several_servers", "refused", "none"]))]
+    pub vote: &'static str,
+    #[schemars(extend("enum" = ["present", "next", "both"]))]
+    pub list: &'static str,
+    /// The rest of its restart delay.
+    pub votes_in_ms: Option<f64>,
+    /// Why it is down or refuses locks.
+    pub trouble: Option<String>,
+    pub version: Option<String>,
+    /// `primary` or `replica`.
+    pub role: Option<String>,
+    pub run_id: Option<String>,
+    pub uptime_ms: Option<u64>,
+    pub persistence: Option<String>,
+    pub eviction_policy: Option<String>,
+    #[schemars(extend("enum" = ["allowed", "replaced", "missing", null]))]
+    pub scripts: Option<&'static str>,
+    pub round_trip_ms: Option<f64>,
+}
+
+/// The result of `doctor`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "doctor")]
+pub struct Doctor {
+    pub nodes: usize,
+    /// How many checks were completed.
+    pub looked_for: usize,
+    /// Checks that could not be completed.
+    pub not_checked: Vec<&'static str>,
+    /// Findings that --ignore left out.
+    pub ignored: usize,
+    pub findings: Vec<Finding>,
+}
+
+/// A fault that `doctor` found.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "finding")]
+pub struct Finding {
+    pub fault: &'static str,
+    #[schemars(extend("enum" = ["note", "warning", "danger"]))]
+    pub level: &'static str,
+    /// Null if it concerns the nodes together.
+    pub node: Option<String>,
+    pub address: Option<String>,
+    pub what: String,
+    pub why: &'static str,
+    /// Advice, which may be empty if there are commands.
+    pub mend: String,
+    /// Shell commands that fix it.
+    pub commands: Vec<String>,
+}
+
+/// An entry of `doctor --list`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "check")]
+pub struct Check {
+    pub fault: &'static str,
+    #[schemars(extend("enum" = ["note", "warning", "danger"]))]
+    pub level: &'static str,
+    pub why: &'static str,
+}
+
+/// The result of `bench`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "bench")]
+pub struct Bench {
+    pub nodes: Vec<Node>,
+    pub needed: usize,
+    pub one_client: Uncontended,
+    pub one_node_slowed: Option<Uncontended>,
+    pub slowed_by_ms: f64,
+    pub contended: Contended,
+}
+
+/// One client without contention.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "client")]
+pub struct Uncontended {
+    pub quorum: Series,
+    pub release: Series,
+    pub nodes: Vec<Series>,
+    pub failed: u64,
+    pub last_error: Option<String>,
+}
+
+/// Several clients that contend for one lock.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "contended")]
+pub struct Contended {
+    pub contenders: u32,
+    pub per_second: f64,
+    pub fairness: f64,
+    pub shares: Vec<u64>,
+    pub wait: Series,
+    pub hand_over: Series,
+    pub failed: u64,
+}
+
+/// Latencies. A percentile is null if there are too few samples.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "series")]
+pub struct Series {
+    pub name: String,
+    pub count: usize,
+    pub missing: u64,
+    pub min_ms: f64,
+    pub max_ms: f64,
+    pub mean_ms: f64,
+    pub p50_ms: Option<f64>,
+    pub p90_ms: Option<f64>,
+    pub p99_ms: Option<f64>,
+    pub p99_9_ms: Option<f64>,
+}
+
+/// The result of `acquire`, `extend` or `release`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "step")]
+pub struct Step {
+    #[schemars(extend("enum" = ["acquired", "extended", "released"]))]
+    pub event: &'static str,
+    pub time: String,
+    pub key: String,
+    pub validity_ms: f64,
+    /// Set by `acquire --fenced`.
+    pub fencing_token: Option<u64>,
+}
+
+/// An entry of `config`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "setting")]
+pub struct Setting {
+    pub setting: &'static str,
+    pub value: String,
+    /// A flag, a variable, the path of the file, or `default`.
+    pub from: String,
+}

@@ -1,0 +1,125 @@
+//! Parses the command line, and reports usage errors without showing a password.
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::parser::ValueSource;
+use clap::{CommandFactory, FromArgMatches};
+use redquorum::IntoNode;
+
+use crate::commands::{Cli, Command};
+use crate::exit::{self, Failure};
+use crate::output::format::{escape_controls, may_be_secret};
+use crate::output::{Output, Verbosity, print_json_error, stderr};
+
+const NONBLOCK_HINT: &str = "-n is short for --nodes; for the -n of flock, use --nonblock";
+
+/// The parsed call. Otherwise the exit code, after help, the version or an error was printed.
+pub fn parse_args() -> Result<Cli, u8> {
+    let parsed =
+        Cli::command().try_get_matches().and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
+    let (mut cli, matches) =
+        parsed.map_err(|error| report(with_usage_of_help().try_get_matches().err().unwrap_or(error)))?;
+    check_key(&mut cli, &matches).map_err(|failure| {
+        Output::new(cli.global.json, Verbosity::Normal, cli.global.color).failure(&failure, None);
+        failure.code
+    })?;
+    Ok(cli)
+}
+
+fn check_key(cli: &mut Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
+    if let Command::Run(run) = &mut cli.command {
+        let source = matches.subcommand().and_then(|(_, matches)| matches.value_source("key"));
+        let found = run.find_key(source == Some(ValueSource::CommandLine));
+        found.map_err(|failure| if has_argument("-n") { failure.next(NONBLOCK_HINT) } else { failure })?;
+    }
+    let is_address = |key: &str| key.contains("password=") || (key.contains('@') && key.into_node().is_ok());
+    let has_stray_address = match &cli.command {
+        Command::Watch(watch) => watch.keys.iter().any(|key| is_address(key)),
+        command => command.key().is_some_and(is_address),
+    };
+    // A shell splits `--nodes $NODES` at spaces, and lock names are printed and stored.
+    if has_stray_address && !cli.global.nodes.is_empty() {
+        return Err(Failure::usage("the lock name looks like a node address")
+            .next("separate nodes with commas, without spaces"));
+    }
+    Ok(())
+}
+
+/// The arguments before `--`.
+fn arguments() -> impl Iterator<Item = String> {
+    std::env::args_os().skip(1).take_while(|arg| arg != "--").map(|arg| arg.to_string_lossy().into_owned())
+}
+
+/// Works before the call is parsed, too.
+pub fn has_argument(wanted: &str) -> bool {
+    arguments().any(|arg| arg == wanted)
+}
+
+/// The command line, where errors show a command's usage as its help does. Else whatever was given beside what is missing, in a
+/// flag or in the environment, would look as if it were required.
+fn with_usage_of_help() -> clap::Command {
+    let mut command = Cli::command();
+    command.build();
+    for sub in command.get_subcommands_mut() {
+        // The title is one word.
+        let usage = sub.render_usage().ansi().to_string();
+        if let Some((_, usage)) = usage.split_once(' ') {
+            *sub = std::mem::take(sub).override_usage(usage.to_owned());
+        }
+    }
+    command
+}
+
+fn report(mut error: clap::Error) -> u8 {
+    if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
+        let _ = error.print();
+        return exit::OK;
+    }
+    mask_input(&mut error);
+    let hint = hint(&error);
+    if has_argument("--json") {
+        let text = error.to_string();
+        let first_paragraph: Vec<_> =
+            text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
+        let failure = Failure::usage(first_paragraph.join(" ").trim_start_matches("error: "));
+        print_json_error(&failure.next(hint.unwrap_or("see `redquorum --help`")), None);
+    } else if error.kind() == ErrorKind::MissingSubcommand {
+        stderr::enqueue(Cli::command().render_help().to_string().as_bytes());
+    } else {
+        let _ = error.print();
+        if let Some(hint) = hint {
+            stderr::enqueue(format!("hint: {hint}\n").as_bytes());
+        }
+    }
+    exit::USAGE
+}
+
+/// Hides the argument that an error quotes if it may be a piece of a password, and escapes it otherwise.
+fn mask_input(error: &mut clap::Error) {
+    let kind = match error.kind() {
+        ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+        ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
+        _ => ContextKind::InvalidValue,
+    };
+    let Some(ContextValue::String(input)) = error.get(kind) else { return };
+    // A shell splits an unquoted password at spaces, so any stray word of such a call may belong to it.
+    let is_stray = !input.is_empty() && !input.starts_with("--");
+    let is_secret =
+        may_be_secret(input) || (is_stray && arguments().any(|arg| may_be_secret(&arg.replace("://", ""))));
+    let shown = if is_secret { "***".to_owned() } else { escape_controls(input) };
+    if shown != *input {
+        error.insert(kind, ContextValue::String(shown));
+        error.remove(ContextKind::Suggested);
+    }
+}
+
+fn hint(error: &clap::Error) -> Option<&'static str> {
+    let is_about_nodes =
+        error.get(ContextKind::InvalidArg).is_some_and(|arg| arg.to_string().starts_with("--nodes"));
+    if is_about_nodes && has_argument("-n") {
+        Some(NONBLOCK_HINT)
+    } else if has_argument("run") && !std::env::args_os().any(|arg| arg == "--") {
+        Some("the command goes after two dashes: redquorum run KEY -- COMMAND")
+    } else {
+        None
+    }
+}
