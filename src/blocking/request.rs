@@ -150,7 +150,7 @@ impl<G: Guard> LockRequest<G> {
     /// As with [`redquorum::Redlock::run`](crate::Redlock::run).
     pub fn run<T, E: From<crate::Error>>(
         self,
-        work: impl FnOnce(&LockGuard) -> Result<T, E>,
+        work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
     ) -> Result<T, E> {
         self.with(work).map_err(crate::Error::from)?
     }

@@ -1,6 +1,7 @@
 //! Work under a lock that returns a `Result`.
 
 use crate::client::error::Error;
+use crate::client::guards::Guard;
 use crate::client::{LockGuard, LockRequest, Redlock};
 
 impl Redlock {
@@ -38,7 +39,7 @@ impl Redlock {
     }
 }
 
-impl LockRequest {
+impl<G: Guard> LockRequest<G> {
     /// Runs fallible `work` under the lock of this request, which is kept alive meanwhile.
     ///
     /// # Errors
@@ -48,10 +49,7 @@ impl LockRequest {
     /// # Cancellation safety
     ///
     /// Dropping the future drops the work and releases the lock in the background.
-    pub async fn run<T, E: From<Error>>(
-        self,
-        work: impl AsyncFnOnce(&LockGuard) -> Result<T, E>,
-    ) -> Result<T, E> {
+    pub async fn run<T, E: From<Error>>(self, work: impl AsyncFnOnce(&G) -> Result<T, E>) -> Result<T, E> {
         self.with(work).await.map_err(Error::from)?
     }
 }

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::holder::HolderInfo;
 use crate::client::format::rounded;
+use crate::client::holder::HolderInfo;
 use crate::node::Node;
 #[cfg(feature = "blocking")]
 use crate::protocol::message::NotSent;

@@ -13,15 +13,27 @@ fn parsed(list: &str) -> Result<String, String> {
 #[test]
 fn every_usual_spelling_gives_the_same_list() {
     for list in [
-        "redis://a:1,redis://b:2", "a:1,b:2", " a:1, b:2,\r\n", "\u{feff}a:1\nb:2", "\"a:1,b:2\"", "'a:1 b:2'", "\"a:1\",\"b:2\"",
-        "[\"a:1\", \"b:2\"]", "'[\"a:1\", \"b:2\",]'", "[a:1, b:2]", "REDIS://a:1/,valkey://user:p%2Fw@b:2/0",
+        "redis://a:1,redis://b:2",
+        "a:1,b:2",
+        " a:1, b:2,\r\n",
+        "\u{feff}a:1\nb:2",
+        "\"a:1,b:2\"",
+        "'a:1 b:2'",
+        "\"a:1\",\"b:2\"",
+        "[\"a:1\", \"b:2\"]",
+        "'[\"a:1\", \"b:2\",]'",
+        "[a:1, b:2]",
+        "REDIS://a:1/,valkey://user:p%2Fw@b:2/0",
         "redis://a:1?db=0&ssl=false,redis://b:2?socket_timeout=5&protocol=3",
     ] {
         assert_eq!(parsed(list).as_deref(), Ok("a:1 b:2"), "{list:?}");
     }
     for (list, expected) in [
-        ("redis:6379", "redis:6379"), ("localhost,10.0.0.1", "localhost:6379 10.0.0.1:6379"), ("[::1]:1,[::2]", "[::1]:1 [::2]:6379"),
-        ("a:1/3?db=3", "a:1/3"), ("rediss://a/?ssl=true&ssl_cert_reqs=required#insecure", "tls://a:6379"),
+        ("redis:6379", "redis:6379"),
+        ("localhost,10.0.0.1", "localhost:6379 10.0.0.1:6379"),
+        ("[::1]:1,[::2]", "[::1]:1 [::2]:6379"),
+        ("a:1/3?db=3", "a:1/3"),
+        ("rediss://a/?ssl=true&ssl_cert_reqs=required#insecure", "tls://a:6379"),
         ("unix:///run/redis@1.sock?db=2&pass=x", "unix:/run/redis@1.sock/2"),
     ] {
         assert_eq!(parsed(list).as_deref(), Ok(expected));
@@ -31,17 +43,34 @@ fn every_usual_spelling_gives_the_same_list() {
 #[test]
 fn ambiguous_addresses_are_refused_with_position_and_cause() {
     for (address, cause) in [
-        ("redis://b?db=3", "write /3"), ("redis://b/1?Database=3", "write /3"), ("redis://b?ssl=true", "rediss://"),
-        ("rediss://b?ssl_ca_certs=ca.pem", "certificates"), ("redis://b?password=Zebra", "user:password@host"),
-        ("redis://b?sentinelMasterId=m", "Sentinel"), ("redis://b?keyPrefix=app", "`prefix`"), ("redis://b?port=7000", "own address"),
-        ("redis://:Zebra/Quartz@b", "write / as %2F"), ("redis://user:12#Zebra@b", "# as %23"), ("redis://:Zebra,Quartz@b", "%2C"),
-        ("redis://user:12,Zebra:3,Quartz@b", "%2C"), ("unix:///s?pass=Zebra,Quartz:1", "%2C"), ("password=Zebra", "user:password@host"),
-        ("Zebra", "host:port"), ("b:1;c:2", "commas"), ("b:Zebra", "the port"), ("::1:6379", "brackets"), ("http://b", "scheme"),
-        ("redis://b/Zebra", "Invalid database number"), ("redis://b?protocol=Zebra", "protocol"),
+        ("redis://b?db=3", "write /3"),
+        ("redis://b/1?Database=3", "write /3"),
+        ("redis://b?ssl=true", "rediss://"),
+        ("rediss://b?ssl_ca_certs=ca.pem", "certificates"),
+        ("redis://b?password=Zebra", "user:password@host"),
+        ("redis://b?sentinelMasterId=m", "Sentinel"),
+        ("redis://b?keyPrefix=app", "`prefix`"),
+        ("redis://b?port=7000", "own address"),
+        ("redis://:Zebra/Quartz@b", "write / as %2F"),
+        ("redis://user:12#Zebra@b", "# as %23"),
+        ("redis://:Zebra,Quartz@b", "%2C"),
+        ("redis://user:12,Zebra:3,Quartz@b", "%2C"),
+        ("unix:///s?pass=Zebra,Quartz:1", "%2C"),
+        ("password=Zebra", "user:password@host"),
+        ("Zebra", "host:port"),
+        ("b:1;c:2", "commas"),
+        ("b:Zebra", "the port"),
+        ("::1:6379", "brackets"),
+        ("http://b", "scheme"),
+        ("redis://b/Zebra", "Invalid database number"),
+        ("redis://b?protocol=Zebra", "protocol"),
     ] {
         let error = parsed(&format!("a:1,{address}")).expect_err(address);
         assert!(error.contains("node 2: ") && error.contains(cause), "{address}: {error}");
-        assert!(["Zebra", "Quartz", "InvalidClientConfig"].iter().all(|text| !error.contains(text)), "{error}");
+        assert!(
+            ["Zebra", "Quartz", "InvalidClientConfig"].iter().all(|text| !error.contains(text)),
+            "{error}"
+        );
     }
 }
 

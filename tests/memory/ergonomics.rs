@@ -25,7 +25,9 @@ async fn fallible_work_needs_one_question_mark() -> anyhow::Result<()> {
     let failing = async |_: &_| -> Result<(), ServiceError> { Err(io::Error::other("disk full"))? };
     assert!(matches!(redlock.run("k", failing).await, Err(ServiceError::Io(_))));
     let _released_after_the_failure = redlock.lock("k").without_waiting().keep_alive().await?;
-    assert!(matches!(redlock.run("k", failing).await, Err(ServiceError::Lock(error)) if error.is_contention()));
+    assert!(
+        matches!(redlock.run("k", failing).await, Err(ServiceError::Lock(error)) if error.is_contention())
+    );
 
     let lost = redlock.run("other", async |_| -> Result<(), Error> {
         cluster.nodes().iter().for_each(|node| node.crash());
@@ -51,7 +53,12 @@ async fn a_computed_ttl_is_rounded_down() -> Result<(), Error> {
 #[test]
 fn settings_configure_the_builder() {
     let seconds = Duration::from_secs;
-    let expected = Redlock::builder().nodes(NodeAddress::parse_list("a:1,b:2").unwrap()).prefix("app:").ttl(seconds(30)).restart_delay(seconds(90)).keep_alive();
+    let expected = Redlock::builder()
+        .nodes(NodeAddress::parse_list("a:1,b:2").unwrap())
+        .prefix("app:")
+        .ttl(seconds(30))
+        .restart_delay(seconds(90))
+        .keep_alive();
     for nodes in [json!("redis://:Zebra@a:1, b:2"), json!(["redis://:Zebra@a:1", "b:2"])] {
         let written = json!({ "nodes": nodes, "prefix": "app:", "ttl": 30, "restart-delay": "1m30s", "keep_alive": true });
         let settings: Settings = serde_json::from_value(written).unwrap();
@@ -65,10 +72,25 @@ fn settings_configure_the_builder() {
 
 #[test]
 fn durations_are_read_as_people_write_them() {
-    for text in ["90", "90s", "1m30s", "1m 30s", "1.5m", "1.5M", " 90 seconds\r", ".025h", "90000ms", "90000000µs"] {
+    for text in
+        ["90", "90s", "1m30s", "1m 30s", "1.5m", "1.5M", " 90 seconds\r", ".025h", "90000ms", "90000000µs"]
+    {
         assert_eq!(Settings::parse_duration(text), Some(Duration::from_secs(90)), "{text}");
     }
-    for text in ["", "s", "5 parsecs", "-1s", "1e300", "9999999999d", "1.2.3", "1,5s", "1m30", "1 30s", "nan", "inf s"] {
+    for text in [
+        "",
+        "s",
+        "5 parsecs",
+        "-1s",
+        "1e300",
+        "9999999999d",
+        "1.2.3",
+        "1,5s",
+        "1m30",
+        "1 30s",
+        "nan",
+        "inf s",
+    ] {
         assert_eq!(Settings::parse_duration(text), None, "{text}");
     }
 }

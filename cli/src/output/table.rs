@@ -29,10 +29,7 @@ pub fn plain(text: impl AsRef<str>) -> Cell {
 impl Table {
     pub fn new(head: &[&str]) -> Self {
         let mut table = comfy_table::Table::new();
-        table
-            .load_style(presets::NOTHING)
-            
-            .force_no_tty();
+        table.load_style(presets::NOTHING).force_no_tty();
         table.add_row(head.iter().map(|name| cell(Tone::Strong, name))).style_text_only();
         Self(table)
     }
@@ -45,9 +42,12 @@ impl Table {
         let mut table = self.0.clone();
         // The gap after the last column is trimmed.
         let room = width.saturating_add(GAP);
-let wanted: u32 = table.column_max_content_widths().into_iter().map(|text| u32::from(text) + u32::from(GAP)).sum();
-// Dynamic arrangement would wrap columns at their lower boundary even if everything fits.
-if wanted > room.into() { table.set_content_arrangement(ContentArrangement::Dynamic).set_width(room); }
+        let wanted: u32 =
+            table.column_max_content_widths().into_iter().map(|text| u32::from(text) + u32::from(GAP)).sum();
+        // Dynamic arrangement would wrap columns at their lower boundary even if everything fits.
+        if wanted > room.into() {
+            table.set_content_arrangement(ContentArrangement::Dynamic).set_width(room);
+        }
         for column in table.column_iter_mut() {
             // An address should not be broken while other columns have spaces to break at.
             let cells: Vec<_> = self.0.column_cells_iter(column.index).flatten().map(Cell::content).collect();

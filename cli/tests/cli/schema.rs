@@ -8,7 +8,8 @@ use crate::support::*;
 use harness::{Cluster, Server};
 
 fn schema() -> Value {
-    serde_json::from_slice(&std::fs::read(harness::top().join("docs/cli.schema.json")).expect("the schema")).expect("JSON")
+    serde_json::from_slice(&std::fs::read(harness::top().join("docs/cli.schema.json")).expect("the schema"))
+        .expect("JSON")
 }
 
 #[track_caller]

@@ -6,6 +6,7 @@ use super::acquire::AcquireError;
 use super::build::BuildError;
 use super::change::ChangeError;
 use super::extend::ExtendError;
+use super::query::{LeaderError, ListError, RevokeError};
 use super::release::ReleaseError;
 use super::resume::ResumeError;
 use super::with_lock::WithLockError;
@@ -43,6 +44,15 @@ pub enum Error {
     /// The client did not change its nodes.
     #[error(transparent)]
     Change(#[from] ChangeError),
+    /// The leader is not known.
+    #[error(transparent)]
+    Leader(#[from] LeaderError),
+    /// The locks were not listed.
+    #[error(transparent)]
+    List(#[from] ListError),
+    /// The lock was not revoked.
+    #[error(transparent)]
+    Revoke(#[from] RevokeError),
     /// A setting or request cannot work.
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
