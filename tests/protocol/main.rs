@@ -2,4 +2,5 @@
 
 mod checker;
 mod exhaustive;
+mod primitives;
 mod simulation;

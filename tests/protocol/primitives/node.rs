@@ -1,0 +1,96 @@
+//! A node with the bugs that can be injected into it, and the exclusion invariant.
+
+use redquorum::node::store::Store;
+use redquorum::protocol::answer::Answer;
+use redquorum::protocol::lease::ToSend;
+use redquorum::protocol::message::{
+    Auxiliary, ConnectionId, Data, Holder, HolderValue, Key, Operation, Owner, ReaderAction, Reply,
+};
+use redquorum::protocol::restart::Standing;
+use redquorum::protocol::time::Instant;
+
+use super::{Bug, MAX_TTL};
+
+#[derive(Clone, Debug, Default)]
+pub struct Node {
+    pub store: Store,
+    votes_from: Instant,
+}
+
+/// A client's right to act on a key.
+#[derive(Clone, Debug)]
+pub struct Claim {
+    pub key: Key,
+    pub owner: Owner,
+    pub is_reader: bool,
+    pub until: Instant,
+}
+
+impl Claim {
+    pub fn conflicts_with(&self, other: &Self) -> bool {
+        self.key == other.key && self.owner != other.owner && !(self.is_reader && other.is_reader)
+    }
+}
+
+impl Node {
+    pub fn restart(&mut self, now: Instant) {
+        *self = Self { store: Store::default(), votes_from: now.after(MAX_TTL) };
+    }
+
+    /// Whether this node gives no vote to a writer before the claim ends, if nobody sends anything.
+    pub fn protects(&mut self, claim: &Claim, now: Instant) -> bool {
+        let is_kept = self.store.holder(&claim.key, now).is_some_and(|Holder { value, remaining }| {
+            let is_own = value.revoked().as_ref().unwrap_or(&value) == &HolderValue::Owner(claim.owner);
+            (is_own || claim.is_reader && value.is_shared()) && remaining >= Some(claim.until.since(now))
+        });
+        is_kept || self.votes_from >= claim.until
+    }
+
+    pub fn execute(
+        &mut self,
+        send: &ToSend,
+        connection: ConnectionId,
+        bug: Option<Bug>,
+        now: Instant,
+    ) -> Answer {
+        let ToSend { node, call, ref operation, .. } = *send;
+        let (key, mut standing) = (operation.key(), Standing::CountsFrom(self.votes_from));
+        let mut reply = self.store.execute(operation, now);
+        match (bug, operation, &reply) {
+            (
+                Some(Bug::ReaderShortensKey),
+                Operation::Reader { action: ReaderAction::Claim { ttl, .. }, .. },
+                Reply::Granted,
+            ) => {
+                self.store.set_ttl(key, ttl.duration(), now);
+            }
+            (
+                Some(Bug::ReaderDeletesSharedKey),
+                Operation::Reader { action: ReaderAction::Release { .. }, .. },
+                Reply::Granted,
+            )
+            | (
+                Some(Bug::RevocationDeletesKey),
+                Operation::Auxiliary { request: Auxiliary::Revoke(_), .. },
+                Reply::Data(Data::Revoked(_)),
+            ) => {
+                self.store.remove(key);
+            }
+            (
+                Some(Bug::ReaderExtendsWithoutMembership),
+                Operation::Reader { action: ReaderAction::Extend { ttl }, .. },
+                Reply::Absent,
+            ) => {
+                if let Some(left) = self.store.holder(key, now).and_then(|holder| holder.remaining) {
+                    self.store.set_ttl(key, left.max(ttl.duration()), now);
+                    reply = Reply::Granted;
+                }
+            }
+            (Some(Bug::ReaderCountsRestartedNode), Operation::Reader { .. }, _) => {
+                standing = Standing::COUNTS
+            }
+            _ => {}
+        }
+        Answer { node, call, connection, creates: operation.creates(), reply, standing, read: now }
+    }
+}
