@@ -185,13 +185,21 @@ pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
     candidate < END && hindmost.is_some_and(|hindmost| candidate <= hindmost.saturating_add(near))
 }
 
-/// The highest number that clocks can explain, as far as the client knows the `nodes`' clocks; `None` if it knows none.
+/// The highest number that two clocks explain, among the client's `wall` clock and the `nodes`' clocks; `None` if no node's
+/// clock is known. One clock is not enough: a node could forge its counter and report a time to match. A list of fewer than
+/// three nodes cannot outvote one of them, so there the most advanced node counts.
 ///
-/// A higher number may be correct: other clients may know a node whose clock is further ahead. Then a quorum of nodes has
-/// such numbers, and each later quorum has one of these nodes.
-pub fn most_expected(nodes: impl IntoIterator<Item = u64>) -> Option<u64> {
+/// A higher number may be correct: other clients may know clocks that are further ahead. Then a quorum of nodes has such
+/// numbers, and each later quorum has one of these nodes.
+pub fn most_expected(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Quorum) -> Option<u64> {
+    let (mut highest, mut second) = (None, None);
+    for time in nodes.into_iter().map(Some) {
+        (highest, second) = (highest.max(time), second.max(highest.min(time)));
+    }
+    let is_small = quorum.lists().any(|list| list.len() < 3);
+    let trusted = if is_small { highest } else { highest.min(second.max(Some(wall))) };
     let beyond = u64::try_from((MOST_AHEAD + ALLOWANCE).as_micros()).unwrap_or(u64::MAX);
-    nodes.into_iter().max().map(|foremost| foremost.saturating_add(beyond))
+    trusted.map(|time| time.saturating_add(beyond))
 }
 
 /// A grant whose number no clock explains, as long as no other node confirms it.
@@ -372,12 +380,17 @@ mod tests {
         Counter::claimed(stored, fence, NOW).unwrap().number
     }
 
-    /// Ten seconds ahead of the foremost clock, and one for the claims of others.
+    /// Ten seconds ahead of the time that two clocks have reached, and one for the claims of others.
     #[test]
     fn clocks_explain_numbers_up_to_eleven_seconds_ahead() {
-        assert_eq!(most_expected([5, NOW, 7]), Some(NOW + 11_000_000));
-        assert_eq!(most_expected([]), None);
-        let fencing = Fencing::new(advance(NOW), true, most_expected([NOW]), Instant::default());
+        let (three, bound) = (Quorum::of(3).unwrap(), Some(NOW + 11_000_000));
+        assert_eq!(most_expected(NOW, [5, NOW, 7], three), bound);
+        assert_eq!(most_expected(NOW, [END, 5], three), bound, "one node is ahead");
+        assert_eq!(most_expected(5, [NOW, END, 7], three), bound, "and the client is behind");
+        assert_eq!(most_expected(END, [5, NOW], three), bound, "the client is ahead");
+        assert_eq!(most_expected(5, [NOW], Quorum::of(1).unwrap()), bound);
+        assert_eq!(most_expected(NOW, [], three), None);
+        let fencing = Fencing::new(advance(NOW), true, bound, Instant::default());
         assert!(!fencing.has_doubted());
     }
 

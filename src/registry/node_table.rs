@@ -352,10 +352,12 @@ impl NodeTable {
     }
 
     /// The same with the foremost clock of the client's earlier nodes. While fencing tokens follow it, they do not fall when
-    /// the client changes to nodes whose clocks are behind.
-    pub(crate) fn all_times(&self, now: Instant) -> impl Iterator<Item = u64> {
+    /// the client changes to nodes whose clocks are behind. It is capped at the client's `wall` clock: the same node may still
+    /// be in the list, and must not confirm its own time.
+    pub(crate) fn all_times(&self, wall: u64, now: Instant) -> impl Iterator<Item = u64> {
         let earlier = Some(self.earlier_ahead).filter(|ahead| *ahead != UNREAD);
-        self.times(now).chain(earlier.map(|ahead| (now.as_nanos() / 1_000).saturating_add_signed(ahead)))
+        self.times(now)
+            .chain(earlier.map(|ahead| (now.as_nanos() / 1_000).saturating_add_signed(ahead).min(wall)))
     }
 
     /// What the node told of itself last.
@@ -616,9 +618,10 @@ mod tests {
         next.note_time(node(0), 1_000, at(0));
         let last = next.next(Quorum::of(1).unwrap(), &[None]);
         assert_eq!(next.times(at(1)).collect::<Vec<_>>(), [2_000]);
-        assert_eq!(next.all_times(at(1)).collect::<Vec<_>>(), [2_000, 8_000]);
-        assert_eq!(last.all_times(at(1)).collect::<Vec<_>>(), [8_000]);
-        assert_eq!(earlier.all_times(at(1)).count(), 2);
+        assert_eq!(next.all_times(9_000, at(1)).collect::<Vec<_>>(), [2_000, 8_000]);
+        assert_eq!(last.all_times(9_000, at(1)).collect::<Vec<_>>(), [8_000]);
+        assert_eq!(last.all_times(3_000, at(1)).collect::<Vec<_>>(), [3_000]);
+        assert_eq!(earlier.all_times(9_000, at(1)).count(), 2);
     }
 
     /// A look holds for two intervals, to the nanosecond.

@@ -85,8 +85,12 @@ impl Shared {
 
     /// The candidate for a fencing token: the wall clock in microseconds, as far as the nodes' clocks let it be ahead.
     pub(crate) fn candidate(&self) -> u64 {
-        let wall = self.clock.wall_micros().saturating_add_signed(self.config.wall_clock_off);
-        fencing::candidate(wall, self.node_table.all_times(self.clock.now()))
+        let wall = self.wall_micros();
+        fencing::candidate(wall, self.node_table.all_times(wall, self.clock.now()))
+    }
+
+    fn wall_micros(&self) -> u64 {
+        self.clock.wall_micros().saturating_add_signed(self.config.wall_clock_off)
     }
 
     /// Whether no node's clock is far behind this candidate.
@@ -96,7 +100,8 @@ impl Shared {
 
     /// The highest number of a fencing counter that clocks explain.
     pub(crate) fn most_expected(&self) -> Option<u64> {
-        fencing::most_expected(self.node_table.all_times(self.clock.now()))
+        let wall = self.wall_micros();
+        fencing::most_expected(wall, self.node_table.all_times(wall, self.clock.now()), self.quorum)
     }
 
     /// Whether the client closes. A lock that was just acquired is then undone. If the client only has other nodes for

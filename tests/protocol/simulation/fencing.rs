@@ -157,7 +157,10 @@ impl World {
             .filter(|node| *node == 0 || !self.fencing.draw.chance(self.fencing.unmet))
             .map(|node| micros(self.nodes[node].clock.at(self.now)))
             .collect();
-        let expected = fencing::most_expected(met.iter().copied());
+        // The node that forges counters reports a time to match, unless the client's clock may be wrong as well.
+        let lie = self.fencing.liar.and(self.fencing.tame).map(|_| END);
+        let expected =
+            fencing::most_expected(wall, met.iter().copied().chain(lie), self.plan.quorums[client]);
         let expected = expected.filter(|_| self.broken != Some(Switch::AnyNumberCounts));
         let mut candidate = fencing::candidate(wall, met.iter().copied());
         if candidate < wall {
