@@ -10,12 +10,14 @@ mod alone;
 mod cluster;
 mod ear;
 mod faketime;
+mod kvrocks;
 mod matrix;
 mod port;
 mod proxy;
 mod replies;
 mod server;
 mod skip;
+mod stand_in;
 mod tls;
 
 use std::path::Path;
@@ -25,12 +27,14 @@ pub use alone::alone;
 pub use cluster::Cluster;
 pub use ear::Ear;
 pub use faketime::{faketime, set_clock, stop_clock, with_clock_in};
+pub use kvrocks::Kvrocks;
 pub use matrix::server_where;
 pub use port::Port;
 pub use proxy::{Flow, Mode, Proxy, Traffic};
 pub use replies::ReplyFramer;
 pub use server::{Server, ServerBuilder, Version, server_binary};
 pub use skip::skip;
+pub use stand_in::{Quirk, StandIn};
 pub use tls::Certificate;
 
 /// The top folder of the project, in which cargo, make and the scripts run.

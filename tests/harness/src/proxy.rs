@@ -201,6 +201,11 @@ impl Proxy {
 
     // What passed.
 
+    /// How many round trips a client has begun while replies were delayed.
+    pub fn round_trips(&self) -> u64 {
+        self.shared.round_trips.load(Relaxed)
+    }
+
     /// What has passed so far.
     pub fn traffic(&self) -> Traffic {
         Traffic {
@@ -252,6 +257,9 @@ struct Shared {
     open: AtomicU64,
     requests: Counter,
     replies: Counter,
+    round_trips: AtomicU64,
+    /// When the last round trip began. Requests within the reply delay belong to it.
+    round_began: Mutex<Option<Instant>>,
     losses: Mutex<Losses>,
 }
 
@@ -455,7 +463,16 @@ impl<'a> Pump<'a> {
     fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.counter().received.fetch_add(bytes.len() as u64, Relaxed);
         match self.direction {
-            Direction::Requests => self.admit(bytes),
+            Direction::Requests => {
+                if let Mode::Delay(delay) = self.modes.borrow().replies {
+                    let mut began = self.shared.round_began.lock().unwrap_or_else(PoisonError::into_inner);
+                    if began.is_none_or(|began| began.elapsed() >= delay) {
+                        *began = Some(Instant::now());
+                        self.shared.round_trips.fetch_add(1, Relaxed);
+                    }
+                }
+                self.admit(bytes)
+            }
             Direction::Replies => self.take_replies(bytes),
         }
     }

@@ -1,0 +1,143 @@
+//! Stand-ins for hosted and compatible servers: a real server behind a proxy that rewrites commands.
+//!
+//! A stand-in shows what the client does with such replies. It does not show that a service gives them.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use crate::Server;
+
+/// One way in which a server differs from Redis. A list of them is a profile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Quirk {
+    /// The command is unknown.
+    Lacks(&'static str),
+    /// `INFO` omits the fields that begin with this.
+    Omits(&'static str),
+    /// `INFO` reports this value for this field.
+    Reports(&'static str, &'static str),
+    /// `TIME` reports these seconds since 1970.
+    Time(u64),
+    /// `HELLO` without a version switches to RESP2.
+    BareHelloDowngrades,
+    /// Published messages arrive as arrays in RESP3 too.
+    MessagesAsArrays,
+    /// Scripts may not call `TIME`.
+    NoTimeInScripts,
+    /// Scripts without a key are refused.
+    ScriptsNeedKeys,
+}
+
+/// A real server with a profile of quirks.
+pub struct StandIn {
+    /// The server behind the proxy.
+    pub server: Server,
+    port: u16,
+    stopped: Arc<AtomicBool>,
+}
+
+impl StandIn {
+    /// Starts a server and its proxy.
+    pub fn start(profile: &'static [Quirk]) -> Self {
+        let (server, stopped) = (Server::start(), Arc::<AtomicBool>::default());
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("listen");
+        let port = listener.local_addr().expect("an address").port();
+        let (upstream, stop) = (server.port(), stopped.clone());
+        thread::spawn(move || {
+            for client in listener.incoming().flatten().take_while(|_| !stop.load(Ordering::SeqCst)) {
+                thread::spawn(move || relay(&client, upstream, profile));
+            }
+        });
+        Self { server, port, stopped }
+    }
+
+    /// The address for clients.
+    pub fn url(&self) -> String {
+        format!("redis://127.0.0.1:{}", self.port)
+    }
+}
+
+impl Drop for StandIn {
+    fn drop(&mut self) {
+        self.stopped.store(true, Ordering::SeqCst);
+        // Wakes the accepting thread.
+        let _ = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));
+    }
+}
+
+fn relay(client: &TcpStream, upstream: u16, profile: &[Quirk]) -> io::Result<()> {
+    let server = &TcpStream::connect((Ipv4Addr::LOCALHOST, upstream))?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            let _ = relay_replies(server, client, profile.contains(&Quirk::MessagesAsArrays));
+            client.shutdown(Shutdown::Both)
+        });
+        let (mut requests, mut server) = (BufReader::new(client), server);
+        while let Some(mut command) = read_command(&mut requests) {
+            rewrite(&mut command, profile);
+            server.write_all(&redis::Cmd::new().arg(command).get_packed_command())?;
+        }
+        server.shutdown(Shutdown::Both)
+    })
+}
+
+fn relay_replies(mut server: &TcpStream, mut client: &TcpStream, as_arrays: bool) -> io::Result<()> {
+    let mut buffer = vec![0; 1 << 16];
+    while let length @ 1.. = server.read(&mut buffer)? {
+        let bytes = &mut buffer[..length];
+        for at in (0..length).filter(|_| as_arrays) {
+            if bytes[at..].starts_with(b">3\r\n$7\r\nmessage") {
+                bytes[at] = b'*';
+            }
+        }
+        client.write_all(bytes)?;
+    }
+    Ok(())
+}
+
+/// The next command, whose arguments must be UTF-8.
+fn read_command(from: &mut impl BufRead) -> Option<Vec<String>> {
+    fn length(from: &mut impl BufRead) -> Option<usize> {
+        from.lines().next()?.ok()?.get(1..)?.parse().ok()
+    }
+    (0..length(from)?)
+        .map(|_| {
+            let mut argument = vec![0; length(from)? + 2];
+            from.read_exact(&mut argument).ok()?;
+            argument.truncate(argument.len() - 2);
+            String::from_utf8(argument).ok()
+        })
+        .collect()
+}
+
+fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
+    let eval = |code: String| vec!["EVAL".into(), code, "0".into()];
+    let (name, mut edits) = (command[0].to_uppercase(), String::new());
+    for quirk in profile {
+        match (*quirk, name.as_str()) {
+            (Quirk::Lacks(lacked), name) if lacked == name => command[0].push('_'),
+            (Quirk::Omits(field), "INFO") => edits += &format!(r":gsub('\n{field}[^\n]*', '')"),
+            (Quirk::Reports(field, value), "INFO") => {
+                edits += &format!(r":gsub('\n{field}:[^\r]*', '\n{field}:{value}')");
+            }
+            (Quirk::Time(seconds), "TIME") => *command = eval(format!("return {{'{seconds}', '0'}}")),
+            (Quirk::BareHelloDowngrades, "HELLO") if command.len() == 1 => command.push("2".into()),
+            (Quirk::NoTimeInScripts, "EVAL" | "SCRIPT") => {
+                command.iter_mut().for_each(|word| *word = word.replace("'TIME'", "'TIME_'"));
+            }
+            (Quirk::ScriptsNeedKeys, "EVAL" | "EVALSHA") if command[2] == "0" => {
+                *command = eval("return redis.error_reply('ERR scripts need a key')".into());
+            }
+            _ => {}
+        }
+    }
+    if !edits.is_empty() {
+        let section = command.get(1).map_or("default", String::as_str);
+        *command = eval(format!("return (redis.call('INFO', '{section}'){edits})"));
+    }
+}
