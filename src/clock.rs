@@ -218,6 +218,14 @@ impl Clock {
         }
     }
 
+    /// Gives the node tasks time to read and write their sockets. A plain yield would not do: they may run on other threads.
+    pub(crate) async fn yield_to_io(&self) {
+        if let Self::System(steady) = self {
+            sleep_on(&steady.runtime, Duration::from_millis(1)).await;
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// A pause for looking again, which goes by in real time on every clock but a paused one of tokio's.
     pub(crate) async fn pause(&self, duration: Duration) {
         match self {

@@ -114,6 +114,8 @@ pub use client::{
     SemaphorePermit,
 };
 #[cfg(feature = "runtime")]
+pub use config::Credentials;
+#[cfg(feature = "runtime")]
 pub use protocol::fencing::FencingToken;
 #[cfg(feature = "runtime")]
 pub use protocol::message::Key;

@@ -41,10 +41,10 @@ use crate::protocol::validity::Drift;
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct RedlockBuilder {
-    nodes: Vec<Result<NodeAddress, BuildError>>,
+    pub(super) nodes: Vec<Result<NodeAddress, BuildError>>,
     /// The list that is to replace them.
     next: Vec<Result<NodeAddress, BuildError>>,
-    config: Config,
+    pub(super) config: Config,
     client_name: Option<String>,
     lazy: bool,
     /// `None`: the system's.
@@ -198,17 +198,18 @@ impl RedlockBuilder {
         self
     }
 
-    /// How long one round waits for the replies of the nodes. Default: a fiftieth of the TTL, between 10 and 500 ms.
+    /// A fixed limit on how long one round waits for replies. By default the limit follows the measured round trips.
     ///
-    /// A node that does not answer in time counts as unknown. A quorum that answers earlier ends the round at once.
+    /// A node that does not reply in time counts as unknown. A quorum that replies earlier ends the round at once.
     pub fn reply_timeout(mut self, reply_timeout: Duration) -> Self {
         self.config.reply_timeout = Some(reply_timeout);
         self
     }
 
-    /// How long one attempt to connect may take, handshake included. Default: 1 s.
+    /// A fixed limit on one attempt to connect, handshake included. By default an attempt may take 10 s as long as it makes
+    /// progress.
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
-        self.config.connect_timeout = connect_timeout;
+        self.config.connect_timeout = Some(connect_timeout);
         self
     }
 

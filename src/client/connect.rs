@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use crate::client::error::{BuildError, NodeTroubles};
+use crate::config::LONGEST_CONNECT;
+use crate::node::redis::REJECTED;
 use crate::node::{Node, State};
 use crate::protocol::lists_in_use::{LIVES, Sign};
 use crate::protocol::quorum::NodeId;
@@ -21,27 +23,33 @@ const GRACE_FOR_RECORDS: Duration = Duration::from_secs(1);
 /// Waits until a quorum is connected, and a little longer for the rest. If two addresses lead to one server, which its
 /// run or its marker shows, it counts once.
 pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
-    let limit = shared.config.connect_timeout;
-    let deadline = shared.clock.now().after(limit);
+    let (began, limit) = (shared.clock.now(), shared.config.connect_timeout());
     let mut states: Vec<_> = shared.nodes.iter().map(Node::state).collect();
-    let quorum_is_up = async {
-        loop {
-            let up: Vec<_> = states.iter_mut().map(|state| *state.borrow_and_update() == State::Up).collect();
-            if is_quorum(shared, up.iter().copied()) {
-                return true;
-            }
-            if up.iter().all(|up| *up) {
-                return false;
-            }
-            let changes = states.iter_mut().map(|state| Box::pin(state.changed()));
-            let _ = futures::future::select_all(changes).await;
+    let reached = loop {
+        let now: Vec<_> = states.iter_mut().map(|state| state.borrow_and_update().clone()).collect();
+        if is_quorum(shared, now.iter().map(|state| *state == State::Up)) {
+            break true;
+        }
+        let accepts = |state: &State| !matches!(state, State::Down(why) if why.contains(REJECTED));
+        // A provider may have other credentials for the next attempt.
+        let is_rejected = shared.config.connection.credentials.is_none()
+            && !now.iter().all(accepts)
+            && !is_quorum(shared, now.iter().map(accepts));
+        if is_rejected || now.iter().all(|state| *state == State::Up) {
+            break false;
+        }
+        // By default, first attempts that could still make a quorum may finish. They end by themselves if they stall.
+        let may_finish = shared.config.connect_timeout.is_none()
+            && is_quorum(shared, now.iter().map(|state| matches!(state, State::Up | State::Connecting)));
+        let changes = states.iter_mut().map(|state| Box::pin(state.changed()));
+        tokio::select! {
+            biased;
+            _ = futures::future::select_all(changes) => {}
+            () = shared.clock.sleep_until(began.after(if may_finish { LONGEST_CONNECT } else { limit })) => break false,
         }
     };
-    let reached = tokio::select! {
-        biased;
-        reached = quorum_is_up => reached,
-        () = shared.clock.sleep_until(deadline) => false,
-    };
+    let waited = Duration::from_secs(shared.clock.now().since(began).as_secs());
+    let limit = shared.config.connect_timeout.unwrap_or(limit.max(waited));
     // Attempts that take the whole of the connect timeout end at this same moment: then each can say why.
     // What `wait_for` returns holds a lock, with which this future could not be spawned: it ends inside.
     let first_attempts = states.iter_mut().map(|state| async {

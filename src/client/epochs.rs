@@ -249,7 +249,7 @@ impl Epochs {
     async fn until_it_votes(&self, present: &Epoch, next: &Shared) -> Result<(), ChangeError> {
         let Settings { delay, clock, config, .. } = &self.settings;
         let delay = delay.map_or(Duration::ZERO, |delay| delay.least());
-        let longest = delay.saturating_add(LOOK_EVERY).saturating_add(config.connect_timeout);
+        let longest = delay.saturating_add(LOOK_EVERY).saturating_add(config.connect_timeout());
         let until = clock.now().after(longest);
         let mut pauses = Pauses::new();
         loop {

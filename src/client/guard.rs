@@ -19,6 +19,7 @@ use crate::runtime::driver::Driver;
 use crate::runtime::loss::{Lost, Watched};
 use crate::runtime::primitives::rw_lock::Gate;
 use crate::runtime::renewal::{Renewal, RenewalHandle};
+use crate::runtime::retries::Retries;
 use crate::runtime::shared::{Counted, Shared};
 
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock.
@@ -181,12 +182,15 @@ impl LockGuard {
     /// What each node answered when the lock was acquired or last extended. The client does not wait for all answers,
     /// so the last ones may be missing at first.
     pub fn report(&self) -> Report {
+        Report::new(&self.round(), &self.shared.nodes)
+    }
+
+    fn round(&self) -> Round {
         let round = match &self.hold {
             Hold::Own { driver, .. } => Some(driver.round()),
             Hold::Renewed(handle) => handle.round(),
         };
-        let round = round.unwrap_or_else(|| Round::new(self.shared.quorum, self.shared.clock.now()));
-        Report::new(&round, &self.shared.nodes)
+        round.unwrap_or_else(|| Round::new(self.shared.quorum, self.shared.clock.now()))
     }
 
     /// Resolves when the holder may no longer act:
@@ -247,18 +251,12 @@ impl LockGuard {
             return Err(ExtendError::Closed { key: self.key.clone(), remaining: self.remaining() });
         }
         let began = self.shared.clock.now();
-        let event = match &mut self.hold {
-            Hold::Own { driver, .. } => {
-                driver.take_answers();
-                driver.mutate(|lease, clock| lease.extend(ttl, clock.now()));
-                Some(driver.event().instrument(tracing::debug_span!("extend", key = %self.key)).await)
-            }
-            Hold::Renewed(handle) => {
-                // That of the longest TTL: the lock's own may be longer than this one.
-                let reply_timeout = self.shared.config.reply_timeout(Duration::MAX);
-                handle.extend(ttl, reply_timeout, &self.shared.clock).await
-            }
-        };
+        let (mut event, mut retries) = (self.extension_round(ttl).await, Retries::default());
+        while event == Some(Event::NotExtended(NotExtended::Unconfirmed))
+            && retries.allow(&self.shared, &self.round()).await
+        {
+            event = self.extension_round(ttl).await;
+        }
         // There is no renewal if the client was closed, which ended its locks. There is none either if the client's runtime has
         // ended: then no node can be asked, and the validity stays as it was.
         let event = event.unwrap_or_else(|| match self.lost_now() {
@@ -298,6 +296,20 @@ impl LockGuard {
             }
             // A lease that is being extended has no other events.
             _ => Ok(()),
+        }
+    }
+
+    async fn extension_round(&mut self, ttl: Ttl) -> Option<Event> {
+        match &mut self.hold {
+            Hold::Own { driver, .. } => {
+                driver.take_answers();
+                driver.mutate(|lease, clock| lease.extend(ttl, clock.now()));
+                Some(driver.event().instrument(tracing::debug_span!("extend", key = %self.key)).await)
+            }
+            Hold::Renewed(handle) => {
+                let reply_timeout = self.shared.timeouts().longest();
+                handle.extend(ttl, reply_timeout, &self.shared.clock).await
+            }
         }
     }
 

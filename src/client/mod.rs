@@ -3,6 +3,7 @@
 pub(crate) mod address;
 pub(crate) mod builder;
 mod connect;
+mod connection_options;
 mod epochs;
 pub(crate) mod error;
 mod fallible;

@@ -32,6 +32,8 @@ pub struct Report {
     done: &'static str,
     /// Whether a guard of this client is the holder.
     is_own: bool,
+    /// The cause of a failure and its cure, if known.
+    hint: Option<Arc<str>>,
 }
 
 /// One node's part in a round.
@@ -243,10 +245,18 @@ pub enum Outcome {
 }
 
 impl Report {
+    pub(crate) fn with_hint(self, hint: Option<String>) -> Self {
+        Self { hint: hint.map(Into::into), ..self }
+    }
+
+    pub(crate) fn hint(&self) -> Option<&str> {
+        self.hint.as_deref()
+    }
+
     pub(crate) fn new(round: &Round, nodes: &[Node]) -> Self {
         let started = round.started();
         let nodes = round.votes().zip(nodes).map(|(vote, node)| NodeReport::new(vote, node, started));
-        Self { quorum: round.quorum(), nodes: nodes.collect(), done: GRANTED, is_own: false }
+        Self { quorum: round.quorum(), nodes: nodes.collect(), done: GRANTED, is_own: false, hint: None }
     }
 
     /// The same of an extension, for people.
@@ -472,7 +482,8 @@ mod tests {
                 elapsed: Duration::ZERO,
             };
             let nodes = outcomes.iter().map(node).collect();
-            let report = Report { quorum: Quorum::of(5).unwrap(), nodes, done: "granted", is_own: false };
+            let report =
+                Report { quorum: Quorum::of(5).unwrap(), nodes, done: "granted", is_own: false, hint: None };
 
             assert_eq!(report.is_split(), split, "{report}");
         }
@@ -486,8 +497,13 @@ mod tests {
             outcome: Outcome::Granted,
             elapsed: Duration::from_millis(2),
         };
-        let of =
-            Report { quorum: Quorum::of(1).unwrap(), nodes: [node].into(), done: "granted", is_own: false };
+        let of = Report {
+            quorum: Quorum::of(1).unwrap(),
+            nodes: [node].into(),
+            done: "granted",
+            is_own: false,
+            hint: None,
+        };
         for (report, word) in [
             (of.clone(), "granted"),
             (of.clone().of_an_extension(), "extended"),

@@ -47,7 +47,7 @@ impl LockGuard {
         if driver.release_postponed().is_some() {
             return Err(Lost::Released);
         }
-        let timeout = shared.config.reply_timeout(shared.config.ttl);
+        let timeout = shared.timeouts().reply;
         driver.answered_by(shared.clock.now().after(timeout)).await;
         let parts = LockParts::of(driver.lease(), &shared).ok_or(Lost::Expired)?;
         driver.mutate(|lease, _| lease.hand_on());

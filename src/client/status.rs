@@ -199,7 +199,7 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             State::Suspect => Health::Suspect,
             State::Down(trouble) => Health::Down(trouble.to_string()),
         },
-        vote: match shared.node_table.standing(id, now) {
+        vote: match shared.node_table.last_standing(id) {
             Standing::CountsFrom(from) if from <= now => NodeVote::Counts,
             standing @ Standing::CountsFrom(_) => NodeVote::TooYoung { remaining: standing.remaining(now) },
             Standing::Replica => NodeVote::Replica,
@@ -228,7 +228,7 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             ScriptUse::Replaced => Scripts::Replaced,
             ScriptUse::Missing => Scripts::Missing,
         }),
-        round_trip: shared.node_table.round_trip(id),
+        round_trip: shared.node_table.round_trip(id).smoothed(),
     }
 }
 

@@ -1,6 +1,10 @@
 //! The settings of a client: defaults with their reasons, and the checks that a request has to pass.
 
+mod connection;
+mod credentials;
 mod invalid;
+#[cfg(feature = "tls")]
+mod tls;
 
 use std::time::Duration;
 
@@ -11,9 +15,15 @@ use crate::protocol::message::Key;
 use crate::protocol::quorum::Quorum;
 use crate::protocol::renewal;
 use crate::protocol::restart::RestartDelay;
+use crate::protocol::timeout::Timeouts;
 use crate::protocol::validity::{Drift, Ttl};
 
+pub(crate) use connection::ConnectionOptions;
+pub use credentials::Credentials;
+pub(crate) use credentials::CredentialsProvider;
 pub use invalid::InvalidRequest;
+#[cfg(feature = "tls")]
+pub(crate) use tls::TlsOptions;
 
 /// Longer than a garbage collection, a slow disk or a failover of the caller's database usually takes. A crashed holder blocks
 /// others for this time.
@@ -22,7 +32,10 @@ pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(10);
 /// Three times the default TTL, to outlast one or two holders that crash.
 pub(crate) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
-/// A TCP connection over a distance takes some 300 ms with a lost packet, and TLS a little more.
+/// By default, a connection attempt that keeps making progress may take this long.
+pub(crate) const LONGEST_CONNECT: Duration = Duration::from_secs(10);
+
+/// Enough for servers that start together with the client.
 pub(crate) const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// First upper bound of a pause between attempts: some round trips within a data centre.
@@ -60,7 +73,8 @@ pub(crate) struct Config {
     pub(crate) drift: Drift,
     pub(crate) min_validity: Option<Duration>,
     pub(crate) reply_timeout: Option<Duration>,
-    pub(crate) connect_timeout: Duration,
+    pub(crate) connect_timeout: Option<Duration>,
+    pub(crate) connection: ConnectionOptions,
     pub(crate) wait: Wait,
     pub(crate) retry: (Duration, Duration),
     /// Whether waiters use the queue, instead of asking again at random moments.
@@ -108,7 +122,8 @@ impl Default for Config {
             drift: Drift::default(),
             min_validity: None,
             reply_timeout: None,
-            connect_timeout: DEFAULT_CONNECT_TIMEOUT,
+            connect_timeout: None,
+            connection: ConnectionOptions::default(),
             wait: Wait::AtMost(DEFAULT_WAIT),
             retry: (DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST),
             in_queue: true,
@@ -142,11 +157,14 @@ impl Config {
         Ok(Some(RestartDelay::new(checked, self.drift)))
     }
 
-    /// How long one round waits for replies: a fiftieth of the TTL, so that waiting costs 2 % of it at most. At least
-    /// 10 ms, because a busy network needs that. At most 500 ms, because later answers are rare.
-    pub(crate) fn reply_timeout(&self, ttl: Duration) -> Duration {
-        let derived = (ttl / 50).clamp(Duration::from_millis(10), Duration::from_millis(500));
-        self.reply_timeout.unwrap_or(derived)
+    /// How long requests with this TTL wait for replies, before they adapt to the network.
+    pub(crate) fn timeouts(&self, ttl: Duration) -> Timeouts {
+        self.reply_timeout.map_or_else(|| Timeouts::for_ttl(ttl), Timeouts::fixed)
+    }
+
+    /// How long `build` waits for nodes that refuse connections.
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        self.connect_timeout.unwrap_or(DEFAULT_CONNECT_TIMEOUT)
     }
 
     /// The least validity of a new lock: a tenth of the TTL. With less the holder can hardly work, so it gets an error
@@ -159,7 +177,8 @@ impl Config {
     pub(crate) fn check(&self, quorum: Quorum) -> Result<(), InvalidRequest> {
         for (name, timeout) in [
             ("reply timeout", self.reply_timeout.unwrap_or(Duration::MAX)),
-            ("connect timeout", self.connect_timeout),
+            ("connect timeout", self.connect_timeout()),
+            ("probe interval", self.connection.probe_interval),
             ("first retry pause", self.retry.0),
             ("longest retry pause", self.retry.1),
         ] {
@@ -194,11 +213,11 @@ impl Config {
         let left =
             ttl.saturating_sub(self.drift.allowance(terms.ttl)).saturating_sub(renewal::interval(terms.ttl));
         let most = left / 2;
-        let reply_timeout = self.reply_timeout.unwrap_or(terms.reply_timeout.min(most));
+        let reply_timeout = self.reply_timeout.unwrap_or(terms.timeouts.reply.min(most));
         if reply_timeout > most || most.is_zero() {
             return Err(InvalidRequest::NoRoomToExtend { reply_timeout, ttl, most });
         }
-        Ok(Terms { reply_timeout, ..terms })
+        Ok(Terms { timeouts: Timeouts { reply: reply_timeout, ..terms.timeouts }, ..terms })
     }
 
     fn plain_terms(&self, quorum: Quorum, ttl: Duration) -> Result<Terms, InvalidRequest> {
@@ -211,8 +230,8 @@ impl Config {
         }
         // A derived timeout adapts to a short TTL. A timeout that was set must fit.
         let left = most - min_validity;
-        let derived = self.reply_timeout(ttl).min(left);
-        let reply_timeout = self.reply_timeout.unwrap_or(derived);
+        let Timeouts { reply, limit } = self.timeouts(ttl);
+        let reply_timeout = self.reply_timeout.unwrap_or(reply.min(left));
         if reply_timeout > left {
             return Err(InvalidRequest::ReplyTimeoutTooLong {
                 reply_timeout,
@@ -222,7 +241,13 @@ impl Config {
                 left,
             });
         }
-        Ok(Terms { quorum, ttl: checked, drift: self.drift, min_validity, reply_timeout })
+        Ok(Terms {
+            quorum,
+            ttl: checked,
+            drift: self.drift,
+            min_validity,
+            timeouts: Timeouts { reply: reply_timeout, limit },
+        })
     }
 
     /// How long nodes keep the counters of fenced locks.
@@ -274,11 +299,11 @@ mod tests {
 
         assert_eq!(config.check(three()), Ok(()));
         assert_eq!((terms.ttl.duration(), config.max_ttl()), (ms(10_000), ms(10_000)));
-        assert_eq!((terms.reply_timeout, terms.min_validity), (ms(200), ms(1_000)));
+        assert_eq!((terms.timeouts.reply, terms.min_validity), (ms(200), ms(1_000)));
         assert_eq!(config.wait, Wait::AtMost(ms(30_000)));
-        assert_eq!(config.connect_timeout, ms(1_000));
-        assert_eq!(config.reply_timeout(ms(100)), ms(10));
-        assert_eq!(config.reply_timeout(ms(60_000)), ms(500));
+        assert_eq!(config.connect_timeout(), ms(1_000));
+        assert_eq!(config.timeouts(ms(100)).reply, ms(10));
+        assert_eq!(config.timeouts(ms(60_000)).reply, ms(500));
     }
 
     /// Settings that contradict each other are refused, with both numbers.
@@ -292,7 +317,7 @@ mod tests {
 
         let config = Config { min_validity: Some(ms(990)), ttl: ms(1_000), ..Config::default() };
         assert!(matches!(config.check(three()), Err(InvalidRequest::MinValidityTooLong { .. })));
-        let config = Config { connect_timeout: Duration::ZERO, ..Config::default() };
+        let config = Config { connect_timeout: Some(Duration::ZERO), ..Config::default() };
         assert_eq!(config.check(three()), Err(InvalidRequest::ZeroTimeout { name: "connect timeout" }));
         let config = Config { reply_timeout: Some(Duration::ZERO), ..Config::default() };
         assert_eq!(config.check(three()), Err(InvalidRequest::ZeroTimeout { name: "reply timeout" }));
@@ -319,7 +344,7 @@ mod tests {
         let config = Config::default();
         for millis in 4..200 {
             let terms = config.terms(three(), ms(millis), KeepAlive::default()).unwrap();
-            assert!(terms.reply_timeout > Duration::ZERO && terms.reply_timeout <= ms(millis));
+            assert!(terms.timeouts.reply > Duration::ZERO && terms.timeouts.reply <= ms(millis));
         }
         assert!(matches!(
             config.terms(three(), ms(2), KeepAlive::default()),

@@ -17,8 +17,11 @@ use crate::protocol::answer::Answer;
 use crate::protocol::in_doubt::Debt;
 use crate::protocol::message::{CallId, ConnectionId, NotSent, Operation, Reply, ServerMessage, Unknown};
 use crate::protocol::quorum::NodeId;
+#[cfg(feature = "testing")]
 use crate::protocol::restart::Standing;
 use crate::protocol::time::Instant;
+#[cfg(feature = "testing")]
+use crate::protocol::timeout::RoundTrip;
 use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::{ContendedKeys, Debts, Mailbox, NodeTable, Notice};
 use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, mpsc, watch, yield_now};
@@ -279,22 +282,35 @@ impl Inbox {
         self.admission.node_table.set_standing(self.admission.id, standing);
     }
 
-    /// What the node's grants are worth now.
-    pub(crate) fn standing(&self, now: Instant) -> Standing {
-        self.admission.node_table.standing(self.admission.id, now)
-    }
-
     /// A call was answered after so long.
     pub(crate) fn note_round_trip(&mut self, round_trip: Duration) {
         self.admission.node_table.note_round_trip(self.admission.id, round_trip);
         meter::round_trip(&self.admission.address, round_trip);
     }
 
+    /// The node's round-trip estimate.
+    #[cfg(feature = "testing")]
+    pub(crate) fn round_trip(&self) -> RoundTrip {
+        self.admission.node_table.round_trip(self.admission.id)
+    }
+
+    /// The connection has ended, and the next one is being made. Calls are admitted to that one, and wait in the inbox until
+    /// [`Inbox::open`] or [`Inbox::close`].
+    pub(crate) fn reconnect(&mut self, trouble: ServerMessage) {
+        self.set_down(trouble, self.connections + 1);
+    }
+
     /// No connection takes calls, because of this trouble.
     pub(crate) fn close(&mut self, trouble: ServerMessage) {
+        // If calls were admitted to a connection that never came up, no later connection gets its number.
+        self.connections = self.connections.max(self.admission.connection.load(Ordering::Relaxed));
+        self.set_down(trouble, 0);
+    }
+
+    fn set_down(&mut self, trouble: ServerMessage, next: u64) {
         let admission = &*self.admission;
         *admission.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble.clone();
-        admission.connection.store(0, Ordering::Release);
+        admission.connection.store(next, Ordering::Release);
         admission.suspect.store(false, Ordering::Relaxed);
         admission.set_state(State::Down(trouble));
     }
@@ -343,13 +359,9 @@ impl Inbox {
     }
 
     /// The node's number.
+    #[cfg(feature = "testing")]
     pub(crate) fn id(&self) -> NodeId {
         self.admission.id
-    }
-
-    /// The node's address, without secrets.
-    pub(crate) fn address(&self) -> &Arc<str> {
-        &self.admission.address
     }
 }
 
@@ -384,6 +396,12 @@ impl Call {
         let (operation, mailbox, call) = (debt.operation(), Mailbox::new(), CallId::default());
         let request = Some(Outgoing { operation, debt: Some(debt), mailbox, call });
         Some(Call { request, connection: self.connection, admission: self.admission.clone() })
+    }
+
+    /// Answers that nothing was written, because the call's connection has ended or never came up.
+    pub(crate) fn refuse(self, at: Instant) {
+        let trouble = self.admission.trouble();
+        self.finish(Reply::NotSent(NotSent::Down(trouble)), at);
     }
 
     /// Answers the call.

@@ -11,7 +11,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::silence::SilenceLimits;
 use super::store::{Store, WakeUp};
 use super::{Call, Inbox};
 use crate::clock::Clock;
@@ -19,6 +18,7 @@ use crate::protocol::message::{NotSent, Operation, Reply, Unknown};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{RestartDelay, Standing};
 use crate::protocol::time::Instant;
+use crate::protocol::timeout::Timeouts;
 use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::Wakeups;
 
@@ -209,13 +209,16 @@ impl fmt::Debug for Server {
 pub(crate) async fn serve(
     mut inbox: Inbox,
     server: Arc<Server>,
-    reply_timeout: Duration,
+    timeouts: Timeouts,
     delay: Option<RestartDelay>,
     wakeups: Arc<Wakeups>,
     clock: Clock,
     shutdown: CancellationToken,
 ) {
     let mut changed = server.changed.subscribe();
+    if !server.faults().is_reachable() {
+        inbox.close("no answer yet".into());
+    }
     loop {
         let reachable = async {
             // The sender is in `server`, so waiting cannot fail.
@@ -239,7 +242,7 @@ pub(crate) async fn serve(
             delay,
             wakeups: &wakeups,
             clock: &clock,
-            silence: SilenceLimits::after(reply_timeout),
+            timeouts,
             waiting: VecDeque::new(),
         };
         if session.run(&mut changed, &shutdown).await {
@@ -255,7 +258,7 @@ struct Session<'a> {
     delay: Option<RestartDelay>,
     wakeups: &'a Arc<Wakeups>,
     clock: &'a Clock,
-    silence: SilenceLimits,
+    timeouts: Timeouts,
     /// Calls that are not answered yet, in order.
     waiting: VecDeque<Waiting>,
 }
@@ -282,14 +285,21 @@ impl Session<'_> {
                 self.inbox.tell_gone();
                 return false;
             }
+            // As on a network, a connection that has lost replies does not recover.
+            if !self.server.faults().loses_replies && self.waiting.front().is_some_and(|first| first.executed)
+            {
+                self.end("connection reset");
+                return false;
+            }
             let now = self.clock.now();
             let owed = self.waiting.front().map(|first| now.since(first.since));
-            if owed.is_some_and(|owed| owed >= self.silence.replace) {
+            if owed.is_some_and(|owed| owed >= self.timeouts().close_after()) {
                 self.end("no answer, connection given up");
                 return false;
             }
             let silent = !self.server.faults().is_reachable();
-            self.inbox.set_suspect(silent && owed.is_some_and(|owed| owed >= self.silence.suspect));
+            self.inbox
+                .set_suspect(silent && owed.is_some_and(|owed| owed >= self.timeouts().suspect_after()));
 
             let wake = self.wake(now);
             tokio::select! {
@@ -317,6 +327,10 @@ impl Session<'_> {
                 () = self.clock.sleep_until(wake), if wake != Instant::FAR_FUTURE => {}
             }
         }
+    }
+
+    fn timeouts(&self) -> Timeouts {
+        self.timeouts.adapted(self.inbox.round_trip())
     }
 
     fn admit(&mut self, call: Call) {
@@ -358,7 +372,10 @@ impl Session<'_> {
         let delay = self.server.faults().delay;
         let execution =
             self.waiting.iter().find(|waiting| !waiting.executed).map(|next| next.since.after(delay));
-        let limits = [first.since.after(self.silence.suspect), first.since.after(self.silence.replace)];
+        let limits = [
+            first.since.after(self.timeouts().suspect_after()),
+            first.since.after(self.timeouts().close_after()),
+        ];
         let moments = execution.into_iter().chain(limits).filter(|moment| *moment > now);
         moments.min().unwrap_or(Instant::FAR_FUTURE)
     }

@@ -15,8 +15,6 @@ mod handle;
 pub(crate) mod memory;
 #[cfg(feature = "runtime")]
 pub(crate) mod redis;
-#[cfg(feature = "runtime")]
-mod silence;
 pub mod store;
 #[cfg(feature = "runtime")]
 pub(crate) mod url;
@@ -25,3 +23,5 @@ pub(crate) mod url;
 pub(crate) use address::Address;
 #[cfg(feature = "runtime")]
 pub(crate) use handle::{Call, Inbox, Limits, Node, Outgoing, State, node};
+#[cfg(fuzzing)]
+pub use redis::fuzz;

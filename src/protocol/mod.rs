@@ -23,5 +23,6 @@ pub mod renewal;
 pub mod restart;
 pub mod round;
 pub mod time;
+pub mod timeout;
 pub mod validity;
 pub mod wait_queue;

@@ -29,6 +29,10 @@ const MOST_DOUBLINGS: u32 = 6;
 /// How often the client asks whether a node's name still leads to its connection.
 pub const NAME_EVERY: Duration = Duration::from_secs(30);
 
+/// How often a request is repeated at once after it lost connections. Two, because a round ends before the client has noticed
+/// the end of all of them.
+pub const RETRIES: u8 = 2;
+
 /// Why an attempt brought no connection, or why it ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {

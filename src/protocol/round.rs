@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::message::{Holder, HolderValue, Reply, Uncounted, Unknown};
+use crate::protocol::message::{Holder, HolderValue, NotSent, Reply, Uncounted, Unknown};
 use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
@@ -194,6 +194,48 @@ impl Round {
     /// The nodes that have not answered yet.
     pub fn pending(&self) -> NodeSet {
         self.cast_as(Word::Pending)
+    }
+
+    /// Whether every vote so far is a grant.
+    pub fn is_unanimous(&self) -> bool {
+        self.votes.iter().all(|cast| matches!(cast.word, Word::Pending | Word::Granted))
+    }
+
+    /// The time to the latest vote, if a quorum has replied and not all with a grant.
+    pub fn quorum_replied(&self) -> Option<Duration> {
+        let has_replied = !self.is_unanimous() && self.quorum.is_reached_by(self.who(Reply::is_an_answer));
+        has_replied.then(|| self.votes().map(|vote| vote.elapsed).max()).flatten()
+    }
+
+    /// The nodes whose connection ended or was suspect, if that alone made the round fail. Another round may succeed once they
+    /// take requests again.
+    pub fn cut_off(&self) -> Option<NodeSet> {
+        let cut = self.who(|reply| {
+            matches!(
+                reply,
+                Reply::Unknown(Unknown::ConnectionLost(_))
+                    | Reply::NotSent(NotSent::Down(_) | NotSent::Suspect)
+            )
+        });
+        (!cut.is_empty() && self.quorum.is_reached_by(self.granted() | self.pending() | cut)).then_some(cut)
+    }
+
+    /// The nodes whose reply to an acquire shows that they may have set the key.
+    pub fn may_have_set(&self) -> NodeSet {
+        self.who(|reply| {
+            matches!(
+                reply,
+                Reply::Granted
+                    | Reply::Uncounted(_)
+                    | Reply::CounterExhausted
+                    | Reply::Unknown(Unknown::Error(_))
+            )
+        })
+    }
+
+    /// The nodes that did not reply in time.
+    pub fn timed_out(&self) -> NodeSet {
+        self.who(|reply| matches!(reply, Reply::Unknown(Unknown::Timeout(_))))
     }
 
     /// The nodes that hold the key for another owner.

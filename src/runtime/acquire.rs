@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use rand::random;
 
-use super::attempt::{self, NotAcquired, Request, Role, attempt, no_use};
+use super::attempt::{NotAcquired, Request, Role, attempt, no_use};
 use super::driver::Driver;
+use super::retries::Retries;
 use super::waiting;
 use crate::node::State;
 use crate::protocol::acquire::{Acquisition, Outlook, Rules, Step};
@@ -25,8 +26,8 @@ pub(crate) async fn acquire(
     request: &Request,
     started: Instant,
 ) -> Result<(Driver, Counted), NotAcquired> {
-    let ranks = attempt::ranks(shared, &request.key);
-    let queues = ranks.map(|ranks| attempt::queues(shared, &ranks));
+    let ranks = shared.ranks(&request.key);
+    let queues = ranks.map(|ranks| shared.queues(&ranks));
     let (least, most) = shared.config.retry;
     let rules = Rules {
         quorum: shared.quorum,
@@ -37,11 +38,19 @@ pub(crate) async fn acquire(
         contended: request.is_contended(shared),
     };
     let mut acquisition = Acquisition::new(rules, started);
+    let mut retries = Retries::default();
     loop {
         match (acquisition.step(), &ranks) {
             (Step::Attempt(asking), _) => match attempt(shared, request, queues, asking).await? {
                 Ok(held) => return Ok(held),
-                Err(failed) => acquisition.handle_failure(failed, random(), shared.clock.now()),
+                Err((failed, mut driver)) => {
+                    if !retries.allow(shared, &failed.round).await {
+                        acquisition.handle_failure(failed, random(), shared.clock.now());
+                    }
+                    if matches!(acquisition.step(), Step::Fail | Step::Look) {
+                        Box::pin(driver.undone()).await;
+                    }
+                }
             },
             (Step::Queue { .. }, Some(ranks)) => {
                 // Boxed: thousands may wait, and most acquires never do.
@@ -77,7 +86,7 @@ fn outlook(shared: &Shared, now: Instant) -> Outlook {
     });
     let standings = connected.map(|(index, _)| {
         let node = NodeId::new(index);
-        (node, shared.node_table.standing(node, now))
+        (node, shared.node_table.last_standing(node))
     });
     Outlook::of(shared.quorum, standings, now)
 }

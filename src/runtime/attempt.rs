@@ -4,17 +4,15 @@ use std::sync::Arc;
 
 use rand::TryRng;
 use rand::rngs::SysRng;
-use smallvec::SmallVec;
 
 use super::driver::Driver;
 use crate::config::KeepAlive;
-use crate::node::Node;
 use crate::protocol::acquire::{End, Failed, Wait};
 use crate::protocol::fencing::{Fence, Retention};
 use crate::protocol::lease::{Asking, Event, Failure, Lease, Options, Terms};
 use crate::protocol::message::{Key, Owner};
 use crate::protocol::primitives::rw_lock::GateHolder;
-use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
+use crate::protocol::wait_queue::rank::QueueNodes;
 use crate::protocol::wait_queue::waiter::QueueVote;
 use crate::runtime::shared::{Counted, Shared};
 
@@ -108,7 +106,7 @@ pub(super) async fn attempt(
     request: &Request,
     queues: Option<QueueNodes>,
     asking: Asking,
-) -> Result<Result<(Driver, Counted), Failed>, NotAcquired> {
+) -> Result<Result<(Driver, Counted), (Failed, Driver)>, NotAcquired> {
     // Counted before the check: so a closing client sees this attempt, or the attempt sees the closing.
     let counted = Counted::new(shared.clone());
     if shared.closing.is_cancelled() {
@@ -117,8 +115,8 @@ pub(super) async fn attempt(
     // Made before the clock starts: the call to the kernel is not part of the round.
     let owner = new_owner(request)?;
     let options = request.options(shared, queues, None);
-    let mut lease =
-        Lease::acquire(request.terms, request.key.clone(), owner, asking, options, shared.clock.now());
+    let terms = request.terms.adapted(shared.slowest());
+    let mut lease = Lease::acquire(terms, request.key.clone(), owner, asking, options, shared.clock.now());
     if let Role::Reader { gate } = &request.role {
         lease.share(gate.clone());
     }
@@ -134,7 +132,7 @@ pub(super) async fn attempt(
     match event {
         Event::Failed(failure) => {
             tracing::debug!(key = %request.key, %failure, "not acquired");
-            Ok(Err(failed(shared, &driver, failure)))
+            Ok(Err((failed(shared, &driver, failure), driver)))
         }
         // A lease that is being acquired has no other events.
         _ => {
@@ -149,19 +147,6 @@ pub(super) async fn attempt(
 /// The failure of this driver's lease, with what each node answered so far.
 pub(super) fn failed(shared: &Shared, driver: &Driver, failure: Failure) -> Failed {
     Failed { failure, round: driver.lease().round().clone(), at: shared.clock.now() }
-}
-
-/// The nodes that may keep the queue of a key, if the client uses queues.
-pub(super) fn ranks(shared: &Shared, key: &Key) -> Option<Ranks> {
-    shared.config.in_queue.then(|| {
-        let names: SmallVec<[_; 8]> = shared.nodes.iter().map(Node::name).collect();
-        rank::rank(key.as_bytes(), &names, shared.quorum)
-    })
-}
-
-/// What a lease has to know of these nodes.
-pub(super) fn queues(shared: &Shared, ranks: &Ranks) -> QueueNodes {
-    ranks.queues(shared.wakeups.client(), shared.quorum)
 }
 
 /// 128 bits from the operating system's generator. A fork would copy a generator in this process, and two processes would

@@ -1,7 +1,6 @@
 //! One request to several nodes, outside any lease.
 
 use std::future::poll_fn;
-use std::pin::pin;
 use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
@@ -9,6 +8,7 @@ use tokio::task::coop::consume_budget;
 use crate::node::Outgoing;
 use crate::protocol::message::{Auxiliary, CallId, Key, Operation, Reply, Uncounted, Unknown};
 use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::timeout::Timeouts;
 use crate::registry::Mailbox;
 use crate::runtime::shared::Shared;
 
@@ -19,7 +19,7 @@ pub(crate) struct Broadcast<'a> {
     pending: NodeSet,
     /// One for each node. It is a timeout until the node has replied.
     replies: Vec<Reply>,
-    timeout: Duration,
+    timeouts: Timeouts,
 }
 
 impl<'a> Broadcast<'a> {
@@ -27,9 +27,10 @@ impl<'a> Broadcast<'a> {
     pub(crate) fn send(shared: &'a Shared, nodes: NodeSet, key: &Key, request: Auxiliary) -> Self {
         // No validity runs out meanwhile, and a step of a scan takes a server longer than a lock does.
         let least = Duration::from_secs(if matches!(request, Auxiliary::Scan { .. }) { 2 } else { 0 });
-        let timeout = shared.config.reply_timeout(shared.config.ttl).max(least);
+        let Timeouts { reply, limit } = shared.timeouts();
+        let timeouts = Timeouts { reply: reply.max(least), limit: limit.map(|limit| limit.max(least)) };
         let (operation, mailbox) = (Operation::Auxiliary { key: key.clone(), request }, Mailbox::new());
-        let mut replies = vec![Reply::Unknown(Unknown::Timeout(timeout)); shared.nodes.len()];
+        let mut replies = vec![Reply::Unknown(Unknown::Timeout(timeouts.reply)); shared.nodes.len()];
         let mut pending = NodeSet::EMPTY;
         for (index, node) in
             shared.nodes.iter().enumerate().filter(|(index, _)| nodes.contains(NodeId::new(*index)))
@@ -40,7 +41,7 @@ impl<'a> Broadcast<'a> {
                 Err(reason) => replies[index] = Reply::NotSent(reason),
             }
         }
-        Self { shared, mailbox, pending, replies, timeout }
+        Self { shared, mailbox, pending, replies, timeouts }
     }
 
     /// Waits for all replies, or for the timeout.
@@ -52,12 +53,12 @@ impl<'a> Broadcast<'a> {
     pub(crate) async fn until(mut self, enough: impl Fn(&[Reply]) -> bool) -> Vec<Reply> {
         consume_budget().await;
         let clock = &self.shared.clock;
-        let (mut over, mut answers) = (pin!(clock.sleep_until(clock.now().after(self.timeout))), Vec::new());
+        let (started, mut quorum_replied, mut answers) = (clock.now(), None, Vec::new());
         while !self.pending.is_empty() && !enough(&self.replies) {
             tokio::select! {
                 biased;
                 () = poll_fn(|cx| self.mailbox.poll_take(cx, &mut answers)) => {}
-                () = &mut over => break,
+                () = clock.sleep_until(started.after(self.timeouts.of_round(quorum_replied))) => break,
             }
             for answer in answers.drain(..) {
                 self.pending.remove(answer.node);
@@ -67,6 +68,9 @@ impl<'a> Broadcast<'a> {
                     Some(why) => Reply::Refused(why.to_string().into()),
                 };
             }
+            let quorum = self.shared.quorum;
+            let replied = quorum.all().filter(|node| self.replies[node.index()].is_an_answer()).collect();
+            quorum_replied = quorum.is_reached_by(replied).then(|| clock.now().since(started));
         }
         self.replies
     }

@@ -14,16 +14,15 @@ use std::sync::Arc;
 use tokio::task::coop::consume_budget;
 
 use super::alarm::EARLY;
-use super::attempt;
 use super::loss::Watched;
 use crate::clock::Clock;
 use crate::meter;
 use crate::node::Outgoing;
 use crate::protocol::answer::Answer;
 use crate::protocol::in_doubt::Doubt;
-use crate::protocol::lease::{Event, Lease, ToSend};
+use crate::protocol::lease::{Event, Lease, ToSend, UNDO};
 use crate::protocol::message::{CallId, ConnectionId, NotSent};
-use crate::protocol::quorum::NodeId;
+use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
@@ -40,6 +39,8 @@ pub(crate) struct Driver {
     /// If the owner waited in the queue: the client listens for it until its releases have been handed to the nodes.
     listening: Option<Box<Listening>>,
     extras: Option<Box<extras::Extras>>,
+    /// The nodes that owe the reply to an undo.
+    undoing: NodeSet,
     shared: Arc<Shared>,
 }
 
@@ -54,6 +55,7 @@ impl Driver {
             hold,
             listening: None,
             extras: None,
+            undoing: NodeSet::EMPTY,
             shared,
         };
         driver.pump();
@@ -133,9 +135,9 @@ impl Driver {
 
     fn note_queues(&mut self) {
         if self.lease.validity().is_some()
-            && let Some(ranks) = attempt::ranks(&self.shared, self.lease.key())
+            && let Some(ranks) = self.shared.ranks(self.lease.key())
         {
-            self.lease.note_queues(attempt::queues(&self.shared, &ranks));
+            self.lease.note_queues(self.shared.queues(&ranks));
         }
     }
 
@@ -190,8 +192,38 @@ impl Driver {
                 tokio::select! {
                     biased;
                     () = poll_fn(|cx| mailbox.poll_take(cx, &mut answers)) => self.handle(&mut answers),
-                    () = &mut timeout => self.mutate(|lease, clock| lease.handle_timeout(clock.now())),
+                    () = &mut timeout => {
+                        if self.lease.reply_deadline() == deadline {
+                            // If this process was paused, replies may be waiting in the sockets.
+                            Box::pin(clock.yield_to_io()).await;
+                            self.take_answers();
+                        }
+                        self.mutate(|lease, clock| lease.handle_timeout(clock.now()));
+                        break;
+                    }
                 }
+            }
+        }
+    }
+
+    /// After a failed acquire: waits until the nodes that set the key have replied to its deletion. Nodes that have not replied
+    /// to the acquire are not waited for, so a hung one costs nothing. Their deletion only gets time to be written.
+    pub(crate) async fn undone(&mut self) {
+        let (mailbox, clock) = (self.mailbox(), self.shared.clock.clone());
+        let mut over = pin!(clock.sleep_until(clock.now().after(self.shared.timeouts().reply)));
+        let mut written = pin!(clock.yield_to_io());
+        let mut answers = Vec::new();
+        loop {
+            let round = self.lease.round();
+            let is_undone = (self.undoing & round.may_have_set()).is_empty();
+            if is_undone && (self.undoing & (round.pending() | round.timed_out())).is_empty() {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = poll_fn(|cx| mailbox.poll_take(cx, &mut answers)) => self.handle(&mut answers),
+                () = &mut written, if is_undone => return,
+                () = &mut over => return,
             }
         }
     }
@@ -232,6 +264,9 @@ impl Driver {
         for answer in answers.drain(..) {
             let (node, key) = (answer.node, self.lease.key());
             tracing::debug!(%node, %key, reply = %self.lease.weighed(&answer), "vote");
+            if answer.call == UNDO {
+                self.undoing.remove(node);
+            }
             self.lease.handle_answer(answer, now);
             self.pump();
         }
@@ -259,6 +294,9 @@ impl Driver {
             let (operation, debt) = (send.operation, send.debt);
             let admitted = node.send(Outgoing { operation, debt, mailbox, call: send.call });
             let now = *now.get_or_insert_with(|| self.shared.clock.now());
+            if send.call == UNDO && admitted.is_ok() {
+                self.undoing.insert(send.node);
+            }
             self.lease.handle_sent(send.node, send.call, admitted, now);
         }
     }

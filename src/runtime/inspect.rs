@@ -20,7 +20,7 @@ pub(crate) async fn inspect(shared: &Shared, key: &Key) -> Vec<Reply> {
     // As for events of a driver.
     consume_budget().await;
     let mailbox = Mailbox::new();
-    let timeout = shared.config.reply_timeout(shared.config.ttl);
+    let timeout = shared.timeouts().reply;
     let mut replies: Vec<Option<Reply>> = vec![None; shared.nodes.len()];
     for (node, reply) in shared.nodes.iter().zip(&mut replies) {
         let operation = Operation::Inspect { key: key.clone() };

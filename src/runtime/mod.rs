@@ -16,6 +16,7 @@ mod overdue;
 pub(crate) mod primitives;
 pub(crate) mod renewal;
 pub(crate) mod resume;
+pub(crate) mod retries;
 pub(crate) mod shared;
 pub(crate) mod start;
 mod waiting;

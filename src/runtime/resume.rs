@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::attempt;
 use super::driver::Driver;
 use crate::config::KeepAlive;
 use crate::protocol::fencing::{Carry, Fence};
@@ -54,14 +53,14 @@ pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<(Dr
     }
     let Request { key, owner, terms, keeping, carry, resumed } = request;
     let resumed = resumed.ok_or(NotResumed::Unknowable)?;
-    let queues = attempt::ranks(shared, &key).map(|ranks| attempt::queues(shared, &ranks));
+    let queues = shared.ranks(&key).map(|ranks| shared.queues(&ranks));
     let now = shared.clock.now();
     if now >= resumed.before {
         return Err(NotResumed::Expired);
     }
     let (fence, contended) = (carry.map(Fence::Carry), shared.contended_keys.contains(&key));
     let options = Options { longest: keeping.longest, queues, contended, fence, ..Options::default() };
-    let lease = Lease::resume(terms, key, owner, resumed, options, now);
+    let lease = Lease::resume(terms.adapted(shared.slowest()), key, owner, resumed, options, now);
     let mut driver = Driver::start(lease, shared.clone());
     match driver.event().await {
         Event::Failed(Failure::Unavailable) => {

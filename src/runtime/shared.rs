@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use smallvec::SmallVec;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -17,6 +18,8 @@ use crate::protocol::message::{Holder, HolderValue, Key, Owner};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::restart::RestartDelay;
 use crate::protocol::time::Instant;
+use crate::protocol::timeout::{RoundTrip, Timeouts};
+use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
 use crate::registry::{ContendedKeys, Debts, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::alarm::Alarm;
 use crate::runtime::loss::Watched;
@@ -81,6 +84,33 @@ impl Shared {
     /// Whether a node takes work now, as far as is known.
     pub(crate) fn is_usable(&self, node: NodeId) -> bool {
         self.nodes.get(node.index()).is_some_and(Node::is_usable)
+    }
+
+    /// The round-trip estimate of the slowest node that takes requests.
+    pub(crate) fn slowest(&self) -> RoundTrip {
+        let usable = self.quorum.all().filter(|node| self.is_usable(*node));
+        usable
+            .map(|node| self.node_table.round_trip(node))
+            .max_by_key(|trip| trip.timeout())
+            .unwrap_or_default()
+    }
+
+    /// The timeouts of a request that has no TTL of its own.
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        self.config.timeouts(self.config.ttl).adapted(self.slowest())
+    }
+
+    /// The nodes that may keep the queue of a key, if the client uses queues.
+    pub(crate) fn ranks(&self, key: &Key) -> Option<Ranks> {
+        self.config.in_queue.then(|| {
+            let names: SmallVec<[_; 8]> = self.nodes.iter().map(Node::name).collect();
+            rank::rank(key.as_bytes(), &names, self.quorum)
+        })
+    }
+
+    /// What a lease has to know of these nodes.
+    pub(crate) fn queues(&self, ranks: &Ranks) -> QueueNodes {
+        ranks.queues(self.wakeups.client(), self.quorum)
     }
 
     /// The candidate for a fencing token: the wall clock in microseconds, as far as the nodes' clocks let it be ahead.
@@ -165,6 +195,7 @@ impl Shared {
         };
         if remaining > delay.least() && !self.restart_delay_is_short.swap(true, Ordering::Relaxed) {
             tracing::warn!(
+                safety = true,
                 %key,
                 ?remaining,
                 delay = ?delay.least(),

@@ -73,13 +73,16 @@ pub(crate) fn start(
             node::node(id, address.name(), limits, debts.clone(), contended_keys.clone(), node_table.clone());
         doors.push(door);
         let (clock, shutdown) = (clock.clone(), shutdown.clone());
-        let reply_timeout = config.reply_timeout(config.ttl);
+        let timeouts = config.timeouts(config.ttl);
         match address {
             Address::Redis(address) => {
                 let settings = Settings {
                     address: *address,
                     connect_timeout: config.connect_timeout,
-                    reply_timeout,
+                    timeouts,
+                    connection: config.connection.clone(),
+                    node: id,
+                    clock,
                     backlog: BACKLOG,
                     client_name: client_name.to_owned(),
                     prefix: config.prefix.as_slice().into(),
@@ -89,12 +92,12 @@ pub(crate) fn start(
                     node_table: node_table.clone(),
                     lists_in_use: lists_in_use.clone(),
                 };
-                spawn(&ends, redis::serve(inbox, settings, clock, shutdown));
+                spawn(&ends, redis::serve(inbox, settings, shutdown));
             }
             #[cfg(feature = "testing")]
             Address::Memory(server) => {
                 let wakeups = wakeups.clone();
-                let serving = memory::serve(inbox, server, reply_timeout, delay, wakeups, clock, shutdown);
+                let serving = memory::serve(inbox, server, timeouts, delay, wakeups, clock, shutdown);
                 spawn(&ends, serving);
             }
         }

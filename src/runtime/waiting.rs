@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use rand::random;
 
-use super::attempt::{self, NotAcquired, Request, failed, new_owner, no_use};
+use super::attempt::{NotAcquired, Request, failed, new_owner, no_use};
 use super::driver::Driver;
 use crate::meter;
 use crate::node;
-use crate::protocol::acquire::{Acquisition, Failed, Step};
+use crate::protocol::acquire::{Acquisition, Step};
 use crate::protocol::lease::{Asking, Event as LeaseEvent, Lease};
 use crate::protocol::message::Place;
 use crate::protocol::time::Instant;
@@ -58,10 +58,11 @@ pub(super) async fn wait(
         in_queue.settle()?;
         match in_queue.waiter.poll_event() {
             // Boxed: thousands may wait in the queue, and few of them claim at a time.
-            Some(Event::Claim(vote)) => match Box::pin(in_queue.claim(vote)).await? {
-                Ok(driver) => return Ok(Some(Box::new((driver, counted)))),
-                Err(failed) => acquisition.handle_claim_failed(failed, shared.clock.now()),
-            },
+            Some(Event::Claim(vote)) => {
+                if let Some(driver) = Box::pin(in_queue.claim(vote, acquisition)).await? {
+                    return Ok(Some(Box::new((driver, counted))));
+                }
+            }
             Some(Event::Standing { place, dropped }) => in_queue.stand(place, dropped, acquisition),
             Some(Event::Unable(reply)) => {
                 tracing::debug!(key = %request.key, %reply, "no node keeps a queue, asking again at random moments");
@@ -75,16 +76,18 @@ pub(super) async fn wait(
 
 impl<'a> Queued<'a> {
     fn new(shared: &'a Arc<Shared>, request: &'a Request, ranks: &Ranks) -> Self {
+        let slowest = shared.slowest();
+        let worst = shared.worst_round_trip.worst().max(slowest.smoothed().unwrap_or_default());
         let habits = WaiterSettings {
             client: shared.wakeups.client(),
-            hand_over: rank::hand_over(shared.worst_round_trip.worst(), request.terms.ttl),
-            reply_timeout: request.terms.reply_timeout,
+            hand_over: rank::hand_over(worst, request.terms.ttl),
+            reply_timeout: request.terms.timeouts.adapted(slowest).reply,
             drift: request.terms.drift,
         };
         Self {
             shared,
             request,
-            queues: attempt::queues(shared, ranks),
+            queues: shared.queues(ranks),
             waiter: Waiter::new(request.key.clone(), *ranks, habits, random()),
             mailbox: Mailbox::new(),
             listening: None,
@@ -103,7 +106,7 @@ impl<'a> Queued<'a> {
     fn settle(&mut self) -> Result<(), NotAcquired> {
         self.pump();
         if let Some(missed) = self.waiter.poll_missed() {
-            self.shared.wakeups.took(missed, self.request.terms.reply_timeout);
+            self.shared.wakeups.took(missed, self.request.terms.timeouts.reply);
         }
         while self.waiter.wants_owner() {
             let (owner, node) = (new_owner(self.request)?, self.waiter.node());
@@ -157,9 +160,9 @@ impl<'a> Queued<'a> {
 
     /// Tells the waiter what has changed since it entered: how the nodes rank, and whether its node can wake it.
     fn look_around(&mut self) {
-        if let Some(ranks) = attempt::ranks(self.shared, &self.request.key) {
+        if let Some(ranks) = self.shared.ranks(&self.request.key) {
             self.waiter.rank_anew(ranks);
-            self.queues = attempt::queues(self.shared, &ranks);
+            self.queues = self.shared.queues(&ranks);
         }
         self.waiter.set_polls(self.is_deaf());
     }
@@ -212,9 +215,13 @@ impl<'a> Queued<'a> {
     }
 
     /// Claims all nodes under the waiter's owner.
-    async fn claim(&mut self, vote: QueueVote) -> Result<Result<Driver, Failed>, NotAcquired> {
+    async fn claim(
+        &mut self,
+        vote: QueueVote,
+        acquisition: &mut Acquisition,
+    ) -> Result<Option<Driver>, NotAcquired> {
         self.seat = None;
-        let (key, terms) = (self.request.key.clone(), self.request.terms);
+        let (key, terms) = (self.request.key.clone(), self.request.terms.adapted(self.shared.slowest()));
         let options = self.request.options(self.shared, Some(self.queues), Some(vote));
         let lease = Lease::acquire(terms, key, self.waiter.owner(), Asking::Claim, options, self.now());
         let mut driver = Driver::start(lease, self.shared.clone());
@@ -228,14 +235,18 @@ impl<'a> Queued<'a> {
                 event = &mut event => event,
             }
         };
-        let LeaseEvent::Failed(failure) = event else { return Ok(Ok(driver)) };
+        let LeaseEvent::Failed(failure) = event else { return Ok(Some(driver)) };
         self.look_around();
         let claim_failure = self.waiter.claim_failure(driver.lease().round());
         tracing::debug!(key = %self.request.key, %failure, "claim failed");
         let failed = failed(self.shared, &driver, failure);
         let doubt = driver.surrender();
         self.waiter.claim_failed(doubt, claim_failure, self.now());
-        Ok(Err(failed))
+        acquisition.handle_claim_failed(failed, self.now());
+        if matches!(acquisition.step(), Step::Fail | Step::Look) {
+            driver.undone().await;
+        }
+        Ok(None)
     }
 }
 

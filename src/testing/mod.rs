@@ -528,8 +528,11 @@ impl RawNode {
         };
         let settings = Settings {
             address: Address::parse(url)?,
-            connect_timeout: Duration::from_secs(5),
-            reply_timeout: Duration::from_secs(5),
+            connect_timeout: None,
+            connection: crate::config::ConnectionOptions::default(),
+            node: crate::protocol::quorum::NodeId::new(0),
+            clock: clock.clone(),
+            timeouts: crate::protocol::timeout::Timeouts::fixed(Duration::from_secs(5)),
             backlog: crate::config::BACKLOG,
             client_name: "redquorum-raw".into(),
             prefix: Arc::default(),
@@ -540,7 +543,7 @@ impl RawNode {
             lists_in_use: crate::registry::ListsInUse::new(quorum, Vec::new(), false),
         };
         let limits = crate::node::Limits { backlog: settings.backlog };
-        let id = crate::protocol::quorum::NodeId::new(0);
+        let id = settings.node;
         let contended_keys = Arc::default();
         let (node, inbox) = crate::node::node(
             id,
@@ -551,7 +554,7 @@ impl RawNode {
             settings.node_table.clone(),
         );
         let shutdown = tokio_util::sync::CancellationToken::new();
-        tokio::spawn(serve(inbox, settings, clock, shutdown.clone()));
+        tokio::spawn(serve(inbox, settings, shutdown.clone()));
         // The sender is in the node, so waiting cannot fail.
         let _ = node.state().wait_for(|state| *state == crate::node::State::Up).await;
         Ok(Self { node, _shutdown: shutdown.drop_guard() })

@@ -27,7 +27,7 @@ fn held_since(now: Instant) -> Lease {
         ttl,
         drift: Drift::default(),
         min_validity: std::time::Duration::ZERO,
-        reply_timeout: std::time::Duration::from_secs(1),
+        timeouts: crate::protocol::timeout::Timeouts::fixed(std::time::Duration::from_secs(1)),
     };
     let owner = Owner::from_bytes([1; 16]);
     let mut lease = Lease::acquire(terms, Key::new(*b"k"), owner, Asking::Set, Options::default(), now);

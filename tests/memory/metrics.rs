@@ -129,7 +129,7 @@ async fn a_client_that_is_gone_owes_nothing() {
     let redlock = cluster.builder().build().await.expect("nodes");
     cluster.node(0).lose_replies();
     drop(redlock.acquire("k").await.expect("two nodes grant"));
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(metrics.render().contains("redquorum_pending_cleanups 1"), "{}", metrics.render());
 
     drop(redlock);

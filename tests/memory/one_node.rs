@@ -85,7 +85,7 @@ async fn answer(
 /// The name of the first command, and its length. `None` until the whole command is there.
 fn command(input: &[u8]) -> Option<(String, usize)> {
     fn number(input: &[u8], at: &mut usize) -> Option<usize> {
-        let line = &input[*at..];
+        let line = input.get(*at..)?;
         let length = line.windows(2).position(|end| end == b"\r\n")?;
         *at += length + 2;
         std::str::from_utf8(&line[1..length]).expect("digits").parse().ok()

@@ -46,11 +46,10 @@ async fn without_hello_the_old_protocol_serves() {
 
     round_trip(&redlock, "k").await;
 
-    // One key names the node, for good.
-    let is_free = |stats: String| stats.starts_with("keys=1,expires=0");
+    // The marker and the record of lists stay.
+    let is_free = |stats: String| stats.starts_with("keys=2,expires=1");
     let free = || cluster.iter().all(|server| server.info("keyspace", "db2").is_some_and(is_free));
     eventually(SOON, "no key is left", free).await;
-    // In the old protocol, the client notices a closed connection only at its next command.
     cluster[0].restart();
     clients::all_vote(&redlock).await;
 }

@@ -791,7 +791,7 @@ async fn servers_that_alternate_behind_one_connection_have_no_vote() {
     address.moves_to(&other);
     until(&redlock, LOOK + ms(2_000), "another run is a restart", |votes| is_too_young(&votes[0])).await;
     // The last question of that look. An answer that is lost in the move would end the connection.
-    eventually(SOON, "the look is over", || other.commandstats("hkeys") > 0).await;
+    eventually(SOON, "the look is over", || other.commandstats("hincrby") > 0).await;
     address.moves_to(&one);
     eventually(LOOK + ms(2_000), "several servers are told", || {
         redlock.nodes()[0].vote.to_string().contains("several servers")

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use clients::{
-    REPLY, SLACK, TTL, acquired, builder, client, count, is_unknown, keys_left, ms, quorum_value, scripts,
-    sets, timed,
+    REPLY, SLACK, SOON, TTL, acquired, builder, client, count, is_unknown, keys_left, ms, quorum_value,
+    scripts, sets, timed,
 };
 use harness::{Cluster, Mode, Proxy, eventually};
-use redquorum::{AcquireError, Outcome, ReleaseError};
+use redquorum::{AcquireError, ReleaseError};
 
 /// This long after the fault is over, no key is left of a request without an answer.
 const SETTLED: Duration = Duration::from_secs(2);
@@ -238,12 +238,13 @@ async fn an_undo_that_overtook_its_set_is_repeated() {
     cluster.no_key("k", SETTLED).await;
 }
 
-/// A connection breaks before a set is answered. The next connection carries the undo.
+/// A connection breaks before a set is answered. The next connection carries the undo, and an attempt with a new owner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reset_connection_leaves_no_key() {
     let cluster = Cluster::start(3);
     let proxies = cluster.proxies();
-    let redlock = client(urls(&proxies)).await;
+    let redlock = builder(urls(&proxies)).reply_timeout(SOON).build().await.expect("nodes");
+    clients::all_vote(&redlock).await;
     for proxy in &proxies[..2] {
         proxy.replies(Mode::Drop);
     }
@@ -253,15 +254,15 @@ async fn a_reset_connection_leaves_no_key() {
         async move { redlock.try_acquire("k").await }
     });
     eventually(SETTLED, "the set has arrived", || cluster[0].exists("k") && cluster[1].exists("k")).await;
+    let first = cluster[0].get("k");
     for proxy in &proxies[..2] {
         proxy.reset();
         proxy.pass();
     }
 
-    let failed = attempt.await.expect("no panic").expect_err("two nodes are unknown");
-    let report = failed.report().expect("a round was made");
-    // The third one may not have answered yet when the round was decided.
-    assert_eq!(count(report, |outcome| matches!(outcome, Outcome::Unknown(_))), 2, "{report}");
+    let guard = attempt.await.expect("no panic").expect("granted after the reconnect");
+    eventually(SOON, "the first owner is gone", || !cluster.values("k").contains(&first)).await;
+    guard.release().await.expect("released");
     cluster.no_key("k", SETTLED).await;
 }
 

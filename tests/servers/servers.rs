@@ -267,7 +267,7 @@ async fn a_busy_server_delays_nobody() {
     let cluster = Cluster::start_with(3, |_| Server::builder().args(["--lua-time-limit", "600"]));
     let redlock = client(cluster.urls()).await;
     // With only one node, every answer is in the report.
-    let alone = client([cluster[0].url()]).await;
+    let alone = builder([cluster[0].url()]).allow_other_lists().build().await.expect("a node");
     let url = cluster[0].url();
     let busy = std::thread::spawn(move || {
         let script = "local t = redis.call('TIME'); local s = t[1] * 1e6 + t[2]; \

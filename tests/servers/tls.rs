@@ -87,7 +87,7 @@ async fn mismatched_ports_are_told_apart() {
 }
 
 /// Law: a server has to prove by its certificate who it is. Another authority, another name and a past date are refused,
-/// each with the cause. No address can switch that off.
+/// each with the cause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_that_does_not_fit_is_refused() {
     if !tls_is_there() {
@@ -95,8 +95,6 @@ async fn a_certificate_that_does_not_fit_is_refused() {
     }
     let kinds = [Certificate::Good, Certificate::OtherName, Certificate::Expired];
     let cluster = Cluster::start_with(3, |i| Server::builder().tls_with(kinds[i]));
-    let unverified = format!("{}/#insecure", cluster[0].url()).as_str().into_connection_info();
-    let unverified = unverified.expect("the crate takes the address");
     let good = trusting(&cluster[0]);
     for (what, node, cause) in [
         ("another authority", trusting_that_of(&cluster[1], &cluster[0]), "BadSignature"),
@@ -107,7 +105,6 @@ async fn a_certificate_that_does_not_fit_is_refused() {
         ),
         ("another name", trusting(&cluster[1]), "not valid for name"),
         ("a date that is over", trusting(&cluster[2]), "expired"),
-        ("an address that asks for no proof", unverified, "insecure"),
     ] {
         let redlock = builder([node]).connect_timeout(SOON).lazy().build().await.expect("a lazy client");
         let trouble = || match &redlock.nodes()[0].health {

@@ -151,6 +151,11 @@ impl fmt::Display for AcquireError {
             Self::RuntimeEnded => f.write_str(RUNTIME_ENDED)?,
             Self::NoRandomness(why) => write!(f, "the operating system gave no random bytes: {why}")?,
         }
+        if let Some(hint) =
+            self.report().and_then(Report::hint).filter(|_| !matches!(self, Self::TimedOut { .. }))
+        {
+            write!(f, "; {hint}")?;
+        }
         with_answers(f, self.report())
     }
 }
@@ -251,6 +256,7 @@ impl AcquireError {
 
     fn of_failure(failed: &Failed, request: &Request, shared: &Shared) -> Self {
         let (key, report) = (request.key.clone(), Report::new(&failed.round, &shared.nodes));
+        let report = report.with_hint(super::hint::of(failed, &request.terms, shared));
         match failed.failure {
             Failure::Contended => {
                 let is_own = failed.round.majority_holder().is_some_and(|holder| shared.holds(holder));

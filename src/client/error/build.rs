@@ -116,6 +116,13 @@ pub enum BuildError {
     /// A client for code without async (feature `blocking`) could not start its thread.
     #[error("the operating system gave the client no thread: {0}")]
     NoThread(String),
+    /// A root certificate, the client certificate or its key cannot be used.
+    #[error("{reason}")]
+    #[non_exhaustive]
+    MalformedCertificate {
+        /// Which of them, and why.
+        reason: String,
+    },
 }
 
 fn not_connected(

@@ -15,6 +15,7 @@ mod any;
 mod build;
 mod change;
 mod extend;
+mod hint;
 mod query;
 mod release;
 mod resume;

@@ -76,6 +76,21 @@ impl Address {
         self.info.clone().set_redis_settings(redis)
     }
 
+    /// The same address with another password, and another user if one is given.
+    pub(crate) fn with_credentials(mut self, user: Option<&str>, password: &str) -> Self {
+        let mut redis = self.info.redis_settings().clone().set_password(password);
+        if let Some(user) = user {
+            redis = redis.set_username(user);
+        }
+        self.info = self.info.set_redis_settings(redis);
+        self
+    }
+
+    /// The user and the password.
+    pub(crate) fn credentials(&self) -> (Option<&str>, Option<&str>) {
+        (self.info.redis_settings().username(), self.info.redis_settings().password())
+    }
+
     /// Whether it is a plain TCP address: a hint for errors.
     pub(crate) fn is_plain_tcp(&self) -> bool {
         matches!(self.info.addr(), ConnectionAddr::Tcp(..))

@@ -1,15 +1,24 @@
 //! An error that a server answered with, and what it is about. What follows from it for an operation is in [`super::command`].
 
-use redis::RedisError;
+use redis::{RedisError, RedisResult, Value};
 
 use super::address::Address;
-use super::words::shown;
+use super::sanitize::shown;
 use crate::protocol::message::ServerMessage;
 
 /// What an error of a connection or of a server says, fit to be shown.
 pub(super) fn told(error: &RedisError, address: &Address) -> ServerMessage {
-    let text = ServerError::of(error).map_or_else(|| shown(&error.to_string()), |error| error.message());
-    address.redact(&text)
+    // Redacted first: shortening may cut through a long token.
+    shown(&address.redact(&ServerError::of(error).map_or_else(|| error.to_string(), |error| error.text())))
+}
+
+/// An answer of the server, an error of the server, or the end of the connection.
+pub(super) fn read(answer: RedisResult<Value>) -> Result<Result<Value, ServerError>, RedisError> {
+    let error = match answer.and_then(Value::extract_error) {
+        Ok(value) => return Ok(Ok(value)),
+        Err(error) => error,
+    };
+    ServerError::of(&error).map(Err).ok_or(error)
 }
 
 /// An error that a server answered with.
@@ -25,7 +34,13 @@ impl ServerError {
     /// The error of a server, if it is one.
     pub(super) fn of(error: &RedisError) -> Option<Self> {
         let code = error.code()?.to_owned();
-        Some(Self { code, detail: error.detail().unwrap_or_default().to_owned(), shown: None })
+        let detail = error.detail().unwrap_or_default();
+        // A server quotes the start of an unknown command's arguments, which may be a part of the password.
+        let detail = match detail.split_once(", with args") {
+            Some((command, _)) if command.contains("AUTH") || command.contains("HELLO") => command,
+            _ => detail,
+        };
+        Some(Self { code, detail: detail.to_owned(), shown: None })
     }
 
     /// The same error, whose message does not show this node's password. Code and detail stay: what they mean must not depend
@@ -42,7 +57,13 @@ impl ServerError {
 
     fn text(&self) -> String {
         let separator = if self.detail.is_empty() { "" } else { " " };
-        [self.code.as_str(), separator, self.detail.as_str()].concat()
+        let cause = match self.code.as_str() {
+            "MOVED" | "ASK" => {
+                " (Redis Cluster redirect: a sharded cluster cannot be a node, because each node must hold all keys)"
+            }
+            _ => "",
+        };
+        [self.code.as_str(), separator, self.detail.as_str(), cause].concat()
     }
 
     /// Whether this command was refused before a script began, by the server, its access list, or something in between.
@@ -88,7 +109,7 @@ impl ServerError {
 mod tests {
     use super::*;
 
-    /// Law: a script was refused before it began only if no error comes from inside it. Else it may have written.
+    /// A script was refused before it began only if no error comes from inside it. Else it may have written.
     #[test]
     fn errors_from_inside_refuse_nothing() {
         let refuses = |code: &str, detail: &str| {

@@ -7,10 +7,10 @@ use redis::{AsyncConnectionConfig, RedisConnectionInfo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::command::{Abilities, NativeDelete};
-use super::facts::{self, Asked, Look, Mark};
-use super::rights;
+use super::permissions::Permissions;
+use super::probe::marker;
+use super::probe::reading::{self, MarkerValue, Plan, Probe};
 use crate::clock::Clock;
-use crate::protocol::lists_in_use::Change;
 
 /// The first command in these bytes, in words, and its length. Its arguments have no line ends.
 fn command(input: &str) -> Option<(String, usize)> {
@@ -51,23 +51,20 @@ async fn connected(
     (connection, came)
 }
 
-async fn mark(answer: fn(&str) -> &'static str, replaces: Option<&str>) -> (Look, Vec<String>) {
+async fn mark(answer: fn(&str) -> &'static str, replaces: Option<&str>) -> (Probe, Vec<String>) {
     let (connection, came) = connected(answer).await;
     let clock = Clock::Tokio(tokio::time::Instant::now());
-    let asked = Asked {
+    let plan = Plan {
         prefix: Some(Arc::default()),
-        whole: false,
-        tracked: false,
-        run: None,
-        doubts: 0,
         replaces: replaces.map(|marker| marker.as_bytes().into()),
+        ..Plan::default()
     };
-    let look = facts::mark(&connection, &clock, &asked, std::time::Duration::from_secs(2)).await.unwrap();
+    let probe = marker::set(&connection, &clock, &plan, std::time::Duration::from_secs(2)).await.unwrap();
     let came = came.lock().unwrap().clone();
-    (look, came)
+    (probe, came)
 }
 
-/// Law: a marker is as old as the node's memory, on the node's clock. One in place of another is dated a little ahead, so that
+/// A marker is as old as the node's memory, on the node's clock. One in place of another is dated a little ahead, so that
 /// no client replaces it once more.
 #[tokio::test]
 async fn a_marker_has_the_date_of_the_memory() {
@@ -77,40 +74,40 @@ async fn a_marker_has_the_date_of_the_memory() {
         _ => "+OK",
     };
     for (replaces, date) in [(None, ":8000005 NX"), (Some("old"), ":8200005")] {
-        let (look, came) = mark(answer, replaces).await;
+        let (probe, came) = mark(answer, replaces).await;
         assert!(came[1].ends_with(date), "{came:?}");
-        assert_eq!(look.marker, Mark::Found(b"a:1"[..].into()));
+        assert_eq!(probe.marker, MarkerValue::Found(b"a:1"[..].into()));
     }
 }
 
-/// Law: if the server refuses a marker, the one that it has counts. If it tells no time, nothing is known of a marker.
+/// If the server refuses a marker, the one that it has counts. If it tells no time, nothing is known of a marker.
 #[tokio::test]
 async fn a_refused_marker_is_not_missing() {
-    let (look, _) = mark(|_| "-NOPERM no", None).await;
-    assert_eq!((look.marker, look.forbidden), (Mark::Unread, vec!["TIME"]));
+    let (probe, _) = mark(|_| "-NOPERM no", None).await;
+    assert_eq!((probe.marker, probe.forbidden), (MarkerValue::Unread, vec!["TIME"]));
     let refuses = |command: &str| match command {
         "TIME" => "*2\r\n$2\r\n10\r\n$1\r\n5",
         "GET redquorum:node" => "$3\r\na:1",
         _ => "-NOPERM no",
     };
-    let (look, _) = mark(refuses, None).await;
-    assert_eq!((look.marker, look.forbidden), (Mark::Found(b"a:1"[..].into()), vec![facts::SET_MARKER]));
+    let (probe, _) = mark(refuses, None).await;
+    assert_eq!(
+        (probe.marker, probe.forbidden),
+        (MarkerValue::Found(b"a:1"[..].into()), vec![marker::SET_MARKER])
+    );
 }
 
-/// Law: the record of lists is advice, so no refusal matters. The end of the connection does.
+/// A refused deletion of a marker is no error. The end of the connection is.
 #[tokio::test]
 async fn only_the_end_of_the_connection_is_an_error() {
-    let change = Change { write: vec!["use @a:1".into()], time: 1, remove: Vec::new() };
     let (full, _) = connected(|_| "-OOM no").await;
-    facts::tell_lists(&full, b"", &change).await.unwrap();
-    assert!(!facts::unmark(&full, b"", b"a:1", None).await.unwrap());
+    assert!(!marker::delete(&full, b"", b"a:1", None).await.unwrap());
 
     let (ended, _) = connected(|_| "nonsense").await;
-    facts::tell_lists(&ended, b"", &change).await.unwrap_err();
-    facts::unmark(&ended, b"", b"a:1", None).await.unwrap_err();
+    marker::delete(&ended, b"", b"a:1", None).await.unwrap_err();
 }
 
-/// Law: what replaces scripts is found out by asking, whatever the version says.
+/// What replaces scripts is found out by asking, whatever the version says.
 #[tokio::test]
 async fn what_replaces_scripts_is_asked() {
     let (connection, _) = connected(|command| match command.split(' ').next().unwrap() {
@@ -122,14 +119,15 @@ async fn what_replaces_scripts_is_asked() {
     })
     .await;
 
-    let rights = rights::ask_rights(&connection, b"", false).await.unwrap();
+    let mut permissions = Permissions::check(&connection, b"", false).await.unwrap();
+    permissions.check_native(&connection, b"", Abilities::default()).await.unwrap();
 
-    let abilities = rights.abilities(Abilities::default());
+    let abilities = permissions.abilities(Abilities::default());
     assert!(abilities.no_scripts.is_some() && abilities.set_ifeq);
     assert_eq!(abilities.delete, Some(NativeDelete::Delifeq));
 }
 
-/// Law: a lock needs no answer to what a look asks beside the marker. So a server or proxy may refuse these questions in its own
+/// A lock needs no answer to what a probe asks beside the marker. So a server or proxy may refuse these questions in its own
 /// words. A server that is not ready refuses everything.
 #[tokio::test]
 async fn any_refusal_of_a_question_is_taken() {
@@ -140,11 +138,11 @@ async fn any_refusal_of_a_question_is_taken() {
         _ => "$-1",
     };
     let (prefix, clock) = (Some(Arc::default()), Clock::Tokio(tokio::time::Instant::now()));
-    let asked = Asked { prefix, whole: true, tracked: false, run: None, doubts: 0, replaces: None };
+    let plan = Plan { prefix, whole: true, ..Plan::default() };
     let (connection, _) = connected(answer).await;
-    let look = facts::look(&connection, &clock, &asked).await.unwrap();
-    assert_eq!((look.marker, look.forbidden), (Mark::Absent, vec!["INFO", "TIME", "CONFIG"]));
+    let probe = reading::read(&connection, &clock, &plan).await.unwrap();
+    assert_eq!((probe.marker, probe.forbidden), (MarkerValue::Absent, vec!["INFO", "TIME", "CONFIG"]));
 
     let (starting, _) = connected(|_| "-LOADING the dataset").await;
-    assert!(facts::look(&starting, &clock, &asked).await.is_err());
+    assert!(reading::read(&starting, &clock, &plan).await.is_err());
 }

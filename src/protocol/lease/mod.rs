@@ -31,6 +31,7 @@ use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::round::{Round, Verdict, Vote};
 use crate::protocol::time::Instant;
+use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::validity::{Drift, Ttl, Validity};
 use crate::protocol::wait_queue::rank::QueueNodes;
 use crate::protocol::wait_queue::waiter::QueueVote;
@@ -46,8 +47,19 @@ pub struct Terms {
     pub drift: Drift,
     /// The least validity after an acquire. With less there is no lock.
     pub min_validity: Duration,
-    /// How long one round waits for answers.
-    pub reply_timeout: Duration,
+    /// How long one round waits for replies.
+    pub timeouts: Timeouts,
+}
+
+impl Terms {
+    /// With timeouts that fit the slowest node's round trip, but end before a grant would be too late.
+    #[must_use]
+    pub fn adapted(self, slowest: RoundTrip) -> Self {
+        let Timeouts { reply, limit: Some(limit) } = self.timeouts.adapted(slowest) else { return self };
+        let unusable = self.drift.allowance(self.ttl).saturating_add(self.min_validity);
+        let most = self.ttl.duration().saturating_sub(unusable);
+        Self { timeouts: Timeouts { reply: reply.min(most), limit: Some(limit.min(most)) }, ..self }
+    }
 }
 
 /// The form in which an acquire asks for votes.
@@ -111,7 +123,7 @@ pub struct Resumed {
 
 /// The number of an undo's calls. They belong to no round, because the report needs the votes of the failed round. Their
 /// debts handle the outcome.
-const UNDO: CallId = CallId(u64::MAX);
+pub const UNDO: CallId = CallId(u64::MAX);
 
 /// What happened to a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -290,7 +302,7 @@ impl Lease {
             vote.node
         });
         let looks = options.vote.map(|vote| vote.doubt.unanswered_here()).unwrap_or_default();
-        let deadline = now.after(terms.reply_timeout);
+        let deadline = now.after(terms.timeouts.reply);
         let patient = options.vote.filter(|vote| vote.patient);
         Self {
             terms,
@@ -473,9 +485,21 @@ impl Lease {
         Some(again.map_or(deadline, |again| again.min(deadline)))
     }
 
-    fn reply_deadline(&self) -> Option<Instant> {
-        let waiting = self.round.verdict() == Verdict::Pending;
-        waiting.then(|| self.round.started().after(self.terms.reply_timeout))
+    /// When the current round stops waiting for replies; `None` once it is decided.
+    pub fn reply_deadline(&self) -> Option<Instant> {
+        if self.round.verdict() != Verdict::Pending {
+            return None;
+        }
+        let (started, timeouts) = (self.round.started(), self.terms.timeouts);
+        Some(match self.phase {
+            // An extension counts until the validity ends. A new round can only do better if a node failed in this one, so
+            // only then is half of the time left for it.
+            Phase::Held(validity) if timeouts.limit.is_some() => match self.round.is_unanimous() {
+                true => validity.until(),
+                false => started.after((validity.remaining(started) / 2).max(timeouts.reply)),
+            },
+            _ => started.after(timeouts.of_round(self.round.quorum_replied())),
+        })
     }
 
     /// What happened, once.

@@ -25,7 +25,7 @@ fn terms(nodes: usize) -> Terms {
         ttl: ttl(10_000),
         drift: Drift::default(),
         min_validity: Duration::from_secs(1),
-        reply_timeout: Duration::from_millis(200),
+        timeouts: Timeouts::fixed(Duration::from_millis(200)),
     }
 }
 
@@ -645,7 +645,7 @@ fn refusals_name_what_stands_in_the_way() {
 fn least_validity_is_enough() {
     for (answered, left) in [(8_898, 1_000), (8_899, 999)] {
         let mut lease = Lease::acquire(
-            Terms { reply_timeout: Duration::from_secs(9), ..terms(1) },
+            Terms { timeouts: Timeouts::fixed(Duration::from_secs(9)), ..terms(1) },
             Key::new(*b"k"),
             Owner::from_bytes([7; 16]),
             Asking::Set,

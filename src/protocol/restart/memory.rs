@@ -42,6 +42,8 @@ pub struct Memory {
     clock_from: Instant,
     unmarked: bool,
     run: Option<Run>,
+    /// The moments around the reading of its uptime.
+    run_read: (Instant, Instant),
     /// Runs before that one, and how many there were.
     ran: [Option<Id>; REMEMBERED_RUNS],
     changes: usize,
@@ -215,15 +217,17 @@ impl Memory {
             |known: Option<Id>, told: Option<Id>| known.is_some() && told.is_some() && known != told;
         let before = self.run;
         let run = reading.run.or(before);
-        let restarted = before.is_some_and(|before| changed(before.id, run.and_then(|run| run.id)));
+        let restarted = before.is_some_and(|before| changed(before.id, run.and_then(|run| run.id)))
+            || self.has_other_start(reading);
         let state = self.beat.handle_kept(run.and_then(|run| run.id), reading.kept);
         let mut remembered = false;
         if let Some(run) = reading.run {
             self.run = Some(run);
+            self.run_read = (reading.sent, reading.received);
             let was_durable = before.is_some_and(|before| before.durable);
             let replaced = restarted && self.is_replaced(run, reading);
             let keeps = !restarted || (state == State::AsSeen && !replaced && self.is_soon(run, reading));
-            let remembers = run.durable && was_durable && same_marker && keeps;
+            let remembers = run.id.is_some() && run.durable && was_durable && same_marker && keeps;
             remembered = restarted && remembers;
             if restarted && !remembers {
                 let older = run.durable && was_durable && state == State::Older;
@@ -239,7 +243,7 @@ impl Memory {
                 self.note_run(before.and_then(|before| before.id), run.id, reading.received);
             }
             if remembers {
-            } else if let (Some(_), Some(uptime)) = (run.id, run.uptime) {
+            } else if let Some(uptime) = run.uptime {
                 doubts.add(uptime.saturating_sub(UPTIME_ROUNDING), Evidence::Young);
             } else {
                 doubts.add(Duration::ZERO, Evidence::Undated);
@@ -264,6 +268,20 @@ impl Memory {
         }
         self.replication = reading.replication.or(self.replication);
         self.role = reading.role.or(self.role);
+    }
+
+    /// Without a run id, the start of a run identifies it: the uptime must have grown by the time between two readings.
+    fn has_other_start(&self, reading: &Reading) -> bool {
+        let (Some(before), Some(run)) = (self.run, reading.run) else { return false };
+        let (Some(earlier), Some(uptime), None) = (before.uptime, run.uptime, before.id.and(run.id)) else {
+            return false;
+        };
+        let (shortest, longest) =
+            (reading.sent.since(self.run_read.1), reading.received.since(self.run_read.0));
+        let tolerance =
+            2 * UPTIME_ROUNDING + self.delay.map_or_else(Drift::default, |delay| delay.drift).share(longest);
+        uptime.saturating_add(tolerance) < earlier.saturating_add(shortest)
+            || uptime.saturating_sub(tolerance) > earlier.saturating_add(longest)
     }
 
     /// Whether this run cannot be a restart of the known server. Either it ran before the last look at the other run, or it

@@ -7,16 +7,19 @@
 //! | file | what it knows |
 //! | --- | --- |
 //! | `memory` | the memory age, drawn from the readings of one node |
+//! | `adoption`, `marker_policy` | whether an unmarked node is new; when a marker is replaced |
 //! | `beat` | what shows that a node did not go back to an older state |
 //! | `episode` | which causes of standing aside are changes of their own |
 //! | `identity` | which nodes are one server, and which carries another's marker |
 //! | `client_clock` | which jumps in time are the client's own |
 //! | `standing` | what the grants of a node are worth, and how fresh a look must be |
 
+mod adoption;
 mod beat;
 mod client_clock;
 mod episode;
 mod identity;
+mod marker_policy;
 mod memory;
 mod standing;
 #[cfg(test)]
@@ -25,9 +28,11 @@ mod tests;
 use std::fmt;
 use std::time::Duration;
 
+pub use self::adoption::{Adoption, FirstUse};
 pub use self::client_clock::{ClientClock, Jump, StoodStill};
 pub use self::episode::Episode;
 pub use self::identity::{Double, Identity, double};
+pub use self::marker_policy::{MarkerPolicy, marker_date};
 pub use self::memory::{CLOCK_SETTLES, Memory};
 pub use self::standing::{LOOK_EVERY, LOOKS_LAST, Standing};
 use crate::protocol::time::Instant;
@@ -193,7 +198,7 @@ impl fmt::Display for Evidence {
             Self::Restarted => "it was restarted",
             Self::WentBack => "it went back to an older state",
             Self::Replaced => "another server is in its place",
-            Self::Undated => "it does not tell whether it was restarted",
+            Self::Undated => "it reports no uptime in INFO",
             Self::RoleChanged => "its role or replication history changed",
             Self::MarkerLost => "its marker is gone",
             Self::MarkerChanged => "it has another marker",

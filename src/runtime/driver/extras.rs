@@ -65,7 +65,16 @@ impl Driver {
         runtime.spawn(async move {
             shutdown.run_until_cancelled(clock.sleep_until(until)).await?;
             let (shared, watched) = (shared.upgrade()?, Arc::default());
-            drop(Self { lease, mailbox, watched, hold, listening, extras: None, shared });
+            drop(Self {
+                lease,
+                mailbox,
+                watched,
+                hold,
+                listening,
+                extras: None,
+                undoing: Default::default(),
+                shared,
+            });
             Some(())
         });
     }

@@ -173,6 +173,10 @@ impl Drop for RenewalHandle {
     fn drop(&mut self) {
         // Set at once, because the release comes later, and the holder may not act until then.
         self.watched.over(Lost::Released);
+        // The runtime may end before the renewal runs again. With no extension under way, none can follow this release.
+        if let Ok(mut kept) = self.kept.driver.try_lock() {
+            drop(kept.take_if(|driver| driver.lease().reply_deadline().is_none()));
+        }
         let _ = self.renewal.orders.send(Order::LetGo { id: self.id });
     }
 }

@@ -35,7 +35,7 @@ async fn held_during_the_work_and_released_after_it() {
 #[tokio::test(start_paused = true)]
 async fn own_error_comes_back_though_the_release_goes_wrong() {
     let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let redlock = cluster.builder().ttl(TTL).reply_timeout(TTL / 50).build().await.expect("nodes");
     let started = tokio::time::Instant::now();
 
     let result: Result<Result<(), &str>, _> = redlock

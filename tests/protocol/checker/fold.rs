@@ -85,7 +85,7 @@ pub struct Images {
 }
 
 impl Images {
-    /// Nodes are alike in each scope without a queue. Clients are if they may do the same.
+    /// Nodes are alike in each scope with one list and no queue. Clients are if they may do the same.
     pub fn new(scope: &Scope) -> Self {
         let keeps = |names: &Vec<u8>| {
             let alike = |(place, name): (usize, &u8)| scope.is_alike(place, usize::from(*name));
@@ -98,7 +98,7 @@ impl Images {
             .iter()
             .flat_map(|nodes| clients.iter().map(move |clients| turn(nodes, clients)))
             .collect();
-        turns.retain(|turn| scope.is_same_for(turn) && (!scope.queue || turn.is_none()));
+        turns.retain(|turn| scope.is_same_for(turn) && (!(scope.queue || scope.joint) || turn.is_none()));
         // The first changes nothing.
         turns.sort_by_key(|turn| !turn.is_none());
         let place = |turn: &Turn| turns.iter().position(|other| *other == turn.inverse()).unwrap_or(0);

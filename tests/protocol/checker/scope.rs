@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redquorum::protocol::lease::Terms;
 use redquorum::protocol::message::{Key, Owner};
-use redquorum::protocol::quorum::Quorum;
+use redquorum::protocol::quorum::{NodeId, Quorum};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::{Drift, Ttl};
 
@@ -69,6 +69,8 @@ pub struct Scope {
     pub restarts: u8,
     pub wipes: u8,
     pub fenced: bool,
+    /// The clients have two lists without a common node, as during a change of nodes.
+    pub joint: bool,
     /// There is a wait queue. The first client has the lock, and the others stand there in their order. One client may
     /// die.
     pub queue: bool,
@@ -105,12 +107,14 @@ impl Scope {
             ttl: self.ttl(),
             drift: Drift::default(),
             min_validity: self.ttl().duration() / 10,
-            reply_timeout: Duration::ZERO,
+            timeouts: redquorum::protocol::timeout::Timeouts::fixed(Duration::ZERO),
         }
     }
 
     pub fn quorum(&self) -> Quorum {
-        Quorum::of(NODES).expect("three nodes")
+        let list = |nodes: std::ops::Range<usize>| nodes.map(NodeId::new).collect();
+        let quorum = if self.joint { Quorum::joint(list(0..1), list(1..NODES)) } else { Quorum::of(NODES) };
+        quorum.expect("three nodes")
     }
 
     /// The life that an extension asks for: the last of a lease asks for that which the key had at first, those before

@@ -23,6 +23,7 @@ const CALM: Scope = Scope {
     restarts: 0,
     wipes: 0,
     fenced: false,
+    joint: false,
     queue: false,
     plain: false,
     broken: None,
@@ -46,6 +47,7 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
     let full = size == Size::Full;
     let either = |small: u8, large: u8| if full { large } else { small };
     vec![
+        (Scope { name: "two lists", joint: true, ..CALM }, vec![Held, Contended]),
         (
             Scope { name: "a connection ends", steps: either(1, 2), cuts: &[(0, 0)], ..CALM },
             vec![Held, Contended, Unavailable, Exhausted, Expired, DebtSettled, StraySet],

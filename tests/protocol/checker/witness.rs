@@ -64,6 +64,8 @@ impl Client {
         } else {
             effects.demand(Law::NothingFollowsRelease, not_after(!retired));
         }
+        let finding = laws::extension_covers_validity(operation, now, witness.acts_until);
+        effects.demand(Law::ExtensionNeverShortens, finding);
         if heals {
             effects.sights.add(Seen::Healed);
             effects.demand(Law::HealsOnlyWhileValid, laws::heals_only_while_valid(now, witness.acts_until));

@@ -278,8 +278,7 @@ impl World {
         let waiting = self.tenures[tenure].lease.poll_timeout();
         if waiting.is_some_and(|deadline| deadline <= now) {
             note!(self, "o{}: no more waiting", self.tenures[tenure].owner);
-            let began = self.tenures[tenure].round.started_locally;
-            if began.after(self.plan.reply_timeout) <= now {
+            if self.tenures[tenure].lease.reply_deadline().is_some_and(|deadline| deadline <= now) {
                 self.falsify_timeout(tenure);
                 let holder = &mut self.tenures[tenure];
                 holder.round.answered = self.plan.quorums[holder.client].all();
@@ -295,6 +294,12 @@ impl World {
         let ToSend { node, call, mut operation, debt } = send;
         let Tenure { client, owner, .. } = self.tenures[tenure];
         self.witness_call(tenure, node, call, &operation);
+        let finding = laws::extension_covers_validity(
+            &operation,
+            self.lease_now(tenure),
+            self.tenures[tenure].valid_until,
+        );
+        self.demand(Law::ExtensionNeverShortens, finding);
         if self.skips_raise(&operation) {
             return self.grant_falsely(tenure, node);
         }

@@ -286,6 +286,18 @@ pub fn extension_never_shortens(old: Instant, new: Instant) -> Finding {
     require(new >= old, || format!("shortened from {old:?} to {new:?}"))
 }
 
+/// Rule 7: an extension asks for no less than the rest of the validity, since `SET … IFEQ` may shorten a TTL.
+pub fn extension_covers_validity(
+    operation: &Operation,
+    now: Instant,
+    valid_until: Option<Instant>,
+) -> Finding {
+    let (Operation::Extend { ttl, .. }, Some(until)) = (operation, valid_until) else { return Ok(()) };
+    require(ttl.duration() >= until.since(now), || {
+        format!("asks for {ttl:?} with {:?} left", until.since(now))
+    })
+}
+
 /// Rule 7: no command of an owner shortens the life of its own key. `None` is a life without end.
 pub fn lives_only_grow(operation: &Operation, before: Option<Duration>, after: Option<Duration>) -> Finding {
     let ends_sooner = before.zip(after).is_some_and(|(before, after)| after < before);

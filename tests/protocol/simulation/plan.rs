@@ -5,6 +5,7 @@ use std::time::Duration;
 use redquorum::protocol::lease::Terms;
 use redquorum::protocol::quorum::Quorum;
 use redquorum::protocol::restart::{Memory, RestartDelay};
+use redquorum::protocol::timeout::Timeouts;
 use redquorum::protocol::validity::{Drift, Ttl};
 
 use super::broken::Switch;
@@ -144,7 +145,15 @@ impl Plan {
             ttl,
             drift: Drift::default(),
             min_validity: ttl.duration() / 10,
-            reply_timeout: self.reply_timeout,
+            timeouts: self.timeouts(),
+        }
+    }
+
+    /// Fixed in half of the histories, adaptive in the others.
+    pub fn timeouts(&self) -> Timeouts {
+        Timeouts {
+            reply: self.reply_timeout,
+            limit: self.latency.is_multiple_of(2).then(|| 3 * self.reply_timeout),
         }
     }
 
@@ -174,6 +183,6 @@ impl Plan {
 
     /// A connection that has owed an answer for this long is closed.
     pub fn close_after(&self) -> u64 {
-        (4 * self.reply_timeout.as_nanos() as u64).max(1_000 * MILLI)
+        self.timeouts().close_after().as_nanos() as u64
     }
 }

@@ -285,7 +285,8 @@ impl World {
         let timers = if self.healed { 16 } else { 4 };
         // A fencing token may take a second round.
         let rounds = if raises { 2 } else { 1 };
-        let slack = rounds * self.plan.reply_timeout + Duration::from_nanos(timers * self.plan.latency);
+        let slack =
+            rounds * self.plan.timeouts().longest() + Duration::from_nanos(timers * self.plan.latency);
         let ended = self.client_when(client, deadline);
         // A clock that is put forward may go beyond the end.
         let resumed = self.clients[client].paused_until.max(self.tasks[task].polled_from);

@@ -91,7 +91,7 @@ impl World {
         let habits = WaiterSettings {
             client: id,
             hand_over: rank::hand_over(self.clients[client].pace, terms.ttl),
-            reply_timeout: terms.reply_timeout,
+            reply_timeout: terms.timeouts.reply,
             drift: terms.drift,
         };
         let waiter = Waiter::new(self.keys[key].clone(), ranks, habits, self.draw.next());

@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use redis::{Cmd, Pipeline, Script, Value};
 
 use super::names;
+use super::sanitize::shown;
 use super::server_error::ServerError;
-use super::words::shown;
 use crate::protocol::fencing::{Carry, END, Fence, FencingToken, Retention};
 use crate::protocol::message::{
     Extension, Found, Holder, HolderValue, Operation, Owner, OwnerHex, Place, ReaderAction, Reply,
@@ -58,7 +58,7 @@ pub(super) fn sources() -> [&'static str; 8] {
 /// What the server can do, by its version. If it refuses nevertheless, the ability is withdrawn for the rest of the
 /// connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Abilities {
+pub(crate) struct Abilities {
     /// `SET … NX GET`: Redis 7.0 and newer, every Valkey. Used only if the server named a holder when it was tried.
     pub(super) set_get: bool,
     /// A native compare-and-delete.
@@ -69,6 +69,8 @@ pub(super) struct Abilities {
     pub(super) no_scripts: Option<&'static str>,
     /// `SET … IFEQ`: Redis 8.4 and newer, Valkey 8.1 and newer.
     pub(super) set_ifeq: bool,
+    /// Scripts may not call `TIME`.
+    pub(super) no_time: bool,
 }
 
 impl Abilities {
@@ -84,6 +86,11 @@ impl Abilities {
 
     /// Why an operation is refused before anything is sent, if it is: nothing is set that could not be extended or released.
     pub(super) fn refuses(&self, operation: &Operation) -> Option<ServerMessage> {
+        if self.no_time
+            && matches!(operation, Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. })
+        {
+            return Some("scripts may not call TIME here, so a fenced lock could not be extended".into());
+        }
         let missing = self.no_scripts?;
         let what = match operation {
             Operation::SetFenced { .. }
@@ -111,7 +118,7 @@ pub(super) const RUN_SCRIPTS: &str = "EVALSHA and EVAL";
 
 /// The servers' own compare-and-delete commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum NativeDelete {
+pub(crate) enum NativeDelete {
     /// `DELEX key IFEQ value`: Redis 8.4 and newer.
     Delex,
     /// `DELIFEQ key value`: Valkey 9.0 and newer.

@@ -10,17 +10,27 @@ use redis::{AsyncConnectionConfig, RedisConnectionInfo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::super::address::Address;
-use super::super::bounds::Bound;
 use super::super::command::Abilities;
-use super::super::handshake::{Failed, Greeting, connect};
-use super::super::stream::{Driver, Peer};
+use super::super::connect::Connected;
+use super::super::connect::bounds::Bound;
+use super::super::connect::dns::Peer;
+use super::super::connect::io::Io;
+use super::super::handshake::{Connector, Failed, Negotiated};
+use super::super::probe::schedule::are_apart;
 use super::super::tests::serve;
-use super::looks::are_apart;
+use super::liveness::PING_EVERY;
 use super::*;
+use crate::clock::Clock;
+use crate::config::{ConnectionOptions, Credentials, CredentialsProvider};
 use crate::node::{Limits, Node, Outgoing, State, node};
 use crate::protocol::message::{CallId, ClientId, Extension, Extensions, Key, NotSent, Owner};
+use crate::protocol::message::{Operation, Reply};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::reconnect::Failure;
+use crate::protocol::reconnect::NAME_EVERY;
+use crate::protocol::restart::LOOK_EVERY;
+use crate::protocol::time::Instant;
+use crate::protocol::timeout::Timeouts;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::{Debts, ListsInUse, Mailbox, NodeTable, Wakeups};
@@ -31,9 +41,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_millis(100);
 struct Stage {
     node: Node,
     inbox: Inbox,
-    health: Health,
+    history: History,
     settings: Settings,
-    clock: Clock,
     shutdown: CancellationToken,
     mailbox: Arc<Mailbox>,
 }
@@ -46,12 +55,14 @@ impl Stage {
         let address = Address::parse("redis://192.0.2.1").unwrap();
         let (id, limits) = (NodeId::new(0), Limits { backlog: 16 });
         let name = address.name().clone();
-        let health = Health::new(id, name.clone(), node_table.clone(), None, clock.clone());
         let (node, inbox) = node(id, name, limits, debts.clone(), Arc::default(), node_table.clone());
         let settings = Settings {
             address,
-            connect_timeout: Duration::from_secs(1),
-            reply_timeout: REPLY_TIMEOUT,
+            node: id,
+            clock: clock.clone(),
+            connection: ConnectionOptions::default(),
+            connect_timeout: Some(Duration::from_secs(30)),
+            timeouts: Timeouts::fixed(REPLY_TIMEOUT),
             backlog: limits.backlog,
             client_name: "test".into(),
             prefix: Arc::default(),
@@ -62,7 +73,7 @@ impl Stage {
             lists_in_use: ListsInUse::new(Quorum::of(1).unwrap(), Vec::new(), false),
         };
         let (shutdown, mailbox) = (CancellationToken::new(), Mailbox::new());
-        Self { node, inbox, health, settings, clock, shutdown, mailbox }
+        Self { node, inbox, history: History::new(&settings), settings, shutdown, mailbox }
     }
 }
 
@@ -79,21 +90,12 @@ async fn link() -> (Link, DuplexStream) {
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
     let connected = MultiplexedConnection::new_with_config(&info, here, config).await;
     let (connection, driver) = connected.unwrap();
-    tokio::spawn(driver);
     let link = Link {
-        connection,
-        _driver: Driver::default(),
-        peer: None,
+        connected: Connected { connection, io: Io::new(Some(Box::pin(driver))), peer: None },
+        address: Address::parse("redis://192.0.2.1").unwrap(),
         unread: Arc::default(),
-        abilities: Abilities::default(),
-        ending: Arc::default(),
-        tells_ending: false,
-        name: NodeName::of(b"name"),
-        tracked: false,
-        deaf: None,
-        run: None,
-        number: None,
-        server: "test".into(),
+        pushes: None,
+        negotiated: Negotiated::default(),
     };
     (link, there)
 }
@@ -107,9 +109,8 @@ async fn calls_of_another_connection_are_not_sent() {
     stage.inbox.close("connection reset".into());
 
     let (link, mut server) = link().await;
-    let Stage { inbox, health, settings, clock, shutdown, mailbox, .. } = &mut stage;
-    let mut late = Late::default();
-    let session = Session::new(inbox, link, health, &mut late, settings, clock);
+    let Stage { inbox, history, settings, shutdown, mailbox, .. } = &mut stage;
+    let session = Session::new(inbox, link, history, settings);
     let mut answers = Vec::new();
     tokio::select! {
         _ = session.run(shutdown) => panic!("the connection was given up"),
@@ -129,12 +130,12 @@ async fn silent_nodes_are_suspect() {
     for speaks in [false, true] {
         let mut stage = Stage::new();
         let (link, mut server) = link().await;
-        let SilenceLimits { suspect, replace } = SilenceLimits::after(REPLY_TIMEOUT);
+        let (suspect, replace) =
+            (stage.settings.timeouts.suspect_after(), stage.settings.timeouts.close_after());
         let (node, mailbox) = (stage.node.clone(), stage.mailbox.clone());
         let (started, mut state) = (TokioInstant::now(), stage.node.state());
-        let Stage { inbox, health, settings, clock, shutdown, .. } = &mut stage;
-        let mut late = Late::default();
-        let session = Session::new(inbox, link, health, &mut late, settings, clock);
+        let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
+        let session = Session::new(inbox, link, history, settings);
         let mut running = pin!(session.run(shutdown));
         set(&node, &mailbox).unwrap();
 
@@ -156,7 +157,7 @@ async fn silent_nodes_are_suspect() {
             }
             assert!(set(&node, &mailbox).is_ok());
         } else {
-            assert!(matches!(running.await, Ended::ConnectionLost { .. }));
+            assert!(matches!(running.await, Ended::GivenUp(_)));
             let silent = started.elapsed();
             assert!((replace..replace * 3 / 2).contains(&silent), "{silent:?}");
         }
@@ -167,7 +168,7 @@ async fn silent_nodes_are_suspect() {
 /// has left out one reply: it answers each command with the reply to the one before.
 async fn first_probe(reply_timeout: Duration, busy: Option<Duration>) -> Duration {
     let mut stage = Stage::new();
-    stage.settings.reply_timeout = reply_timeout;
+    stage.settings.timeouts = Timeouts::fixed(reply_timeout);
     let (link, server) = link().await;
     let (probe, probed) = tokio::sync::oneshot::channel();
     let (mut probe, mut left_out) = (Some(probe), false);
@@ -180,9 +181,8 @@ async fn first_probe(reply_timeout: Duration, busy: Option<Duration>) -> Duratio
     // From here on the clock shows whole milliseconds, as its timers do.
     tokio::time::sleep(Duration::from_millis(1)).await;
     let (node, mailbox, started) = (stage.node.clone(), stage.mailbox.clone(), TokioInstant::now());
-    let Stage { inbox, health, settings, clock, shutdown, .. } = &mut stage;
-    let mut late = Late::default();
-    let session = Session::new(inbox, link, health, &mut late, settings, clock);
+    let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
+    let session = Session::new(inbox, link, history, settings);
     let sets = async {
         while let Some(interval) = busy {
             set(&node, &mailbox).unwrap();
@@ -199,25 +199,24 @@ async fn first_probe(reply_timeout: Duration, busy: Option<Duration>) -> Duratio
     started.elapsed()
 }
 
-/// Law: a client finds a connection that is gone, or out of step, by a probe. An idle client sends one every second, a busy one
-/// every five. It sends one at once if its calls take too long although answers come.
+/// A client finds a connection that is gone, or out of step, by a ping every five seconds.
+/// It sends one at once if its calls take too long although answers come.
 #[tokio::test(start_paused = true)]
 async fn connections_are_probed() {
     let ms = Duration::from_millis;
-    assert_eq!(first_probe(ms(400), None).await, PROBE_EVERY_RESP2);
-    assert_eq!(first_probe(ms(400), Some(ms(60))).await, PROBE_EVERY);
-    assert_eq!(first_probe(ms(100), Some(ms(200))).await, SilenceLimits::after(ms(100)).suspect);
+    assert_eq!(first_probe(ms(400), None).await, LOOK_EVERY);
+    assert_eq!(first_probe(ms(400), Some(ms(60))).await, PING_EVERY);
+    assert_eq!(first_probe(ms(100), Some(ms(200))).await, Timeouts::fixed(ms(100)).suspect_after());
 }
 
-/// Law: once there is a session, too many unread answers wait until it has read them.
+/// Once there is a session, too many unread answers wait until it has read them.
 #[tokio::test(start_paused = true)]
 async fn a_session_reads_what_there_is() {
     let mut stage = Stage::new();
     let (link, _server) = link().await;
     let mut bound = Bound::new(link.unread.clone());
-    let Stage { inbox, health, settings, clock, .. } = &mut stage;
-    let mut late = Late::default();
-    let _session = Session::new(inbox, link, health, &mut late, settings, clock);
+    let Stage { inbox, history, settings, .. } = &mut stage;
+    let _session = Session::new(inbox, link, history, settings);
     let mut cx = Context::from_waker(std::task::Waker::noop());
     while let Poll::Ready(room) = bound.poll_room(&mut cx) {
         room.expect("no error");
@@ -226,8 +225,9 @@ async fn a_session_reads_what_there_is() {
 }
 
 /// A server without scripts, on which every key is the test's owner's.
-const WITHOUT_SCRIPTS: Abilities =
-    Abilities { no_scripts: Some("EVAL"), set_ifeq: true, set_get: true, delete: None, one_slot: false };
+fn without_scripts() -> Abilities {
+    Abilities { no_scripts: Some("EVAL"), set_ifeq: true, set_get: true, ..Abilities::default() }
+}
 
 fn answer_without_scripts(command: &str) -> String {
     assert!(command.starts_with("SET ") || command.starts_with("PING "), "{command}");
@@ -247,30 +247,31 @@ fn extend(node: &Node, mailbox: &Arc<Mailbox>, extensions: Vec<Extension>) {
     node.send(Outgoing { operation, debt: None, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
 }
 
-/// Law: without scripts, an extension that was never answered may still shorten a later one. So on the next connection a longer
+/// Without scripts, an extension that was never answered may still shorten a later one. So on the next connection a longer
 /// one is not confirmed. Each lock has its own command.
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_extension_counts_against_longer_ones() {
     let mut stage = Stage::new();
     let (node, mailbox) = (stage.node.clone(), stage.mailbox.clone());
-    let Stage { inbox, health, settings, clock, shutdown, .. } = &mut stage;
-    let mut late = Late::default();
+    let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
     let (first, mut server) = link().await;
-    let first = Link { abilities: WITHOUT_SCRIPTS, ..first };
-    let session = Session::new(inbox, first, health, &mut late, settings, clock);
+    let first =
+        Link { negotiated: Negotiated { abilities: without_scripts(), ..Negotiated::default() }, ..first };
+    let session = Session::new(inbox, first, history, settings);
     extend(&node, &mailbox, vec![extension(b"k", 10)]);
     let ends = async {
         server.read_u8().await.unwrap();
         drop(server);
     };
     let (ended, ()) = tokio::join!(session.run(shutdown), ends);
-    assert!(matches!(ended, Ended::ConnectionLost { .. }));
+    assert!(matches!(ended, Ended::Closed(_)));
     assert!(matches!(mailbox.take()[0].reply, Reply::Unknown(_)));
 
     let (second, server) = link().await;
-    let second = Link { abilities: WITHOUT_SCRIPTS, ..second };
+    let second =
+        Link { negotiated: Negotiated { abilities: without_scripts(), ..Negotiated::default() }, ..second };
     tokio::spawn(serve(server, answer_without_scripts));
-    let session = Session::new(inbox, second, health, &mut late, settings, clock);
+    let session = Session::new(inbox, second, history, settings);
     let mut running = pin!(session.run(shutdown));
     let mut replies = Vec::new();
     for extensions in [vec![20], vec![10], vec![20, 10]] {
@@ -294,6 +295,7 @@ async fn a_node_is_asked_about_itself() {
     stage.settings.address = Address::parse("redis://:S3ntinel@192.0.2.1").unwrap();
     stage.settings.in_queue = true;
     let (link, server) = link().await;
+    let link = Link { address: stage.settings.address.clone(), ..link };
     let marks = Arc::new(AtomicU64::new(0));
     let counted = marks.clone();
     tokio::spawn(serve(server, move |command| {
@@ -310,9 +312,8 @@ async fn a_node_is_asked_about_itself() {
         };
         format!("{answer}\r\n")
     }));
-    let Stage { inbox, health, settings, clock, shutdown, .. } = &mut stage;
-    let mut late = Late::default();
-    let session = Session::new(inbox, link, health, &mut late, settings, clock);
+    let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
+    let session = Session::new(inbox, link, history, settings);
     tokio::select! {
         _ = session.run(shutdown) => panic!("the connection was given up"),
         () = tokio::time::sleep(LOOK_EVERY + Duration::from_millis(3_500)) => {}
@@ -323,7 +324,7 @@ async fn a_node_is_asked_about_itself() {
     assert_eq!(marks.load(Ordering::Relaxed), 4);
 }
 
-/// Law: a password hides nothing from the client itself. Numbers that have its digits are read as they are, and so are owners
+/// A password hides nothing from the client itself. Numbers that have its digits are read as they are, and so are owners
 /// and the codes of errors.
 #[tokio::test(start_paused = true)]
 async fn a_password_of_digits_ends_no_connection() {
@@ -335,25 +336,31 @@ async fn a_password_of_digits_ends_no_connection() {
         ["SET", ..] => format!("$32\r\n{}\r\n", "07".repeat(16)),
         _ => "*0\r\n".into(),
     }));
-    let link = Link { abilities: Abilities { set_get: true, ..Abilities::default() }, ..link };
+    let link = Link {
+        negotiated: Negotiated {
+            abilities: Abilities { set_get: true, ..Abilities::default() },
+            ..Negotiated::default()
+        },
+        ..link
+    };
+    let link = Link { address: stage.settings.address.clone(), ..link };
     set_after(&mut stage, link, Duration::from_secs(12)).await;
 
     assert_eq!(stage.mailbox.take()[0].reply, Reply::Granted);
 }
 
-/// Law: a name that cannot be resolved is asked for less and less often.
+/// A name that cannot be resolved is asked for less and less often.
 #[tokio::test]
 async fn an_unknown_name_counts_as_a_refusal() {
-    let Stage { mut health, mut settings, clock, .. } = Stage::new();
+    let Stage { mut history, mut settings, .. } = Stage::new();
     // A part of a name has 63 characters at most, so no server is asked.
     settings.address = Address::parse(&format!("redis://{}.invalid", "a".repeat(64))).unwrap();
-    let mut greeting = Greeting::default();
-    let connected = connect(&settings, NodeId::new(0), &mut greeting, &mut health, &clock).await;
-    let Err(Failed { trouble, failure, .. }) = connected else { panic!("connected") };
+    let connected = Connector::default().connect(&settings, &mut history.health).await;
+    let Err(Failed { reason: trouble, failure, .. }) = connected else { panic!("connected") };
     assert_eq!(failure, Failure::Refused, "{trouble}");
 }
 
-/// Law: a connection ends once its server's name leads elsewhere, although the old server runs on.
+/// A connection ends once its server's name leads elsewhere, although the old server runs on.
 #[tokio::test(start_paused = true)]
 async fn a_connection_follows_the_name() {
     for (address, moves) in [([192, 0, 2, 1], true), ([127, 0, 0, 1], false)] {
@@ -361,10 +368,15 @@ async fn a_connection_follows_the_name() {
         let (link, server) = link().await;
         tokio::spawn(serve(server, |_| "+PONG\r\n".into()));
         let peer = Some(Peer { host: "localhost".into(), port: 6379, address: address.into() });
-        let Stage { inbox, health, settings, clock, shutdown, .. } = &mut stage;
-        let mut late = Late::default();
+        let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
         let mut running = pin!(
-            Session::new(inbox, Link { peer, ..link }, health, &mut late, settings, clock).run(shutdown)
+            Session::new(
+                inbox,
+                Link { connected: Connected { peer, ..link.connected }, ..link },
+                history,
+                settings
+            )
+            .run(shutdown)
         );
         // The clock of this test does not wait for the resolver, so both get some real time.
         let mut ended = None;
@@ -376,7 +388,7 @@ async fn a_connection_follows_the_name() {
             std::thread::sleep(Duration::from_millis(5));
         }
         let told = ended.map(|ended| match ended {
-            Ended::ConnectionLost { trouble, .. } => trouble.contains("another address"),
+            Ended::Closed(trouble) => trouble.contains("another address"),
             _ => false,
         });
         assert_eq!(told, moves.then_some(true), "{address:?}");
@@ -385,13 +397,12 @@ async fn a_connection_follows_the_name() {
 
 /// Serves this connection for a time, which must not end it, and then for as long as a set takes.
 async fn set_after(stage: &mut Stage, link: Link, idle: Duration) {
-    let Stage { node, inbox, health, settings, clock, shutdown, mailbox } = stage;
-    let mut late = Late::default();
-    let mut running = pin!(Session::new(inbox, link, health, &mut late, settings, clock).run(shutdown));
+    let Stage { node, inbox, history, settings, shutdown, mailbox } = stage;
+    let mut running = pin!(Session::new(inbox, link, history, settings).run(shutdown));
     for pause in [idle, Duration::from_millis(50)] {
         tokio::select! {
             ended = &mut running => match ended {
-                Ended::ConnectionLost { trouble, .. } => panic!("{trouble}"),
+                Ended::Closed(trouble) => panic!("{trouble}"),
                 _ => panic!("ended"),
             },
             () = tokio::time::sleep(pause) => drop(set(node, mailbox)),
@@ -399,7 +410,7 @@ async fn set_after(stage: &mut Stage, link: Link, idle: Duration) {
     }
 }
 
-/// A wall clock that was set is a reason to look at the node, as is one that went on while the client's own stood still.
+/// A wall clock that was set is a reason to probe the node, as is one that went on while the client's own stood still.
 #[test]
 fn clocks_that_part_are_a_reason_to_look() {
     let at = |millis: u64, wall: u64| (Instant::default().after(Duration::from_millis(millis)), wall * 1_000);
@@ -413,13 +424,57 @@ fn clocks_that_part_are_a_reason_to_look() {
     }
 }
 
-/// A server ends the connection rather than send a long value. Two such ends within a short time show that, and one does not:
-/// a restart looks the same.
-#[test]
-fn two_short_connections_show_a_long_value() {
-    let ended = Ended::ConnectionLost { trouble: "gone".into(), asked_for_holder: true };
-    let (mut asking, short) = (0, SHORT_LIFE - Duration::from_millis(1));
-    assert!(!ended.was_asking(short, &mut asking) && ended.was_asking(short, &mut asking));
-    assert!(!ended.was_asking(SHORT_LIFE, &mut asking), "a long life counts from one again");
-    assert!(!Ended::ClientGone.was_asking(short, &mut asking) && asking == 0);
+/// A reply of the wrong shape ends the connection, and the grant behind it is credited to nobody.
+#[tokio::test(start_paused = true)]
+async fn a_malformed_reply_makes_all_outcomes_unknown() {
+    let Stage { node, inbox, history, settings, shutdown, mailbox } = &mut Stage::new();
+    let (link, server) = link().await;
+    let mut replies = ["*1\r\n+message\r\n", "+OK\r\n"].into_iter();
+    tokio::spawn(serve(server, move |_| replies.next().unwrap_or_default().into()));
+    let session = Session::new(inbox, link, history, settings);
+    set(node, mailbox).and(set(node, mailbox)).unwrap();
+
+    assert!(matches!(session.run(shutdown).await, Ended::GivenUp(why) if why.contains("out of sync")));
+
+    let unknown: Vec<_> =
+        mailbox.take().iter().map(|answer| matches!(answer.reply, Reply::Unknown(_))).collect();
+    assert_eq!(unknown, [true; 2]);
+}
+
+/// The commands of a session that is idle for this time and then sets a key.
+async fn commands_after(mut stage: Stage, idle: Duration) -> Vec<String> {
+    let ((link, server), (sender, commands)) = (link().await, std::sync::mpsc::channel());
+    tokio::spawn(serve(server, move |command| {
+        sender.send(command.to_owned()).unwrap();
+        if command.starts_with("PING") { "+PONG\r\n" } else { "+OK\r\n" }.into()
+    }));
+    set_after(&mut stage, link, idle).await;
+    commands.try_iter().collect()
+}
+
+/// With a long probe interval an idle client sends nothing, and a probe goes ahead of its next request.
+#[tokio::test(start_paused = true)]
+async fn an_idle_client_is_silent_for_its_probe_interval() {
+    let mut stage = Stage::new();
+    stage.settings.connection.probe_interval = Duration::from_secs(300);
+
+    let commands = commands_after(stage, Duration::from_secs(290)).await;
+
+    assert_eq!(commands[..3], ["INFO replication", "TIME", "INFO server"]);
+    assert!(commands[3].starts_with("SET k"), "{commands:?}");
+}
+
+/// An open connection authenticates again when the provider's credentials change, and only then.
+#[tokio::test(start_paused = true)]
+async fn changed_credentials_are_sent() {
+    let (mut stage, calls) = (Stage::new(), AtomicU64::new(0));
+    stage.settings.connection.credentials = Some(CredentialsProvider(Arc::new(move |_| {
+        let token = format!("token-{}", calls.fetch_add(1, Ordering::Relaxed) / 2);
+        Box::pin(async { Ok(Credentials::new("app", token)) })
+    })));
+
+    let mut commands = commands_after(stage, refresh::CREDENTIALS_EVERY * 9 / 2).await;
+
+    commands.retain(|command| command.starts_with("AUTH"));
+    assert_eq!(commands, ["AUTH app token-0", "AUTH app token-1"]);
 }

@@ -13,7 +13,7 @@ const MOST: usize = 16;
 
 /// The connections before the present one.
 #[derive(Debug, Default)]
-pub(super) struct Earlier {
+pub(crate) struct OldConnections {
     left: Vec<Left>,
 }
 
@@ -24,9 +24,9 @@ struct Left {
     number: Option<u64>,
 }
 
-impl Earlier {
+impl OldConnections {
     /// A connection ended, and left commands without an answer.
-    pub(super) fn left(&mut self, run: Option<Arc<str>>, number: Option<u64>) {
+    pub(crate) fn left(&mut self, run: Option<Arc<str>>, number: Option<u64>) {
         if self.left.len() < MOST {
             return self.left.push(Left { run, number });
         }
@@ -37,35 +37,35 @@ impl Earlier {
     }
 
     /// The server is connected again. Returns whether it has forgotten all that was left, since it is another run.
-    pub(super) fn meets(&mut self, run: Option<&Arc<str>>) -> bool {
+    pub(crate) fn meets(&mut self, run: Option<&Arc<str>>) -> bool {
         let before = self.left.len();
         self.left.retain(|left| left.run.as_ref().zip(run).is_none_or(|(left, run)| left == run));
         before > 0 && self.left.is_empty()
     }
 
     /// The next connection to ask about.
-    pub(super) fn next(&self) -> Option<u64> {
+    pub(crate) fn next(&self) -> Option<u64> {
         self.left.iter().find_map(|left| left.number)
     }
 
     /// The server has forgotten this connection. Returns whether it has forgotten all now.
-    pub(super) fn forgotten(&mut self, number: u64) -> bool {
+    pub(crate) fn forgotten(&mut self, number: u64) -> bool {
         let before = self.left.len();
         self.left.retain(|left| left.number != Some(number));
         before > 0 && self.left.is_empty()
     }
 }
 
-/// Asks whether the server knows a connection of this number. It looks for the number first, and then finds that `ASK` is neither
+/// Asks whether the server knows a connection of this number. It probes for the number first, and then finds that `ASK` is neither
 /// `ON` nor `OFF`. So the command always fails, changes nothing, and needs no further right.
-pub(super) fn is_known(number: u64) -> Cmd {
+pub(crate) fn is_known(number: u64) -> Cmd {
     let mut ask = cmd("CLIENT");
     ask.arg("TRACKING").arg("ASK").arg("REDIRECT").arg(number);
     ask
 }
 
 /// Whether the server has forgotten the connection; `None` if it does not tell.
-pub(super) fn is_forgotten(answer: &RedisResult<Value>) -> Option<bool> {
+pub(crate) fn is_forgotten(answer: &RedisResult<Value>) -> Option<bool> {
     let error = answer.as_ref().err().filter(|error| error.code() == Some("ERR"))?;
     match error.detail().unwrap_or_default().to_ascii_lowercase().as_str() {
         said if said.contains("does not exist") => Some(true),
@@ -75,7 +75,7 @@ pub(super) fn is_forgotten(answer: &RedisResult<Value>) -> Option<bool> {
 }
 
 /// The number that the server gives to a connection, from its answer to HELLO.
-pub(super) fn number(hello: &Value) -> Option<u64> {
+pub(crate) fn number(hello: &Value) -> Option<u64> {
     let is_id = |name: &Value| match name {
         Value::BulkString(name) => name == b"id",
         Value::SimpleString(name) => name == "id",
@@ -100,10 +100,10 @@ mod tests {
         Some(name.into())
     }
 
-    /// Law: only when no connection is left that may still be read is everything before forgotten.
+    /// Only when no connection is left that may still be read is everything before forgotten.
     #[test]
     fn all_have_to_be_forgotten() {
-        let mut earlier = Earlier::default();
+        let mut earlier = OldConnections::default();
         assert!(!earlier.meets(run("a").as_ref()) && !earlier.forgotten(3), "there was nothing to forget");
 
         earlier.left(run("a"), Some(3));
@@ -118,7 +118,7 @@ mod tests {
         assert!(earlier.meets(run("b").as_ref()), "a restart forgets all");
     }
 
-    /// Law: a connection is forgotten only if the server says so. Whatever else it says, the client asks again or waits for a
+    /// A connection is forgotten only if the server says so. Whatever else it says, the client asks again or waits for a
     /// restart.
     #[test]
     fn only_the_server_says_what_it_forgot() {
@@ -137,7 +137,7 @@ mod tests {
     /// Of too many, the last stands for all others until the server is restarted.
     #[test]
     fn too_many_wait_for_a_restart() {
-        let mut earlier = Earlier::default();
+        let mut earlier = OldConnections::default();
         for number in 0..MOST as u64 + 5 {
             earlier.left(run("a"), Some(number));
         }

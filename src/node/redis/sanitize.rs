@@ -93,7 +93,7 @@ mod tests {
     use crate::protocol::message::{ClientId, Key};
     use crate::protocol::validity::Ttl;
 
-    /// Law: no text that is shown has a control character, or is longer than a line. Tried with 100 000 texts.
+    /// No text that is shown has a control character, or is longer than a line. Tried with 100 000 texts.
     #[test]
     fn nothing_harmful_is_shown() {
         let mut random = StdRng::seed_from_u64(19);
@@ -138,7 +138,7 @@ mod tests {
         Value::BulkString(text.as_bytes().to_vec())
     }
 
-    /// Law: a node that says its own password, anywhere in an answer, has it shown nowhere.
+    /// A node that says its own password, anywhere in an answer, has it shown nowhere.
     #[test]
     fn its_own_password_is_not_shown() {
         let address = Address::parse("redis://:S3ntinel@127.0.0.1:1").unwrap();
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(shown, Value::Array(hidden));
     }
 
-    /// Law: numbers and owners are read as they are, even if they have the password in them by chance. A password that is too
+    /// Numbers and owners are read as they are, even if they have the password in them by chance. A password that is too
     /// long for that is hidden there as well.
     #[test]
     fn a_short_password_changes_no_number_and_no_owner() {

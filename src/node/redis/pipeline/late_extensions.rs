@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use super::earlier::Earlier;
 use crate::protocol::message::{Operation, Owner, Reply, ServerMessage, Unknown};
 use crate::protocol::validity::Ttl;
 
@@ -15,17 +14,15 @@ const MOST: usize = 16_384;
 
 /// What was left unanswered on earlier connections to one server.
 #[derive(Debug, Default)]
-pub(super) struct Late {
+pub(crate) struct LateExtensions {
     owners: BTreeMap<Owner, Ttl>,
     /// The shortest of those that found no room.
     of_any: Option<Ttl>,
-    /// The connections that it was sent over.
-    pub(super) earlier: Earlier,
 }
 
-impl Late {
+impl LateExtensions {
     /// This was sent without a script and not answered before its connection ended.
-    pub(super) fn left(&mut self, operation: &Operation) {
+    pub(crate) fn left(&mut self, operation: &Operation) {
         let Some((owner, ttl)) = life(operation) else { return };
         if self.owners.len() < MOST || self.owners.contains_key(&owner) {
             let shortest = self.owners.entry(owner).or_insert(ttl);
@@ -36,13 +33,13 @@ impl Late {
     }
 
     /// The server has forgotten all earlier connections. It executes nothing late from now on.
-    pub(super) fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.owners.clear();
         self.of_any = None;
     }
 
     /// An operation is sent. A release ends the entry of its owner.
-    pub(super) fn sends(&mut self, operation: &Operation) {
+    pub(crate) fn sends(&mut self, operation: &Operation) {
         if operation.releases()
             && let Some(owner) = operation.owner()
         {
@@ -51,7 +48,7 @@ impl Late {
     }
 
     /// What an answer is worth to an operation that lengthens lives.
-    pub(super) fn weigh(&self, operation: &Operation, reply: Reply) -> Reply {
+    pub(crate) fn weigh(&self, operation: &Operation, reply: Reply) -> Reply {
         if self.owners.is_empty() && self.of_any.is_none() {
             return reply;
         }
@@ -98,14 +95,14 @@ mod tests {
         Operation::Extend { key: Key::new(&b"k"[..]), owner: Owner::from_bytes([byte; 16]), ttl, carry: None }
     }
 
-    fn is_granted(late: &Late, operation: &Operation) -> bool {
+    fn is_granted(late: &LateExtensions, operation: &Operation) -> bool {
         late.weigh(operation, Reply::Granted) == Reply::Granted
     }
 
     /// A longer extension does not count while a shorter one of the same owner may come late; one by as much or less does.
     #[test]
     fn a_longer_one_does_not_count() {
-        let mut late = Late::default();
+        let mut late = LateExtensions::default();
         late.left(&extend(1, 10));
         late.left(&extend(1, 20));
         assert!(is_granted(&late, &extend(1, 10)) && is_granted(&late, &extend(1, 5)));
@@ -117,10 +114,10 @@ mod tests {
         assert!(is_granted(&late, &extend(1, 60)));
     }
 
-    /// Law: of several extensions in one script, each is worth what it would be by itself.
+    /// Of several extensions in one script, each is worth what it would be by itself.
     #[test]
     fn each_of_many_is_weighed() {
-        let mut late = Late::default();
+        let mut late = LateExtensions::default();
         late.left(&extend(1, 10));
         let many = [extend(1, 60), extend(2, 60), extend(1, 10)].map(|operation| match operation {
             Operation::Extend { key, owner, ttl, carry } => Extension { key, owner, ttl, carry },
@@ -137,10 +134,10 @@ mod tests {
         assert_eq!([&each[0], &each[1], &each[2]].map(Reply::is_granted), [false, true, true]);
     }
 
-    /// Law: nothing is held against an extension once the server has forgotten the connections of earlier ones.
+    /// Nothing is held against an extension once the server has forgotten the connections of earlier ones.
     #[test]
     fn forgotten_connections_shorten_nothing() {
-        let mut late = Late::default();
+        let mut late = LateExtensions::default();
         late.left(&extend(1, 10));
         assert!(!is_granted(&late, &extend(1, 11)));
         late.forget();
@@ -150,7 +147,7 @@ mod tests {
     /// What finds no room is remembered all the same.
     #[test]
     fn too_many_are_one() {
-        let mut late = Late::default();
+        let mut late = LateExtensions::default();
         for number in 0..=MOST {
             let Operation::Extend { key, ttl, .. } = extend(0, 10) else { panic!() };
             let mut bytes = [0; 16];

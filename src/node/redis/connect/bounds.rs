@@ -19,7 +19,7 @@ use crate::protocol::message::ServerMessage;
 const LONGEST_STRING: usize = (64 << 10) + 64;
 
 /// The length of a cut string: as much as is shown of a value.
-pub(super) const KEPT: usize = 64;
+pub(crate) const KEPT: usize = 64;
 
 /// The most that one answer may weigh. The heaviest honest ones are `INFO` of a section, some 10 KB, and the extension of a
 /// hundred lost leases, some 35 KB.
@@ -266,41 +266,51 @@ fn number(line: &[u8]) -> Option<i64> {
 
 /// What a connection has received, but the session has not read. Ends the connection if the server sends too much.
 #[derive(Debug, Default)]
-pub(super) struct Unread {
+pub(crate) struct Unread {
     weight: AtomicUsize,
     /// Whether there is a session, which reads what there is when it is woken.
     is_served: AtomicBool,
     /// Waits until something was read.
     receiver: AtomicWaker,
     /// To be woken when much is unread.
-    pub(super) reader: AtomicWaker,
+    pub(crate) reader: AtomicWaker,
     /// Whether a value was too long to be sent.
     has_cut: AtomicBool,
+    /// Rises with each step of connecting, and with each read.
+    progress: AtomicUsize,
     /// Why the connection was given up.
     why: OnceLock<ServerMessage>,
 }
 
 impl Unread {
+    pub(crate) fn note_progress(&self) {
+        self.progress.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn progress(&self) -> usize {
+        self.progress.load(Ordering::Relaxed)
+    }
+
     /// From now on a session reads.
-    pub(super) fn serve(&self) {
+    pub(crate) fn serve(&self) {
         self.is_served.store(true, Ordering::SeqCst);
         self.was_read();
     }
 
     /// All that had come was read.
-    pub(super) fn was_read(&self) {
+    pub(crate) fn was_read(&self) {
         if self.weight.swap(0, Ordering::SeqCst) >= MOST_UNREAD {
             self.receiver.wake();
         }
     }
 
     /// Whether a value under a key was too long to be sent.
-    pub(super) fn has_cut(&self) -> bool {
+    pub(crate) fn has_cut(&self) -> bool {
         self.has_cut.load(Ordering::SeqCst)
     }
 
     /// Why the connection was given up, if the server sent too much.
-    pub(super) fn why(&self) -> Option<&ServerMessage> {
+    pub(crate) fn why(&self) -> Option<&ServerMessage> {
         self.why.get()
     }
 
@@ -333,23 +343,24 @@ impl Unread {
 
 /// The bound on what one connection receives.
 #[derive(Debug)]
-pub(super) struct Bound {
+pub(crate) struct Bound {
     scale: Scale,
     unread: Arc<Unread>,
 }
 
 impl Bound {
-    pub(super) fn new(unread: Arc<Unread>) -> Self {
+    pub(crate) fn new(unread: Arc<Unread>) -> Self {
         Self { scale: Scale::default(), unread }
     }
 
     /// Waits until more may be received. The error of a server that sends too much.
-    pub(super) fn poll_room(&self, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+    pub(crate) fn poll_room(&self, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         self.unread.poll_room(cx)
     }
 
     /// Takes in what was received, and puts into `out` what is to be read. The error of a server that sends too much.
-    pub(super) fn received(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
+    pub(crate) fn received(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
+        self.unread.note_progress();
         match self.scale.take(bytes, out) {
             Ok(weight) => _ = self.unread.weight.fetch_add(weight, Ordering::SeqCst),
             Err(TooHeavy) => {
@@ -401,7 +412,7 @@ mod tests {
         })
     }
 
-    /// Law: the scale sees the same ends of answers as the parser, for pieces of any size.
+    /// The scale sees the same ends of answers as the parser, for pieces of any size.
     #[test]
     fn answers_end_where_the_parser_says() {
         let answers: [&[u8]; 26] = [
@@ -448,7 +459,7 @@ mod tests {
         assert_eq!(weigh(b">0\r\n"), Ok((0, true)));
     }
 
-    /// Law: an answer that announces too much is refused before it comes, and one that goes on without saying so when it has gone
+    /// An answer that announces too much is refused before it comes, and one that goes on without saying so when it has gone
     /// on for too long.
     #[test]
     fn too_much_is_refused() {
@@ -475,7 +486,7 @@ mod tests {
         assert_eq!(weigh(&b"*1\r\n".repeat(100_000)), Err(TooHeavy));
     }
 
-    /// Law: a length with more digits than any number has is passed on whole, for the parser to refuse.
+    /// A length with more digits than any number has is passed on whole, for the parser to refuse.
     #[test]
     fn lengths_of_too_many_digits_are_passed_on() {
         let answer = [b"$".to_vec(), vec![b'0'; NUMBER + 8], b"5\r\nhello\r\n".to_vec()].concat();
@@ -486,7 +497,7 @@ mod tests {
         assert!(at_once == answer, "{}", at_once.escape_ascii());
     }
 
-    /// Law: a string that is too long is cut, the others around it are as they were, and no more is kept of it than is passed on.
+    /// A string that is too long is cut, the others around it are as they were, and no more is kept of it than is passed on.
     #[test]
     fn long_strings_are_cut() {
         let longest =
@@ -516,7 +527,7 @@ mod tests {
         assert!(out.len() < 100 && scale.has_cut);
     }
 
-    /// Law: the session is told of a value that was cut, and of no other.
+    /// The session is told of a value that was cut, and of no other.
     #[test]
     fn a_cut_value_is_told() {
         let unread = Arc::<Unread>::default();
@@ -527,7 +538,7 @@ mod tests {
         assert!(unread.has_cut());
     }
 
-    /// Law: before there is a session, too much unread is an error; later it waits until the session has read.
+    /// Before there is a session, too much unread is an error; later it waits until the session has read.
     #[test]
     fn unread_answers_are_bounded() {
         let answer = [b"$60000\r\n".to_vec(), vec![b'x'; 60_000], b"\r\n".to_vec()].concat();

@@ -1,0 +1,55 @@
+//! The cause of a failed acquire and the setting that cures it, where the client can tell.
+
+use std::time::Duration;
+
+use crate::protocol::acquire::Failed;
+use crate::protocol::lease::{Failure, Terms};
+use crate::protocol::restart::Evidence;
+use crate::runtime::shared::Shared;
+
+/// A clause for the error's message, without addresses.
+pub(super) fn of(failed: &Failed, terms: &Terms, shared: &Shared) -> Option<String> {
+    match failed.failure {
+        Failure::TooYoung { .. } => restart_delay(failed, shared),
+        Failure::Unavailable if !failed.round.timed_out().is_empty() => distance(failed, terms, shared),
+        Failure::Exhausted { .. } => distance(failed, terms, shared),
+        Failure::Unavailable | Failure::Contended => None,
+    }
+}
+
+fn distance(failed: &Failed, terms: &Terms, shared: &Shared) -> Option<String> {
+    let trips = shared.quorum.all().filter_map(|node| shared.node_table.round_trip(node).smoothed());
+    let (trip, waited) = (trips.max()?, failed.at.since(failed.round.started()));
+    let times =
+        |factor: u32| Duration::from_millis(((trip * factor).as_millis() as u64 + 1).next_multiple_of(10));
+    Some(if terms.timeouts.limit.is_none() && terms.timeouts.reply < times(3) {
+        format!("a round trip takes {trip:.1?}: set a reply timeout of at least {:?}, or none", times(3))
+    } else if terms.ttl.duration() < times(10) {
+        format!("a round trip takes {trip:.1?}: use a TTL of at least {:?}", times(10))
+    } else {
+        format!(
+            "the round took {waited:.1?}, where a round trip usually takes {trip:.1?}: the nodes or this process stalled"
+        )
+    })
+}
+
+fn restart_delay(failed: &Failed, shared: &Shared) -> Option<String> {
+    let table = &shared.node_table;
+    let young = shared
+        .quorum
+        .all()
+        .filter(|node| table.last_standing(*node).objection(failed.round.started()).is_some());
+    young.map(|node| table.facts(node)).find_map(|facts| match (facts.delayed_by?, facts.eviction) {
+        _ if facts.uptime.is_none() => Some(
+            "the nodes report no uptime, so every new connection waits out the delay: allow INFO (ACL +info), or, if the \
+             service has no uptime to report, keep one client connected or wait longer than the delay"
+                .to_owned(),
+        ),
+        (Evidence::MarkerLost | Evidence::MarkerChanged | Evidence::MarkedLately | Evidence::WentBack, Some(policy))
+            if policy.starts_with("allkeys") =>
+        {
+            Some(format!("a node may have evicted its marker, and locks with it: change maxmemory-policy from {policy} to noeviction"))
+        }
+        _ => None,
+    })
+}

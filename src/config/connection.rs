@@ -1,0 +1,27 @@
+//! The settings of a client's connections that are not part of an address.
+
+use std::time::Duration;
+
+use super::credentials::CredentialsProvider;
+use crate::protocol::restart::LOOK_EVERY;
+
+/// Shared by the connections to all nodes.
+#[derive(Clone, Debug)]
+pub(crate) struct ConnectionOptions {
+    pub(crate) credentials: Option<CredentialsProvider>,
+    /// The time between two probes of a node that gets no requests.
+    pub(crate) probe_interval: Duration,
+    #[cfg(feature = "tls")]
+    pub(crate) tls: super::tls::TlsOptions,
+}
+
+impl Default for ConnectionOptions {
+    fn default() -> Self {
+        Self {
+            credentials: None,
+            probe_interval: LOOK_EVERY,
+            #[cfg(feature = "tls")]
+            tls: super::tls::TlsOptions::default(),
+        }
+    }
+}

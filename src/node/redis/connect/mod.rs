@@ -1,0 +1,128 @@
+//! Opens a connection: DNS, TCP, TLS, and the `redis` crate's `HELLO` or `AUTH`.
+//!
+//! The crate could do all of this, but puts no bound on replies. It connects by itself only for a `ConnectionInfo` with
+//! certificates, which it keeps private.
+
+mod bounded_stream;
+pub(super) mod bounds;
+pub(super) mod dns;
+pub(super) mod io;
+#[cfg(feature = "tls")]
+mod tls;
+
+use std::sync::Arc;
+
+use futures::future::select_ok;
+use redis::aio::MultiplexedConnection;
+use redis::io::tcp::{TcpSettings, socket2::SockRef};
+use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisResult};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+
+use self::bounded_stream::Bounded;
+use self::bounds::Unread;
+use self::dns::{Peer, Resolver};
+use self::io::Io;
+use super::settings::Settings;
+
+/// An open connection, which ends when this is dropped.
+pub(super) struct Connected {
+    pub(super) connection: MultiplexedConnection,
+    pub(super) io: Io,
+    pub(super) peer: Option<Peer>,
+}
+
+/// Opens connections to one server, one attempt after the other.
+#[derive(Debug, Default)]
+pub(super) struct Dialer {
+    pub(super) resolver: Resolver,
+    /// The server's machine accepted the last attempt.
+    pub(super) is_accepted: bool,
+    #[cfg(feature = "tls")]
+    warned_of_insecure: bool,
+}
+
+impl Dialer {
+    pub(super) async fn connect(
+        &mut self,
+        #[cfg_attr(not(feature = "tls"), expect(unused_variables))] settings: &Settings,
+        info: ConnectionInfo,
+        config: AsyncConnectionConfig,
+        unread: &Arc<Unread>,
+    ) -> RedisResult<Connected> {
+        self.is_accepted = false;
+        #[cfg(feature = "tls")]
+        if let ConnectionAddr::TcpTls { insecure, .. } = info.addr() {
+            crate::config::TlsOptions::crypto();
+            if *insecure && !std::mem::replace(&mut self.warned_of_insecure, true) {
+                tracing::warn!(
+                    safety = true, node = %settings.node, address = %settings.address.name(),
+                    "#insecure: the certificate is not verified, so anyone on the path can read the password and forge grants"
+                );
+            }
+        }
+        match info.addr() {
+            ConnectionAddr::Tcp(host, port) => {
+                let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).await?;
+                hello(&info, config, stream, peer, unread).await
+            }
+            #[cfg(unix)]
+            ConnectionAddr::Unix(path) => {
+                let stream = tokio::net::UnixStream::connect(path).await?;
+                self.is_accepted = true;
+                hello(&info, config, stream, None, unread).await
+            }
+            #[cfg(feature = "tls")]
+            ConnectionAddr::TcpTls { host, port, insecure, tls_params: None } => {
+                let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).await?;
+                let stream = tls::connect(host, stream, &settings.connection.tls, *insecure).await?;
+                unread.note_progress();
+                hello(&info, config, stream, peer, unread).await
+            }
+            _ => {
+                let connection =
+                    Client::open(info)?.get_multiplexed_async_connection_with_config(&config).await?;
+                unread.note_progress();
+                Ok(Connected { connection, io: Io::new(None), peer: None })
+            }
+        }
+    }
+
+    /// Connects to the first of the name's addresses that accepts.
+    async fn tcp(
+        &mut self,
+        host: &str,
+        port: u16,
+        settings: &TcpSettings,
+        unread: &Unread,
+    ) -> std::io::Result<(TcpStream, Option<Peer>)> {
+        let addresses = self.resolver.resolve(host, port).await?;
+        unread.note_progress();
+        let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
+        let (stream, _) = select_ok(attempts).await?;
+        self.is_accepted = true;
+        stream.set_nodelay(settings.nodelay())?;
+        let socket = SockRef::from(&stream);
+        if let Some(keepalive) = settings.keepalive() {
+            socket.set_tcp_keepalive(keepalive)?;
+        }
+        #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
+        socket.set_tcp_user_timeout(settings.user_timeout())?;
+        unread.note_progress();
+        let peer = Peer::of(host, &stream);
+        Ok((stream, peer))
+    }
+}
+
+async fn hello(
+    info: &ConnectionInfo,
+    config: AsyncConnectionConfig,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    peer: Option<Peer>,
+    unread: &Arc<Unread>,
+) -> RedisResult<Connected> {
+    let stream = Bounded::new(stream, unread.clone());
+    let (connection, driver) =
+        MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
+    Ok(Connected { connection, io: Io::new(Some(Box::pin(driver))), peer })
+}

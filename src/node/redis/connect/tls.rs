@@ -1,0 +1,103 @@
+//! The TLS handshake, by rustls.
+
+use std::io;
+use std::sync::{Arc, Once};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use crate::config::TlsOptions;
+
+/// Begins TLS. Unless `insecure`, the server must prove its name. The platform's roots are read each time, because they may
+/// have been replaced.
+pub(super) async fn connect(
+    host: &str,
+    stream: TcpStream,
+    options: &TlsOptions,
+    insecure: bool,
+) -> io::Result<TlsStream<TcpStream>> {
+    let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
+    let name = ServerName::try_from(host.to_owned())
+        .map_err(|_| wrong("the host is no name that a certificate can have".into()))?;
+    let config = match &options.roots {
+        _ if insecure => {
+            let verifier = AnyCertificate(TlsOptions::crypto().signature_verification_algorithms);
+            ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        }
+        Some(roots) => ClientConfig::builder().with_root_certificates(roots.clone()),
+        None => ClientConfig::builder().with_root_certificates(roots().map_err(wrong)?),
+    };
+    let config = match options.identity.as_deref() {
+        Some(identity) => {
+            config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.clone())))
+        }
+        None => config.with_no_client_auth(),
+    };
+    TlsConnector::from(Arc::new(config)).connect(name, stream).await
+}
+
+/// The platform's roots, as far as they can be read. Some platforms have old or broken ones among hundreds, and a server that
+/// needs such a root is refused anyway.
+fn roots() -> Result<RootCertStore, String> {
+    static SAID: Once = Once::new();
+    let found = rustls_native_certs::load_native_certs();
+    let mut roots = RootCertStore::empty();
+    let (_, unusable) = roots.add_parsable_certificates(found.certs);
+    let trouble = found.errors.first().map(ToString::to_string);
+    if roots.is_empty() {
+        let why = trouble.unwrap_or_else(|| "there are none".into());
+        return Err(format!("the platform's root certificates cannot be read: {why}"));
+    }
+    if unusable > 0 || trouble.is_some() {
+        let unread = found.errors.len();
+        SAID.call_once(|| {
+            tracing::warn!(unusable, unread, ?trouble, "some root certificates of the platform are not used");
+        });
+    }
+    Ok(roots)
+}
+
+/// For `#insecure`: accepts any certificate whose key the server has.
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}

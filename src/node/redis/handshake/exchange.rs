@@ -1,0 +1,173 @@
+//! The commands of a handshake: two round trips after `HELLO`, and more only if the node needs a marker.
+//!
+//! If an ACL forbids any of them, the client works without it: a lock needs only `SET` and scripts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{OptionFuture, join5};
+use redis::aio::MultiplexedConnection;
+use redis::{RedisResult, Value};
+
+use super::pushes::{Pushes, Subscription};
+use crate::node::redis::address::Address;
+use crate::node::redis::command::{Abilities, sources};
+use crate::node::redis::names;
+use crate::node::redis::permissions::Permissions;
+use crate::node::redis::probe::canary::Canary;
+use crate::node::redis::probe::health::Health;
+use crate::node::redis::probe::reading::{self, Probe};
+use crate::node::redis::probe::{counter, marker, old_connections};
+use crate::node::redis::query::{Response, command, is_forbidden, query, query_all, query_some};
+use crate::node::redis::settings::Settings;
+use crate::protocol::message::ServerMessage;
+use crate::protocol::restart::Adoption;
+
+/// If only some nodes have a marker, the client waits this long before it marks the others: another client may be marking
+/// all of them at this moment.
+const ADOPTED_BY_OTHERS: Duration = Duration::from_millis(200);
+
+/// What the handshake found out about a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Negotiated {
+    pub(crate) abilities: Abilities,
+    pub(crate) subscription: Subscription,
+    /// Whether the server announces the loss of the marker.
+    pub(crate) tracked: bool,
+    pub(crate) run_id: Option<Arc<str>>,
+    pub(crate) client_id: Option<u64>,
+}
+
+/// Shakes hands. `polls` is a reason not to subscribe.
+pub(super) async fn run(
+    connection: &MultiplexedConnection,
+    settings: &Settings,
+    address: &Address,
+    health: &mut Health,
+    pushes: Option<&Pushes>,
+    polls: Option<ServerMessage>,
+) -> RedisResult<Negotiated> {
+    let (mut probe, mut permissions, client_id) =
+        greet(connection, settings, health, pushes.is_some()).await?;
+    let (round_trip, tracked) = (probe.received.since(probe.sent), probe.tracked == Some(true));
+    probe.info.redact(address);
+    health.log.note_missing(&permissions.missing);
+    health.handle_probe(&probe);
+    health.share_lists(&mut probe, &settings.lists_in_use);
+    let needs_marker = health.needs_marker();
+    if needs_marker {
+        mark(connection, settings, health, tracked).await?;
+    }
+
+    let (by_version, sent) = (probe.info.abilities(), settings.clock.now());
+    let lacks_canary = !needs_marker && health.may_leave_canary() && probe.has_canary == Some(false);
+    let (_, count, set_get, checked, subscription) = join5(
+        query_some(connection, [lacks_canary.then(|| Canary::of(settings).load())]),
+        OptionFuture::from(
+            health.run_to_count().map(|run| counter::increment(connection, settings, run, true)),
+        ),
+        OptionFuture::from(
+            (by_version.set_get && health.has_marker()).then(|| returns_holder(connection, settings)),
+        ),
+        permissions.check_native(connection, &settings.prefix, by_version),
+        // Last, because a subscription may shift the replies behind it.
+        async {
+            match (pushes, polls) {
+                _ if !settings.in_queue => Ok(Subscription::Ready),
+                (None, _) => Ok(Subscription::Absent("the server speaks RESP2 only".into())),
+                (_, Some(reason)) => Ok(Subscription::Absent(reason)),
+                (Some(pushes), None) => pushes.subscribe(connection, settings, address).await,
+            }
+        },
+    )
+    .await;
+    // The first round trip includes compiling the scripts, so the second is the better sample, if it carried any command.
+    let second = settings.clock.now().since(sent);
+    settings
+        .node_table
+        .note_round_trip(settings.node, if count.is_some() { round_trip.min(second) } else { round_trip });
+    checked?;
+    if let Some(count) = count.transpose()? {
+        health.handle_count(&count);
+    }
+    let abilities =
+        Abilities { set_get: set_get.transpose()? == Some(true), ..permissions.abilities(by_version) };
+    health.handle_abilities(abilities);
+    Ok(Negotiated { abilities, subscription: subscription?, tracked, run_id: probe.info.run_id, client_id })
+}
+
+/// Names the client, loads the scripts, probes the server and checks permissions, in one round trip.
+async fn greet(
+    connection: &MultiplexedConnection,
+    settings: &Settings,
+    health: &Health,
+    resp3: bool,
+) -> RedisResult<(Probe, Permissions, Option<u64>)> {
+    let plan = health.plan(settings, true, resp3);
+    let setup = [
+        Some(command!("CLIENT", "SETNAME", &settings.client_name)),
+        // For the connection's id. Without a version, some servers would fall back to RESP2.
+        Some(command!("HELLO", if resp3 { 3 } else { 2 })),
+        // Only for the key that the client names, which is the marker, and not for its own writes.
+        plan.tracked.then(|| command!("CLIENT", "TRACKING", "ON", "OPTIN", "NOLOOP")),
+    ];
+    let (ping, setup, loads, probe, permissions) = join5(
+        // By itself, since a server that turns the client away may send one error and hang up.
+        query(connection, command!("PING")),
+        query_some(connection, setup),
+        query_all(connection, sources().map(|code| command!("SCRIPT", "LOAD", code))),
+        reading::read(connection, &settings.clock, &plan),
+        Permissions::check(connection, &settings.prefix, settings.in_queue),
+    )
+    .await;
+    let ping = match ping? {
+        // LOADING, MASTERDOWN or NOAUTH: the server is not ready, so the other replies do not matter.
+        Err(error) if !is_forbidden(&error) => return Err(error),
+        ping => Some(ping),
+    };
+    let ([name, hello, _], load) = (setup?, loads?.pop());
+    let is_missing =
+        |response: &Option<Response>| matches!(response, Some(Err(error)) if is_forbidden(error));
+    let missing = [("PING", &ping), ("CLIENT SETNAME", &name), ("SCRIPT LOAD", &load)]
+        .map(|(command, response)| is_missing(response).then_some(command));
+    let (mut probe, mut permissions) = (probe?, permissions?);
+    permissions.missing.extend(missing.into_iter().flatten());
+    if settings.delay.is_some() && !resp3 {
+        probe.forbidden.push("CLIENT TRACKING (RESP2 only)");
+    }
+    // Clients that may load no scripts leave no canary.
+    probe.has_served = probe.has_canary.filter(|_| matches!(load, Some(Ok(_))));
+    Ok((probe, permissions, hello.and_then(|hello| old_connections::number(&hello.ok()?))))
+}
+
+/// Whether `SET … NX GET` returns the value of an existing key, tried on the marker. The version is no proof: if a server
+/// replied nil, every refusal would read as a grant. If the marker has just gone, this sets an empty value for a millisecond.
+async fn returns_holder(connection: &MultiplexedConnection, settings: &Settings) -> RedisResult<bool> {
+    let set = command!("SET", names::marker(&settings.prefix), "", "NX", "GET", "PX", 1);
+    Ok(matches!(query(connection, set).await?, Ok(Value::BulkString(_))))
+}
+
+/// Gives the node a marker, if enough is known of the other nodes to date it. Otherwise the session does this later, and the
+/// node does not vote until then.
+async fn mark(
+    connection: &MultiplexedConnection,
+    settings: &Settings,
+    health: &mut Health,
+    tracked: bool,
+) -> RedisResult<()> {
+    // Without a restart delay the client does not need the age of the data, and a date that is too late does no harm.
+    let mut adoption = Adoption::Renew;
+    if settings.delay.is_some() && !health.has_marker() {
+        let limit = settings.stall_timeout();
+        adoption = settings.node_table.adopt_within(settings.node, limit / 2, &settings.clock).await;
+        if adoption == Adoption::Renew {
+            tokio::time::sleep(ADOPTED_BY_OTHERS.min(limit / 4)).await;
+        }
+    }
+    let Some(age) = adoption.age(health.uptime()) else { return Ok(()) };
+    let plan = health.plan(settings, false, tracked);
+    let mut marked = marker::set(connection, &settings.clock, &plan, age).await?;
+    health.handle_probe(&marked);
+    health.share_lists(&mut marked, &settings.lists_in_use);
+    Ok(())
+}

@@ -1,0 +1,163 @@
+//! One connection attempt: credentials, the choice of protocol, and the time limits.
+//!
+//! RESP3 is tried first, for its pushes. If `HELLO` is refused (renamed away, or a proxy), RESP2 follows.
+
+mod exchange;
+mod failure;
+pub(super) mod pushes;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::{AsyncConnectionConfig, ProtocolVersion, RedisResult};
+
+pub(super) use self::exchange::Negotiated;
+pub(super) use self::failure::Failed;
+pub(crate) use self::failure::REJECTED;
+use self::failure::{Understood, hello_understood};
+use self::pushes::{Pushes, Subscription};
+use super::address::Address;
+use super::connect::bounds::Unread;
+use super::connect::{Connected, Dialer};
+use super::probe::health::Health;
+use super::settings::Settings;
+use crate::config::LONGEST_CONNECT;
+use crate::protocol::reconnect::Failure;
+
+/// A connection that is ready for requests.
+pub(super) struct Link {
+    pub(super) connected: Connected,
+    /// With the credentials that the server has seen, which no output may show.
+    pub(super) address: Address,
+    pub(super) unread: Arc<Unread>,
+    /// `None` with RESP2.
+    pub(super) pushes: Option<Arc<Pushes>>,
+    pub(super) negotiated: Negotiated,
+}
+
+/// Makes the connections to one address, and remembers what earlier attempts showed.
+#[derive(Debug, Default)]
+pub(super) struct Connector {
+    dialer: Dialer,
+    has_connected: bool,
+    /// An error that is not about `HELLO`, since RESP2 got it as well.
+    not_about_hello: Option<String>,
+}
+
+impl Connector {
+    pub(super) async fn connect(&mut self, settings: &Settings, health: &mut Health) -> Result<Link, Failed> {
+        let (unread, mut has_credentials) = (Arc::<Unread>::default(), false);
+        let attempt = async {
+            let address = settings.current_address().await.map_err(Failed::refused)?;
+            has_credentials = true;
+            unread.note_progress();
+            let link = self.negotiate(settings, &address, health, &unread).await;
+            link.map_err(|error| match unread.why() {
+                Some(reason) => Failed::refused(reason.clone()),
+                None => Failed::of(&error, &address, self.has_connected, self.dialer.resolver.is_unknown),
+            })
+        };
+        let limit = tokio::select! {
+            biased;
+            link = attempt => return link.inspect(|_| (self.has_connected, self.not_about_hello) = (true, None)),
+            limit = timed_out(settings, &unread) => limit,
+        };
+        let hint = if !has_credentials {
+            " (the credentials provider has not returned)"
+        } else if settings.address.is_tls() && !self.has_connected {
+            // A plain server takes a TLS greeting for the beginning of a command, and never replies.
+            " (does this port speak TLS? servers have one of their own for it, tls-port)"
+        } else {
+            ""
+        };
+        // A busy server still does the work of a late handshake. Clients that all retry at once would keep each other out.
+        let failure = if self.dialer.is_accepted { Failure::Refused } else { Failure::Away };
+        Err(Failed {
+            reason: format!("no connection within {limit:?}{hint}").into(),
+            failure,
+            nobody_listens: false,
+        })
+    }
+
+    async fn negotiate(
+        &mut self,
+        settings: &Settings,
+        address: &Address,
+        health: &mut Health,
+        unread: &Arc<Unread>,
+    ) -> RedisResult<Link> {
+        // The error of RESP3 once RESP2 is tried, and the reason not to subscribe.
+        let (mut hello_error, mut polls) = (None, None);
+        let error = loop {
+            let pushes = hello_error.is_none().then(Arc::<Pushes>::default);
+            let protocol = if pushes.is_some() { ProtocolVersion::RESP3 } else { ProtocolVersion::RESP2 };
+            let (info, config) = (address.with_protocol(protocol), config(settings, pushes.as_ref()));
+            let mut connected = match self.dialer.connect(settings, info, config, unread).await {
+                Ok(connected) => connected,
+                Err(error) => match hello_understood(&error, address.has_password()) {
+                    _ if pushes.is_none() => break error,
+                    Understood::Yes => break error,
+                    Understood::Perhaps if self.not_about_hello == Some(error.to_string()) => break error,
+                    Understood::Perhaps | Understood::No => {
+                        hello_error = Some(error.to_string());
+                        continue;
+                    }
+                },
+            };
+            let exchange = exchange::run(
+                &connected.connection,
+                settings,
+                address,
+                health,
+                pushes.as_deref(),
+                polls.take(),
+            );
+            match connected.io.run(exchange).await {
+                Ok(Negotiated { subscription: Subscription::Unproven(reason), .. }) => polls = Some(reason),
+                Ok(negotiated) => {
+                    return Ok(Link {
+                        connected,
+                        address: address.clone(),
+                        unread: unread.clone(),
+                        pushes,
+                        negotiated,
+                    });
+                }
+                Err(error) => break error,
+            }
+        };
+        if let Some(text) = hello_error {
+            self.not_about_hello = (text == error.to_string()).then_some(text);
+        }
+        Err(error)
+    }
+}
+
+fn config(settings: &Settings, pushes: Option<&Arc<Pushes>>) -> AsyncConnectionConfig {
+    let config = AsyncConnectionConfig::new()
+        // This crate keeps both limits itself.
+        .set_connection_timeout(None)
+        .set_response_timeout(None)
+        // Every admitted call finds room, so calls are written in the order of admission. Probes and second forms are within
+        // the factor of two.
+        .set_pipeline_buffer_size(4 * settings.backlog + 16);
+    match pushes {
+        Some(pushes) => config.set_push_sender(pushes.clone().handler(settings)),
+        None => config,
+    }
+}
+
+/// Resolves when an attempt has taken too long or, by default, has stalled. Returns the limit that was exceeded.
+async fn timed_out(settings: &Settings, unread: &Unread) -> Duration {
+    const CHECKS: u32 = 16;
+    let (stall, overall) = (settings.stall_timeout(), settings.connect_timeout.unwrap_or(LONGEST_CONNECT));
+    let stalled = async {
+        let (mut seen, mut unchanged) = (unread.progress(), 0);
+        while unchanged < CHECKS {
+            tokio::time::sleep(stall / CHECKS).await;
+            let before = std::mem::replace(&mut seen, unread.progress());
+            unchanged = if before == seen { unchanged + 1 } else { 0 };
+        }
+    };
+    tokio::time::timeout(overall, stalled).await.map_or(overall, |()| stall)
+}

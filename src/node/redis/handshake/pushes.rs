@@ -1,0 +1,101 @@
+//! RESP3 pushes, and the subscription to wake-ups.
+//!
+//! Replies are matched to requests by their order alone. Some servers deliver messages as plain arrays even in RESP3, and each
+//! such message would shift all later replies by one. So a subscribed connection carries requests only after a test message
+//! has arrived as a push.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::try_join;
+use futures::task::AtomicWaker;
+use redis::aio::MultiplexedConnection;
+use redis::{PushInfo, PushKind, RedisResult, Value};
+use tokio::sync::Notify;
+
+use crate::node::redis::address::Address;
+use crate::node::redis::query::{command, query};
+use crate::node::redis::settings::Settings;
+use crate::node::redis::{names, server_error};
+use crate::protocol::message::{Key, Owner, OwnerHex, ServerMessage};
+
+/// How long after the reply to `PUBLISH` the test message may arrive.
+const DELIVERY: Duration = Duration::from_millis(250);
+
+/// What the pushes of one connection have announced.
+#[derive(Debug, Default)]
+pub(crate) struct Pushes {
+    pub(crate) disconnected: AtomicBool,
+    pub(crate) on_disconnect: AtomicWaker,
+    test_message: Notify,
+}
+
+/// Whether wake-ups reach a connection.
+#[derive(Debug, Default)]
+pub(crate) enum Subscription {
+    /// They do, or the client has no use for them.
+    #[default]
+    Ready,
+    /// They do not, for this reason. Waiters poll.
+    Absent(ServerMessage),
+    /// The connection is subscribed, but the test failed. It must not carry requests.
+    Unproven(ServerMessage),
+}
+
+impl Pushes {
+    /// A closure and not a channel, so that unwanted pushes cannot pile up.
+    pub(super) fn handler(
+        self: Arc<Self>,
+        settings: &Settings,
+    ) -> impl Fn(PushInfo) -> Result<(), Infallible> + use<> {
+        let (node, wakeups, node_table) =
+            (settings.node, settings.wakeups.clone(), settings.node_table.clone());
+        move |push| {
+            match (&push.kind, wake_up(&push)) {
+                (_, Some((owner, key))) => wakeups.heard(node, owner, key),
+                (PushKind::Message, None) => self.test_message.notify_one(),
+                // Pushes and replies are handed over in the order of arrival, so this precedes the count of any later grant.
+                (PushKind::Invalidate, _) => node_table.doubt(node),
+                (PushKind::Disconnection, _) => {
+                    self.disconnected.store(true, Ordering::SeqCst);
+                    self.on_disconnect.wake();
+                }
+                _ => {}
+            }
+            Ok(())
+        }
+    }
+
+    /// Subscribes to the client's channel and tests it, in one round trip. Replies to later commands are only trustworthy once
+    /// this has returned.
+    pub(super) async fn subscribe(
+        &self,
+        connection: &MultiplexedConnection,
+        settings: &Settings,
+        address: &Address,
+    ) -> RedisResult<Subscription> {
+        let mut channel = names::channels(&settings.prefix);
+        channel.extend_from_slice(&settings.wakeups.client().to_hex());
+        let subscribe = query(connection, command!("SUBSCRIBE", &channel[..]));
+        let publish = query(connection, command!("PUBLISH", &channel[..], ""));
+        let arrives = async || tokio::time::timeout(DELIVERY, self.test_message.notified()).await.is_ok();
+        Ok(match try_join(subscribe, publish).await? {
+            (Err(error), _) => Subscription::Absent(server_error::told(&error, address)),
+            (_, Err(error)) => Subscription::Unproven(server_error::told(&error, address)),
+            (_, Ok(Value::Int(1..))) if arrives().await => Subscription::Ready,
+            _ => Subscription::Unproven("the server does not deliver messages as RESP3 pushes".into()),
+        })
+    }
+}
+
+/// The owner and the key that a wake-up names.
+pub(crate) fn wake_up(push: &PushInfo) -> Option<(Owner, Key)> {
+    let (PushKind::Message, [_, Value::BulkString(payload)]) = (&push.kind, push.data.as_slice()) else {
+        return None;
+    };
+    let (owner, key) = payload.split_at_checked(size_of::<OwnerHex>())?;
+    (!key.is_empty()).then_some(())?;
+    Some((Owner::from_hex(owner)?, Key::new(key)))
+}

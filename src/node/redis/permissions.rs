@@ -1,0 +1,259 @@
+//! What this user may do on a server, checked on each new connection with commands on a key that never exists.
+//!
+//! The form of each operation depends on whether scripts may run, and on the commands that can replace them.
+
+use redis::aio::MultiplexedConnection;
+use redis::{RedisResult, Value};
+
+use super::command::{Abilities, Form, NativeDelete, RUN_SCRIPTS, delete_if, script_probes};
+use super::names;
+use super::query::{Response, command, is_forbidden, is_withheld, query_all, query_some};
+use super::server_error::ServerError;
+use crate::registry::ScriptUse;
+
+/// The result of the checks.
+#[derive(Debug, Default)]
+pub(super) struct Permissions {
+    pub(super) missing: Vec<&'static str>,
+    /// Scripts cannot be used, because this permission is missing.
+    no_scripts: Option<&'static str>,
+    no_time: bool,
+    /// The native commands; `None` where the server's version decides.
+    set_ifeq: Option<bool>,
+    delete: Option<Option<NativeDelete>>,
+}
+
+impl Permissions {
+    /// Checks scripts and the commands that they call, in one round trip.
+    pub(super) async fn check(
+        connection: &MultiplexedConnection,
+        prefix: &[u8],
+        in_queue: bool,
+    ) -> RedisResult<Self> {
+        let none = names::none(prefix);
+        let called = if in_queue { &CALLED[..] } else { &CALLED[..OF_LOCKS] };
+        let mut commands = Vec::from(script_probes(&none));
+        commands.push(command!(
+            "EVAL",
+            "return type(redis.pcall('TIME')[1]) == 'string' and 1 or 0",
+            1,
+            &none
+        ));
+        commands.push(command!("PEXPIRE", &none, 1000, "GT"));
+        commands.extend(called.iter().map(|(name, arguments)| command!(name, &none, *arguments)));
+        let responses = query_all(connection, commands).await?;
+        let [digest, text, time, compare, responses @ ..] = &responses[..] else {
+            return Ok(Self::default());
+        };
+        let error = |response: &Response| response.as_ref().err().and_then(ServerError::of);
+        let [no_digest, no_text] = [("EVALSHA", digest), ("EVAL", text)]
+            .map(|(name, response)| error(response).filter(|error| error.refuses(name)).map(|_| name));
+        let mut missing: Vec<_> = no_digest.into_iter().chain(no_text).collect();
+        // If the digest is allowed but unknown, the text must be sent once.
+        let is_unknown = error(digest).is_some_and(|error| error.code == "NOSCRIPT");
+        if no_text.is_some() && (no_digest.is_some() || is_unknown) {
+            return Ok(Self { missing, no_scripts: Some(RUN_SCRIPTS), ..Self::default() });
+        }
+        for ((name, _), response) in called.iter().zip(responses) {
+            missing.extend(error(response).filter(|error| error.lacks(name)).map(|_| name));
+        }
+        // Before Redis 7.0 `PEXPIRE` has no condition, so scripts must read the TTL.
+        let mut needed = NEEDED.into_iter().chain(compare.is_err().then_some("PTTL"));
+        let no_scripts = needed.find(|name| missing.contains(name));
+        let no_time =
+            matches!(time, Ok(Value::Int(0))) || (text.is_ok() && time.as_ref().is_err_and(is_withheld));
+        Ok(Self { missing, no_scripts, no_time, ..Self::default() })
+    }
+
+    /// Checks the native commands, in one round trip. With scripts, only the delete that the version has: if the first release
+    /// were refused, its fallback would run behind the next attempt. Without scripts all of them, whatever the version.
+    pub(super) async fn check_native(
+        &mut self,
+        connection: &MultiplexedConnection,
+        prefix: &[u8],
+        by_version: Abilities,
+    ) -> RedisResult<()> {
+        let none = names::none(prefix);
+        let delete = |native| delete_if(&none, b"", Form::Delete(native));
+        if self.allow_scripts() {
+            let [response] = query_some(connection, [by_version.delete.map(delete)]).await?;
+            self.delete = matches!(response, Some(Err(error)) if is_forbidden(&error)).then_some(None);
+            return Ok(());
+        }
+        let set = command!("SET", &none, "", "IFEQ", "", "GET", "PX", 1);
+        let responses =
+            query_all(connection, [set, delete(NativeDelete::Delifeq), delete(NativeDelete::Delex)]).await?;
+        let has = |at: usize, expected: &Value| is_known(responses.get(at)?, expected);
+        self.set_ifeq = has(0, &Value::Nil);
+        self.delete = match (has(1, &Value::Int(0)), has(2, &Value::Int(0))) {
+            (Some(true), _) => Some(Some(NativeDelete::Delifeq)),
+            (_, Some(true)) => Some(Some(NativeDelete::Delex)),
+            (Some(false), Some(false)) => Some(None),
+            _ => None,
+        };
+        Ok(())
+    }
+
+    /// What the server can do for this user; `by_version` is what its version can do.
+    pub(super) fn abilities(&self, by_version: Abilities) -> Abilities {
+        Abilities {
+            no_scripts: self.no_scripts,
+            no_time: self.no_time,
+            set_ifeq: self.set_ifeq.unwrap_or(by_version.set_ifeq),
+            delete: self.delete.unwrap_or(by_version.delete),
+            ..by_version
+        }
+    }
+
+    /// Whether locks may be kept and released by scripts.
+    pub(super) fn allow_scripts(&self) -> bool {
+        self.no_scripts.is_none()
+    }
+}
+
+/// Whether scripts may be used, and what replaces them.
+pub(super) fn script_use(abilities: Abilities) -> ScriptUse {
+    match (abilities.no_scripts.is_some(), abilities.keeps_locks()) {
+        (false, _) => ScriptUse::Allowed,
+        (true, true) => ScriptUse::Replaced,
+        (true, false) => ScriptUse::Missing,
+    }
+}
+
+/// What is lost without a right.
+const LOST: [(&str, &str); 36] = [
+    ("PING", "nothing but convenience"),
+    ("CLIENT SETNAME", "the client's name in CLIENT LIST"),
+    ("CLIENT TRACKING", "flush notifications: a flush is noticed only at the next probe"),
+    ("INFO", "run id and uptime: each new connection waits out the restart delay; use of newer commands"),
+    ("TIME", "the age of the node's data; the wait queue, fenced locks"),
+    ("CONFIG", "a durable node is not recognised, and waits out the restart delay after a restart"),
+    ("GET of the marker", "the age of the node's data: a flush is not noticed"),
+    ("SET of the marker", "the age of the node's data: a flush is not noticed"),
+    ("HGET of the probe counter", "an older state of the node is not recognised"),
+    ("HINCRBY of the probe counter", "an older state of the node is not recognised"),
+    ("SCRIPT LOAD", "noticing that a node was flushed while no client was connected"),
+    ("EVALSHA", "scripts are sent as text each time"),
+    ("EVAL", "scripts that the server forgot are there again with the next connection only"),
+    ("SET", "everything: no lock can be set"),
+    ("GET", "extending and releasing by scripts, the holder's name in refusals"),
+    ("GETRANGE", "nothing but time: a long value under a lock's key is read whole"),
+    ("DEL", "releasing by scripts"),
+    ("PEXPIRE", "extending by scripts"),
+    ("PTTL", "how much longer a lock is held; before Redis 7.0, extending"),
+    ("EXISTS", "the wait queue: it hands nothing over"),
+    ("EXPIRE", "the wait queue: waiters retry"),
+    ("HDEL", "the wait queue: it hands nothing over"),
+    ("HGET", "the wait queue: waiters retry"),
+    ("HKEYS", "pruning of old probe counters"),
+    ("HSET", "the wait queue: waiters retry"),
+    ("ZADD", "fenced locks; the wait queue: waiters retry"),
+    ("ZCARD", "the wait queue: waiters retry"),
+    ("ZPOPMIN", "the wait queue: it hands nothing over"),
+    ("ZRANGE", "the wait queue: it hands nothing over"),
+    ("ZRANK", "the wait queue: waiters retry"),
+    ("ZREM", "the wait queue: it hands nothing over"),
+    ("ZREVRANGE", "the wait queue: waiters retry"),
+    ("ZSCORE", "fenced locks; the wait queue: waiters retry"),
+    (
+        "scripts",
+        "order among waiters, and fenced locks: locks are extended by SET IFEQ and released natively",
+    ),
+    ("scripts, and SET IFEQ in their place", "all locks: none is set that could not be extended or released"),
+    ("CLIENT TRACKING (RESP2 only)", "flush notifications: a flush is noticed only at the next probe"),
+];
+
+/// What is lost without this.
+pub(super) fn lost(right: &str) -> &'static str {
+    LOST.iter().find(|(name, _)| *name == right).map_or("", |(_, lost)| lost)
+}
+
+/// Commands that scripts call, each with arguments that change nothing if there is no key. Only the wait queue or the counts
+/// of probes use those after the first eight.
+const CALLED: [(&str, &[&str]); 20] = [
+    ("SET", &["", "XX"]),
+    ("GET", &[]),
+    ("GETRANGE", &["0", "0"]),
+    ("DEL", &[]),
+    ("PEXPIRE", &["1000"]),
+    ("PTTL", &[]),
+    ("ZADD", &["XX", "1", "m"]),
+    ("ZSCORE", &["m"]),
+    ("EXISTS", &[]),
+    ("EXPIRE", &["1"]),
+    ("HDEL", &["f"]),
+    ("HGET", &["f"]),
+    ("HKEYS", &[]),
+    // One argument too many: the server checks the right first.
+    ("HSET", &["f", "v", "f"]),
+    ("ZCARD", &[]),
+    ("ZPOPMIN", &[]),
+    ("ZRANGE", &["0", "0"]),
+    ("ZRANK", &["m"]),
+    ("ZREM", &["m"]),
+    ("ZREVRANGE", &["0", "0"]),
+];
+
+const OF_LOCKS: usize = 8;
+
+/// Without one of these no script extends or releases a lock.
+const NEEDED: [&str; 3] = ["GET", "DEL", "PEXPIRE"];
+
+/// Whether a server that gave this answer knows the command, which it answers like this. `None` if the answer does not tell, as
+/// that of a full or read-only server. Then the version decides.
+fn is_known(answer: &RedisResult<Value>, expected: &Value) -> Option<bool> {
+    match answer {
+        Ok(value) => Some(value == expected),
+        Err(error) if is_withheld(error) => Some(false),
+        Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each right that may be missing has a text for what is lost.
+    #[test]
+    fn each_right_has_a_loss() {
+        for (name, _) in &CALLED {
+            assert!(!lost(name).is_empty(), "{name}");
+        }
+        assert!(LOST.iter().all(|(name, lost)| !name.is_empty() && lost.len() > 5));
+        assert_eq!(lost("something else"), "");
+    }
+
+    /// Only an answer about the command itself says whether the server knows it.
+    #[test]
+    fn a_full_server_tells_nothing_of_its_commands() {
+        let answered = |text: &str| {
+            let answer = redis::parse_redis_value(format!("{text}\r\n").as_bytes());
+            is_known(&answer.and_then(Value::extract_error), &Value::Int(0))
+        };
+        assert_eq!((answered(":0"), answered(":1")), (Some(true), Some(false)));
+        assert_eq!(answered("-ERR unknown command 'DELEX'"), Some(false));
+        assert_eq!(answered("-NOPERM User me has no permissions to run the 'delex' command"), Some(false));
+        assert_eq!((answered("-OOM no memory"), answered("-READONLY a replica")), (None, None));
+    }
+
+    /// The result of the questions overrides the version.
+    #[test]
+    fn what_was_asked_counts() {
+        let by_version =
+            Abilities { set_ifeq: true, delete: Some(NativeDelete::Delifeq), ..Abilities::default() };
+        assert_eq!(Permissions::default().abilities(by_version), by_version);
+        let permissions =
+            Permissions { no_scripts: Some(RUN_SCRIPTS), delete: Some(None), ..Permissions::default() };
+        let abilities = permissions.abilities(by_version);
+        assert_eq!(
+            (abilities.no_scripts, abilities.set_ifeq, abilities.delete),
+            (Some(RUN_SCRIPTS), true, None)
+        );
+        assert_eq!(script_use(abilities), ScriptUse::Replaced, "a life of a millisecond is as good");
+        assert_eq!(
+            script_use(Abilities { no_scripts: Some("GET"), ..Abilities::default() }),
+            ScriptUse::Missing
+        );
+        assert_eq!(script_use(Abilities::default()), ScriptUse::Allowed);
+    }
+}

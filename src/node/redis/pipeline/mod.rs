@@ -1,0 +1,315 @@
+//! The request pipeline of one connection: encodes calls, matches replies to them by order, and falls back to other forms.
+//!
+//! It owns every call until it is answered, so a caller may be gone long before.
+
+pub(super) mod late_extensions;
+pub(super) mod long_values;
+mod split;
+mod wire;
+
+use std::collections::VecDeque;
+use std::task::{Context, Poll};
+
+use redis::aio::MultiplexedConnection;
+use redis::{Cmd, RedisResult, Value};
+use smallvec::SmallVec;
+use tokio::time::Instant as TokioInstant;
+
+use self::late_extensions::LateExtensions;
+use self::split::{PartId, SplitCalls};
+use self::wire::Wire;
+use super::address::Address;
+use super::command::{self, Abilities, Form};
+use super::query::command;
+use super::sanitize;
+use super::server_error::{self, ServerError};
+use super::settings::Settings;
+use crate::node::Call;
+use crate::protocol::message::{Operation, Reply, ServerMessage, Unknown};
+use crate::protocol::restart::Standing;
+use crate::protocol::time::Instant;
+
+/// Most commands in a batch. Larger batches save no more CPU time, and delay the first reply.
+const BATCH: usize = 64;
+
+/// A reply cannot belong to its request, so no later reply on this connection can be trusted.
+pub(super) struct OutOfSync;
+
+/// Who gets the reply to an operation.
+#[expect(clippy::large_enum_variant, reason = "nearly all are whole calls")]
+enum Request {
+    Whole(Call),
+    Part(PartId, Box<Operation>),
+}
+
+impl Request {
+    fn operation(&self) -> Option<&Operation> {
+        match self {
+            Self::Whole(call) => call.request().map(|request| &request.operation),
+            Self::Part(_, operation) => Some(operation),
+        }
+    }
+
+    /// Behind its own release, nothing that creates a key may be sent in a second form (rule 2).
+    fn may_repeat(&self) -> bool {
+        let Self::Whole(call) = self else { return true };
+        call.request().is_some_and(|request| !(request.operation.creates() && request.mailbox.is_over()))
+    }
+}
+
+/// What the next reply belongs to.
+#[expect(clippy::large_enum_variant, reason = "nearly all are requests")]
+enum Pending {
+    Request(Request, Form),
+    /// A `PING` with the number that its reply must have.
+    Ping(u64),
+    /// A write whose integer reply changes nothing.
+    Upkeep,
+}
+
+/// What follows from a reply.
+enum Next {
+    Finish(Reply),
+    Resend(Form),
+    Split,
+}
+
+/// The requests on one connection. See the module.
+pub(super) struct Pipeline<'a> {
+    settings: &'a Settings,
+    pub(super) abilities: Abilities,
+    pub(super) late: &'a mut LateExtensions,
+    /// A reply suggests that the server's role has changed.
+    pub(super) wants_probe: bool,
+    wire: Wire,
+    pending: VecDeque<Pending>,
+    split: SplitCalls,
+}
+
+impl<'a> Pipeline<'a> {
+    pub(super) fn new(
+        settings: &'a Settings,
+        connection: MultiplexedConnection,
+        abilities: Abilities,
+        late: &'a mut LateExtensions,
+    ) -> Self {
+        let (wire, pending, split) = (Wire::new(connection), VecDeque::new(), SplitCalls::default());
+        Self { settings, abilities, late, wants_probe: false, wire, pending, split }
+    }
+
+    /// Adds a call to the next batch.
+    pub(super) fn push(&mut self, call: Call) {
+        let Some(operation) = call.request().map(|request| &request.operation) else { return };
+        self.late.sends(operation);
+        if !matches!(operation, Operation::ExtendAll { .. }) {
+            return self.send(Request::Whole(call));
+        }
+        // A batch of its own, because it takes the server longer.
+        self.flush();
+        if self.abilities.one_by_one() {
+            self.send_split(call)
+        } else {
+            self.send(Request::Whole(call))
+        }
+        self.flush();
+    }
+
+    pub(super) fn push_ping(&mut self, token: u64) {
+        self.wire.next.add_command(command!("PING", token));
+        self.pending.push_back(Pending::Ping(token));
+    }
+
+    /// Adds a write with an integer reply that nobody needs.
+    pub(super) fn push_upkeep(&mut self, command: Cmd) {
+        self.wire.next.add_command(command);
+        self.pending.push_back(Pending::Upkeep);
+    }
+
+    /// Hands the batch to the connection.
+    pub(super) fn flush(&mut self) {
+        self.wire.flush();
+    }
+
+    fn send(&mut self, request: Request) {
+        let Some(operation) = request.operation() else { return };
+        match (self.abilities.refuses(operation), command::form(operation, self.abilities)) {
+            (Some(why), _) => self.finish(request, Reply::Forbidden(why), self.settings.clock.now()),
+            (None, form) => self.send_as(request, form),
+        }
+    }
+
+    fn send_as(&mut self, request: Request, form: Form) {
+        let Some(operation) = request.operation() else { return };
+        let mut first = command::of_usual_length();
+        command::encode(&mut first, operation, form, &self.settings.prefix);
+        command::add_rest(self.wire.next.add_command(first), operation, form, &self.settings.prefix);
+        self.pending.push_back(Pending::Request(request, form));
+        if self.wire.next.len() >= BATCH {
+            self.wire.flush();
+        }
+    }
+
+    fn send_split(&mut self, call: Call) {
+        let Some(Operation::ExtendAll { extensions }) =
+            call.request().map(|request| request.operation.clone())
+        else {
+            return;
+        };
+        let extensions = extensions.as_slice();
+        for (part, extension) in self.split.insert(call, extensions.len()).zip(extensions) {
+            self.send(Request::Part(part, Box::new(extension.clone().into())));
+        }
+    }
+
+    /// When the oldest command in flight was sent.
+    pub(super) fn waiting_since(&self) -> Option<TokioInstant> {
+        self.wire.waiting_since()
+    }
+
+    /// The replies to the oldest batch, for [`Pipeline::handle_replies`], and when it was sent.
+    pub(super) fn poll_replies(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<RedisResult<(Vec<Value>, TokioInstant)>> {
+        self.wire.poll_replies(cx)
+    }
+
+    /// Gives each reply to its request. Neither a reply nor an error passes on the password of `address`.
+    pub(super) fn handle_replies(&mut self, replies: Vec<Value>, address: &Address) -> Result<(), OutOfSync> {
+        let (mut replies, at) = (replies.into_iter(), self.settings.clock.now());
+        let is_count = |reply: &Value| matches!(reply, Value::Int(_) | Value::ServerError(_));
+        while let Some(mut reply) = replies.next() {
+            let (request, form) = match self.pending.pop_front() {
+                Some(Pending::Request(request, form)) => (request, form),
+                Some(Pending::Ping(token)) if is_echo(&reply, token) => continue,
+                Some(Pending::Upkeep) if is_count(&reply) => continue,
+                _ => return Err(OutOfSync),
+            };
+            let mut is_in_sync = true;
+            if form.commands() > 1 {
+                let rest: SmallVec<[Value; 2]> = replies.by_ref().take(form.commands() - 1).collect();
+                is_in_sync = rest.iter().all(is_count);
+                reply = command::joined(form, reply, &rest);
+            }
+            match (is_in_sync.then(|| self.interpret(&request, form, reply, address)).flatten(), request) {
+                (Some(Next::Finish(reply)), request) => self.finish(request, reply, at),
+                (Some(Next::Resend(form)), request) => self.send_as(request, form),
+                (Some(Next::Split), Request::Whole(call)) => self.send_split(call),
+                (_, request) => {
+                    self.pending.push_front(Pending::Request(request, form));
+                    return Err(OutOfSync);
+                }
+            }
+        }
+        self.flush();
+        if self.pending.is_empty() {
+            self.pending.shrink_to(4 * BATCH);
+        }
+        Ok(())
+    }
+
+    /// `None` if the reply has the wrong shape.
+    fn interpret(&mut self, request: &Request, form: Form, reply: Value, address: &Address) -> Option<Next> {
+        let operation = request.operation()?;
+        if let Some(expire) = command::end_of_counter(operation, &reply, &self.settings.prefix) {
+            self.push_upkeep(expire);
+        }
+        let value = match server_error::read(Ok(reply)).ok()? {
+            Ok(value) => sanitize::without_password(operation, value, address),
+            Err(error) => {
+                return Some(self.after_error(
+                    operation,
+                    form,
+                    &error.without_password(address),
+                    request.may_repeat(),
+                ));
+            }
+        };
+        if let Some(form) =
+            command::next_form(operation, form, &value, self.abilities).filter(|_| request.may_repeat())
+        {
+            return Some(Next::Resend(form));
+        }
+        match command::decode(operation, form, &value) {
+            Reply::Unknown(Unknown::Garbled(_)) => None,
+            reply if form.only_creates() => Some(Next::Finish(reply)),
+            reply => Some(Next::Finish(self.late.weigh(operation, reply))),
+        }
+    }
+
+    fn after_error(
+        &mut self,
+        operation: &Operation,
+        form: Form,
+        error: &ServerError,
+        may_repeat: bool,
+    ) -> Next {
+        let abilities = &mut self.abilities;
+        let other = command::other_form(form, error, abilities)
+            .or_else(|| command::without_scripts(operation, form, error, abilities))
+            .or_else(|| command::release_alone(operation, form, error, abilities));
+        if let Some(form) = other.filter(|_| may_repeat) {
+            return Next::Resend(form);
+        }
+        if matches!(operation, Operation::ExtendAll { .. })
+            && (abilities.no_scripts.is_some() || error.is_about_keys())
+        {
+            abilities.one_slot |= error.code == "CROSSSLOT";
+            return Next::Split;
+        }
+        self.wants_probe |= matches!(error.code.as_str(), "READONLY" | "MASTERDOWN");
+        Next::Finish(command::with_earlier_form(operation, form, command::decode_error(form, error)))
+    }
+
+    fn finish(&mut self, request: Request, reply: Reply, at: Instant) {
+        let Settings { node, node_table, .. } = self.settings;
+        if let Some(operation) = request.operation() {
+            // A replica takes no writes, so this one may have been promoted.
+            self.wants_probe |= operation.creates()
+                && reply.is_granted()
+                && node_table.last_standing(*node) == Standing::Replica;
+            tracing::trace!(%node, operation = operation.name(), %reply, "answered");
+        }
+        match request {
+            Request::Part(part, _) => self.split.finish(part, reply, at),
+            Request::Whole(mut call) => {
+                let hand_over = call.next(&reply, at);
+                call.answer(reply, at);
+                if let Some(call) = hand_over {
+                    self.send(Request::Whole(call));
+                }
+            }
+        }
+    }
+
+    /// Whether a `SET … GET` is in flight.
+    pub(super) fn fetches_holder(&self) -> bool {
+        self.pending
+            .iter()
+            .any(|pending| matches!(pending, Pending::Request(_, form) if form.asks_for_holder()))
+    }
+
+    /// The connection has ended: the outcome of every request in flight is unknown. Returns whether there was one.
+    pub(super) fn abort(&mut self, reason: &ServerMessage) -> bool {
+        let (mut any, at) = (false, self.settings.clock.now());
+        for pending in std::mem::take(&mut self.pending) {
+            let Pending::Request(request, form) = pending else { continue };
+            if let (Form::SetIfEq, Some(operation)) = (form, request.operation()) {
+                self.late.left(operation);
+            }
+            self.finish(request, Reply::Unknown(Unknown::ConnectionLost(reason.clone())), at);
+            any = true;
+        }
+        any
+    }
+}
+
+/// Whether this may be the reply to a `PING`. An error says nothing: the command may be forbidden, or the server busy.
+fn is_echo(reply: &Value, token: u64) -> bool {
+    match reply {
+        Value::BulkString(bytes) => *bytes == token.to_string().as_bytes(),
+        // From a server that does not know PING with an argument.
+        Value::SimpleString(word) => word == "PONG",
+        reply => matches!(reply, Value::ServerError(_)),
+    }
+}

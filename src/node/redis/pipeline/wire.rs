@@ -1,0 +1,68 @@
+//! The commands in flight on one connection, in batches. No command waits for others.
+//!
+//! Facts about the `redis` crate that shape this:
+//!
+//! - A request is queued at its first poll if the connection's buffer has room. So the buffer holds more than the node admits,
+//!   and each batch is polled at once.
+//! - A request whose future is dropped before the connection took it is never sent. So none is dropped.
+//! - Without tokio's cooperation budget a first poll queues nothing. So the session is
+//!   [unconstrained](tokio::task::unconstrained).
+
+use std::collections::VecDeque;
+use std::task::{Context, Poll, Waker, ready};
+
+use futures::future::BoxFuture;
+use redis::aio::MultiplexedConnection;
+use redis::{Pipeline, RedisResult, Value};
+use tokio::time::Instant as TokioInstant;
+
+/// Commands that were sent together. Their replies are read when the last one has arrived.
+struct Batch {
+    replies: BoxFuture<'static, RedisResult<Vec<Value>>>,
+    sent: TokioInstant,
+}
+
+/// The sending side of a connection.
+pub(super) struct Wire {
+    connection: MultiplexedConnection,
+    /// The next batch.
+    pub(super) next: Pipeline,
+    batches: VecDeque<Batch>,
+}
+
+impl Wire {
+    pub(super) fn new(connection: MultiplexedConnection) -> Self {
+        Self { connection, next: Pipeline::new(), batches: VecDeque::new() }
+    }
+
+    /// Hands the next batch to the connection.
+    pub(super) fn flush(&mut self) {
+        if self.next.is_empty() {
+            return;
+        }
+        let (commands, mut connection) = (std::mem::take(&mut self.next), self.connection.clone());
+        let mut replies: BoxFuture<'static, _> =
+            Box::pin(async move { connection.send_packed_commands(&commands, 0, commands.len()).await });
+        // Ready at once if the connection is dead, or if its driver runs on another thread.
+        if let Poll::Ready(result) = replies.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            replies = Box::pin(std::future::ready(result));
+        }
+        self.batches.push_back(Batch { replies, sent: TokioInstant::now() });
+    }
+
+    /// When the oldest batch in flight was sent.
+    pub(super) fn waiting_since(&self) -> Option<TokioInstant> {
+        self.batches.front().map(|batch| batch.sent)
+    }
+
+    /// The replies to the oldest batch, and when it was sent.
+    pub(super) fn poll_replies(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<RedisResult<(Vec<Value>, TokioInstant)>> {
+        let Some(Batch { replies, sent }) = self.batches.front_mut() else { return Poll::Pending };
+        let result = ready!(replies.as_mut().poll(cx)).map(|replies| (replies, *sent));
+        self.batches.pop_front();
+        Poll::Ready(result)
+    }
+}

@@ -1,0 +1,83 @@
+//! The probe counter: a hash with one field for each run of the server. A count that falls shows a rollback.
+
+use std::sync::Arc;
+
+use redis::aio::MultiplexedConnection;
+use redis::{RedisResult, Value};
+
+use crate::node::redis::names;
+use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
+use crate::node::redis::settings::Settings;
+use crate::protocol::time::Instant;
+
+/// The fields of earlier runs are deleted once there are more.
+const MOST_RUNS: usize = 32;
+
+/// The result of an increment.
+#[derive(Debug)]
+pub(crate) struct Count {
+    /// `None` if the server refused it.
+    pub(crate) count: Option<u64>,
+    pub(crate) received: Instant,
+    pub(crate) forbidden: Vec<&'static str>,
+}
+
+/// Increments the count of this run. With `prune`, the first count of a run also deletes those of earlier runs.
+pub(crate) async fn increment(
+    connection: &MultiplexedConnection,
+    settings: &Settings,
+    run: Arc<str>,
+    prune: bool,
+) -> RedisResult<Count> {
+    let name = names::beats(&settings.prefix);
+    let commands = [Some(command!("HINCRBY", &name, &*run, 1)), prune.then(|| command!("HKEYS", &name))];
+    let [count, runs] = query_some(connection, commands).await?;
+    let (received, mut forbidden) = (settings.clock.now(), Vec::new());
+    let count = count.and_then(|count| parse(count, "HINCRBY of the probe counter", &mut forbidden));
+    if let (Some(1), Some(Ok(Value::Array(runs)))) = (count, runs)
+        && runs.len() > MOST_RUNS
+    {
+        let earlier = runs.iter().filter_map(|field| match field {
+            Value::BulkString(field) if field != run.as_bytes() => Some(field),
+            _ => None,
+        });
+        // A client that remembers one of these goes by the uptime once more.
+        let delete = command!("HDEL", &name, earlier.collect::<Vec<_>>());
+        let _ = query(connection, delete).await?;
+    }
+    Ok(Count { count, received, forbidden })
+}
+
+/// A count, zero if there is none. `None` if the server does not tell, such as a full one or a replica.
+pub(super) fn parse(
+    response: Response,
+    what: &'static str,
+    forbidden: &mut Vec<&'static str>,
+) -> Option<u64> {
+    match response {
+        Ok(Value::Nil) => Some(0),
+        Ok(Value::Int(count)) => u64::try_from(count).ok(),
+        Ok(Value::BulkString(bytes)) => std::str::from_utf8(&bytes).ok()?.parse().ok(),
+        Ok(_) => None,
+        Err(error) => {
+            forbidden.extend(is_forbidden(&error).then_some(what));
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_count_is_unknown() {
+        let mut forbidden = Vec::new();
+        let counts = ["$-1", "$2\r\n12", "-READONLY a replica", "-NOPERM no"].map(|text| {
+            let reply = redis::parse_redis_value(format!("{text}\r\n").as_bytes());
+            parse(reply.and_then(Value::extract_error), "HGET", &mut forbidden)
+        });
+        assert_eq!(counts, [Some(0), Some(12), None, None]);
+        assert_eq!(forbidden, ["HGET"], "only what this user may not do");
+    }
+}

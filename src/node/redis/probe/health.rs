@@ -1,0 +1,386 @@
+//! Carries probe results to the protocol's [`Memory`], and its verdict to the [`NodeTable`], over all connections to one address.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::canary::Canary;
+use super::counter::Count;
+use super::info::Info;
+use super::log::Log;
+use super::marker::{self, SET_MARKER};
+use super::reading::{MarkerValue, Plan, Probe};
+use crate::clock::Clock;
+use crate::node::redis::command::Abilities;
+use crate::node::redis::permissions::script_use;
+use crate::node::redis::settings::Settings;
+use crate::protocol::quorum::NodeId;
+use crate::protocol::reconnect::Demotion;
+use crate::protocol::restart::{
+    Evidence, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Role, Run, Standing,
+};
+use crate::protocol::time::Instant;
+use crate::protocol::wait_queue::rank::NodeName;
+use crate::registry::{Facts, ListsInUse, NodeTable, Remembered, ScriptUse};
+
+/// One address, as its probes show it.
+pub(crate) struct Health {
+    node: NodeId,
+    node_table: Arc<NodeTable>,
+    clock: Clock,
+    /// Whether the client has a restart delay.
+    delays: bool,
+    memory: Memory,
+    markers: MarkerPolicy,
+    facts: Facts,
+    /// How many pauses of the client's clock `memory` knows of.
+    standstills: u64,
+    /// The node's clock jumped ahead. That is logged at the next probe, unless the client's clock turns out to have paused.
+    unlogged_jump: bool,
+    demotion: Demotion,
+    /// The node has been a replica for so long that its name may lead to a primary by now.
+    pub(crate) is_demoted: bool,
+    pub(crate) log: Log,
+}
+
+impl Health {
+    pub(crate) fn new(
+        node: NodeId,
+        address: Arc<str>,
+        node_table: Arc<NodeTable>,
+        delay: Option<RestartDelay>,
+        clock: Clock,
+    ) -> Self {
+        let Remembered { memory, run_id } =
+            node_table.remembered(node).unwrap_or(Remembered { memory: Memory::new(delay), run_id: None });
+        Self {
+            node,
+            node_table,
+            clock,
+            delays: delay.is_some(),
+            memory,
+            markers: MarkerPolicy::default(),
+            facts: Facts { run_id, ..Facts::default() },
+            standstills: 0,
+            unlogged_jump: false,
+            demotion: Demotion::default(),
+            is_demoted: false,
+            log: Log::new(node, address),
+        }
+    }
+
+    /// What a probe that begins now should ask.
+    pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
+        Plan {
+            prefix: settings.marker_prefix().cloned(),
+            whole,
+            tracked: tracked && self.delays,
+            run: self.facts.run_id.clone().filter(|_| self.delays),
+            doubts: self.node_table.doubts(self.node),
+            replaces: self.facts.marker.clone().filter(|_| self.needs_marker()),
+            canary: Canary::of(settings),
+            // An administrator may have flushed the scripts.
+            checks_canary: whole || (self.delays && self.may_leave_canary()),
+        }
+    }
+
+    pub(crate) fn handle_probe(&mut self, probe: &Probe) {
+        let (reading, has_canary) = (self.reading(probe), probe.has_canary == Some(true));
+        self.node_table.saw_marker(self.node, reading.marker, has_canary);
+        if let Some(time) = probe.time {
+            self.node_table.note_time(self.node, time, probe.received);
+        }
+        // What was read before the clock was put forward is taken in before that correction.
+        if probe.put_forward == self.clock.times_put_forward() {
+            self.sync_clock();
+        }
+        let cause = self.memory.handle_reading(&reading);
+        self.markers.handle_reading(&reading, probe.whole, probe.forbidden.contains(&SET_MARKER));
+        if let Some(jump) = self.memory.jump() {
+            self.node_table.jumped(self.node, jump, |by| {
+                self.clock.put_forward(by);
+                tracing::warn!(?by, "the clock of this client stood still: its locks end that much earlier");
+            });
+        }
+        self.node_table.set_standing(self.node, self.memory.standing());
+        self.sync_clock();
+        self.keep_facts(probe);
+        self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
+        self.publish(cause);
+        let began = if self.delays { probe.sent } else { Instant::FAR_FUTURE };
+        self.node_table.probed(self.node, probe.doubts, began);
+
+        let has_jumped = cause == Some(Evidence::ClockSet) && self.memory.jump().is_some();
+        let earlier = std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
+        self.log.note_missing(&probe.forbidden);
+        self.log.state(
+            &self.facts,
+            self.memory.standing(),
+            cause.filter(|_| !has_jumped).or(earlier),
+            probe.received,
+        );
+    }
+
+    pub(crate) fn handle_count(&mut self, count: &Count) {
+        let cause = count.count.and_then(|number| self.memory.handle_beat(number, count.received));
+        if count.count.is_none() {
+            self.memory.handle_no_beat();
+        }
+        self.publish(cause);
+        self.log.note_missing(&count.forbidden);
+        self.log.state(&self.facts, self.memory.standing(), cause, count.received);
+    }
+
+    pub(crate) fn handle_abilities(&mut self, abilities: Abilities) {
+        let scripts = script_use(abilities);
+        self.facts.scripts = Some(scripts);
+        self.publish(None);
+        self.log.note_missing(match scripts {
+            ScriptUse::Allowed => &[],
+            ScriptUse::Replaced => &["scripts"],
+            ScriptUse::Missing => &["scripts, and SET IFEQ in their place"],
+        });
+    }
+
+    fn publish(&mut self, cause: Option<Evidence>) {
+        self.facts.delayed_by = cause.or(self.facts.delayed_by);
+        self.node_table.set_standing(self.node, self.memory.standing());
+        self.node_table.note(self.node, self.facts.clone());
+        self.node_table
+            .remember(self.node, Remembered { memory: self.memory, run_id: self.facts.run_id.clone() });
+    }
+
+    /// Passes on which node lists clients use here, and the name by which they all know this node.
+    pub(crate) fn share_lists(&self, probe: &mut Probe, lists_in_use: &ListsInUse) {
+        let name = self.facts.marker.as_deref().map(NodeName::of);
+        lists_in_use.saw(self.node, name, probe.lists.take(), probe.received);
+    }
+
+    /// Takes in that the client's clock stood still, if it did.
+    pub(crate) fn sync_clock(&mut self) {
+        let standstills = self.node_table.standstills();
+        if self.standstills == standstills && !self.memory.is_blamed() {
+            return;
+        }
+        self.standstills = standstills;
+        let Some(stood) = self.node_table.stood_still() else { return };
+        if self.memory.handle_stood_still(stood) {
+            self.unlogged_jump = false;
+        }
+        self.node_table.set_standing(self.node, self.memory.standing());
+    }
+
+    /// Whether nothing that the node grants counts before the next probe.
+    pub(crate) fn is_out_of_date(&self) -> bool {
+        self.delays && self.node_table.standing(self.node, self.clock.now()) == Standing::UNSEEN
+    }
+
+    /// Whether the next probe should come soon.
+    pub(crate) fn awaits_clock(&self) -> bool {
+        self.memory.awaits_clock()
+    }
+
+    /// How long the server had been running when it was last asked.
+    pub(crate) fn uptime(&self) -> Duration {
+        self.facts.uptime.map(|(uptime, _)| uptime).unwrap_or_default()
+    }
+
+    /// The run whose probe counter is to be incremented.
+    pub(crate) fn run_to_count(&self) -> Option<Arc<str>> {
+        self.facts.run_id.clone().filter(|_| self.delays && !self.is_replica())
+    }
+
+    fn is_replica(&self) -> bool {
+        self.facts.role == Some(Role::Replica)
+    }
+
+    /// Whether the node has a marker, usable or not.
+    pub(crate) fn has_marker(&self) -> bool {
+        self.facts.marker.is_some()
+    }
+
+    pub(crate) fn needs_marker(&self) -> bool {
+        self.markers.needs_marker(&self.memory, self.node_table.shares_server(self.node))
+    }
+
+    pub(crate) fn may_leave_canary(&self) -> bool {
+        self.markers.may_leave_canary(&self.memory, self.node_table.shares_server(self.node))
+    }
+
+    /// The marker, if it is a copy of another node's and must be renewed.
+    pub(crate) fn copied_marker(&self) -> Option<Arc<[u8]>> {
+        self.facts.marker.clone().filter(|_| self.node_table.has_copied_marker(self.node))
+    }
+
+    /// What names the node for all clients alike, as far as it is known.
+    pub(crate) fn name(&self) -> Option<NodeName> {
+        self.facts.marker.as_deref().or(self.facts.run_id.as_deref().map(str::as_bytes)).map(NodeName::of)
+    }
+
+    fn keep_facts(&mut self, probe: &Probe) {
+        let info = &probe.info;
+        if !probe.whole && self.is_another_run(info) {
+            self.facts.run_id = info.run_id.clone();
+        }
+        if !probe.whole {
+            self.facts.uptime = info.uptime.map(|uptime| (uptime, probe.received)).or(self.facts.uptime);
+        } else {
+            self.facts = Facts {
+                version: info.version(),
+                run_id: info.run_id.clone(),
+                uptime: info.uptime.map(|uptime| (uptime, probe.received)),
+                append_only: info.append_only,
+                fsync: info.fsync.clone(),
+                eviction: info.eviction.clone(),
+                scripts: self.facts.scripts,
+                delayed_by: self.facts.delayed_by,
+                ..Facts::default()
+            };
+        }
+        self.facts.role = info.role.or(self.facts.role);
+        self.facts.replication = info.replication.clone().or(self.facts.replication.take());
+        self.facts.former = info.former.clone();
+        self.facts.marker = match &probe.marker {
+            MarkerValue::Found(marker) => Some(marker.clone()),
+            MarkerValue::Unread | MarkerValue::Absent => None,
+        };
+    }
+
+    /// Whether an old connection leads to another run than the one that is known.
+    fn is_another_run(&self, info: &Info) -> bool {
+        self.facts.run_id.is_some() && info.run_id.is_some() && self.facts.run_id != info.run_id
+    }
+
+    fn reading(&self, probe: &Probe) -> Reading {
+        let id = |text: &Arc<str>| Id::of(text.as_bytes());
+        let info = &probe.info;
+        // An old connection is not asked everything, so less is known of another run there. Without a run id, only the
+        // uptime shows one.
+        let run = Run { id: info.run_id.as_ref().map(id), uptime: info.uptime, durable: info.is_durable() };
+        Reading {
+            time: probe.time,
+            replication: info.replication.as_ref().map(id),
+            role: info.role,
+            marker: match &probe.marker {
+                MarkerValue::Unread => MarkerSeen::Unread,
+                MarkerValue::Absent => MarkerSeen::Absent,
+                MarkerValue::Found(marker) => {
+                    MarkerSeen::Found(Marker { id: Id::of(marker), since: marker::since(marker) })
+                }
+            },
+            run: (probe.whole || self.is_another_run(info) || (run.id.is_none() && run.uptime.is_some()))
+                .then_some(run),
+            former: info.former.as_ref().map(id),
+            kept: probe.kept,
+            has_served: probe.has_served,
+            ..Reading::nothing(probe.sent, probe.received)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::quorum::Quorum;
+    use crate::registry::warnings::Warnings;
+
+    fn probe(run: &str, role: &str, marker: &str) -> Probe {
+        let mut info = Info::default();
+        info.read(&redis::Value::SimpleString(format!("run_id:{run}\r\nrole:{role}")));
+        Probe { whole: true, info, marker: MarkerValue::Found(marker.as_bytes().into()), ..Probe::default() }
+    }
+
+    /// A node that may have forgotten a lock does not vote sooner because the client is given another list or password.
+    /// Neither do several servers behind one address.
+    #[test]
+    fn the_next_nodes_inherit_what_is_known() {
+        let at =
+            |seconds| Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(seconds));
+        let probed = |run: &str, seconds, ahead| {
+            let mut probe = probe(run, "master", "x:0");
+            let uptime = format!("uptime_in_seconds:{}", 1_000_000 + seconds);
+            probe.info.read(&redis::Value::SimpleString(uptime));
+            (probe.sent, probe.received) = (at(seconds), at(seconds));
+            probe.time = Some((1_000_000 + seconds + ahead) * 1_000_000);
+            probe
+        };
+        let ttl = crate::protocol::validity::Ttl::unchecked(std::time::Duration::from_secs(10));
+        let delay = Some(RestartDelay::new(ttl, Default::default()));
+        let clock = Clock::Tokio(tokio::time::Instant::now());
+        let one = NodeId::new(0);
+        let ahead = [probed("a", 0, 0), probed("a", 5, 60), probed("a", 6, 60)];
+        let in_turn = [probed("a", 0, 0), probed("b", 1, 0), probed("a", 2, 0), probed("a", 6, 0)];
+        for probes in [&ahead[..], &in_turn] {
+            let (last, before) = probes.split_last().expect("probes");
+            let earlier = NodeTable::new(Quorum::of(1).unwrap());
+            let mut health = Health::new(one, "node".into(), earlier.clone(), delay, clock.clone());
+            before.iter().for_each(|probe| health.handle_probe(probe));
+            let next = earlier.next(Quorum::of(1).unwrap(), &[Some(one)]);
+
+            Health::new(one, "node".into(), next.clone(), delay, clock.clone()).handle_probe(last);
+
+            assert!(next.standing(one, at(6)).objection(at(6)).is_some(), "{:?}", next.standing(one, at(6)));
+        }
+    }
+
+    /// What is wrong with a node is told when it begins, and not at each probe.
+    #[test]
+    fn lasting_troubles_are_told_once() {
+        let (warnings, _listening) = Warnings::listen();
+        let node_table = NodeTable::new(Quorum::of(3).unwrap());
+        let clock = Clock::Tokio(tokio::time::Instant::now());
+        let health =
+            |index| Health::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone());
+        let mut nodes = [health(0), health(1), health(2)];
+        let probes = [probe("a", "master", "x"), probe("a", "master", "x"), probe("b", "slave", "y")];
+        for _ in 0..3 {
+            nodes.iter_mut().zip(&probes).for_each(|(node, probe)| node.handle_probe(probe));
+        }
+        // Two servers answer in turn.
+        let ttl = crate::protocol::validity::Ttl::unchecked(std::time::Duration::from_secs(10));
+        let delay = Some(RestartDelay::new(ttl, Default::default()));
+        let table = NodeTable::new(Quorum::of(1).unwrap());
+        let mut several = Health::new(NodeId::new(0), "node".into(), table, delay, clock.clone());
+        for (second, run) in ["a", "b", "a", "b", "a", "b"].into_iter().enumerate() {
+            let at =
+                Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(second as u64));
+            let mut probe = probe(run, "master", run);
+            probe.info.read(&redis::Value::SimpleString(format!("uptime_in_seconds:{}", 1_000 + second)));
+            several.handle_probe(&Probe { sent: at, received: at, ..probe });
+        }
+        for what in
+            ["two addresses lead to one server", "this node is a replica", "several servers answer in turn"]
+        {
+            assert_eq!(warnings.count(what), 1, "{what}");
+        }
+    }
+
+    /// A replica gets no sign that it had its marker. After its promotion, it has its primary's marker, and needs another.
+    #[test]
+    fn a_replicas_marker_is_not_its_own() {
+        let node_table = NodeTable::new(Quorum::of(3).unwrap());
+        let clock = Clock::Tokio(tokio::time::Instant::now());
+        let health =
+            |index| Health::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone());
+        let (mut primary, mut replica) = (health(0), health(1));
+        assert_eq!(primary.name(), None);
+        primary.handle_probe(&probe("a", "master", "x"));
+        replica.handle_probe(&probe("b", "slave", "x"));
+        assert!(primary.may_leave_canary() && !replica.may_leave_canary());
+        assert_eq!(primary.name(), Some(NodeName::of(b"x")), "all clients rank it by its marker");
+        let unmarked = Probe { marker: MarkerValue::Unread, ..probe("c", "master", "") };
+        primary.handle_probe(&unmarked);
+        assert_eq!(primary.name(), Some(NodeName::of(b"c")), "or by its run");
+        // A marker without a date is replaced only by a client that may.
+        primary.handle_probe(&Probe { time: Some(1), ..probe("a", "master", "x") });
+        assert!(primary.needs_marker());
+        let forbidden = vec![SET_MARKER];
+        primary.handle_probe(&Probe { time: Some(1), forbidden, ..probe("a", "master", "x") });
+        assert!(!primary.needs_marker());
+        primary.handle_probe(&probe("a", "master", "x"));
+        assert_eq!((primary.copied_marker(), replica.copied_marker()), (None, None));
+
+        replica.handle_probe(&probe("b", "master", "x"));
+
+        assert_eq!((primary.copied_marker(), replica.copied_marker()), (None, Some(b"x"[..].into())));
+    }
+}

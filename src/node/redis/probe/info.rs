@@ -1,0 +1,238 @@
+//! Parses `INFO` and `CONFIG GET`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::Value;
+
+use crate::node::redis::address::Address;
+use crate::node::redis::command::{Abilities, NativeDelete};
+use crate::node::redis::sanitize::word;
+use crate::protocol::restart::Role;
+
+/// Major, minor and patch.
+type Version = (u16, u16, u16);
+
+/// What INFO and CONFIG tell, as far as it matters here.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Info {
+    redis: Option<Version>,
+    valkey: Option<Version>,
+    pub(crate) run_id: Option<Arc<str>>,
+    pub(crate) uptime: Option<Duration>,
+    pub(crate) role: Option<Role>,
+    pub(crate) replication: Option<Arc<str>>,
+    /// The history that its present one follows on.
+    pub(crate) former: Option<Arc<str>>,
+    pub(crate) append_only: Option<bool>,
+    pub(crate) eviction: Option<Arc<str>>,
+    pub(crate) fsync: Option<Arc<str>>,
+    /// Whether the append-only file is synced while it is rewritten, too.
+    syncs_in_rewrite: bool,
+    /// Whether it is a node of a cluster, so that the keys of one command must share a slot.
+    cluster: bool,
+}
+
+impl Info {
+    pub(crate) fn read(&mut self, info: &Value) {
+        let text = match info {
+            Value::BulkString(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+            Value::SimpleString(text) | Value::VerbatimString { text, .. } => text.clone(),
+            _ => return,
+        };
+        for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
+            let value = value.trim();
+            match field {
+                "redis_version" => self.redis = version(value),
+                "valkey_version" => self.valkey = version(value),
+                "redis_mode" | "server_mode" => self.cluster = value == "cluster",
+                "run_id" if is_id(value) => self.run_id = Some(word(value)),
+                "uptime_in_seconds" => self.uptime = value.parse().ok().map(Duration::from_secs),
+                "role" => {
+                    self.role = match value {
+                        "master" | "primary" => Some(Role::Primary),
+                        "slave" | "replica" => Some(Role::Replica),
+                        _ => None,
+                    }
+                }
+                "master_replid" => self.replication = Some(word(value)),
+                "master_replid2" if is_id(value) => self.former = Some(word(value)),
+                "aof_enabled" => self.append_only = Some(value == "1"),
+                "maxmemory_policy" => self.eviction = Some(word(value)),
+                _ => {}
+            }
+        }
+    }
+
+    pub(crate) fn read_config(&mut self, config: &Value) {
+        let text = |value: &Value| match value {
+            Value::BulkString(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
+            Value::SimpleString(text) => Some(text.clone()),
+            _ => None,
+        };
+        let pairs: Vec<(Option<String>, Option<String>)> = match config {
+            Value::Map(pairs) => pairs.iter().map(|(name, value)| (text(name), text(value))).collect(),
+            Value::Array(flat) => flat.chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect(),
+            _ => return,
+        };
+        for pair in pairs {
+            match (pair.0.as_deref(), pair.1.as_deref()) {
+                (Some("appendfsync"), Some(value)) => self.fsync = Some(word(value)),
+                (Some("no-appendfsync-on-rewrite"), Some(value)) => self.syncs_in_rewrite = value == "no",
+                _ => {}
+            }
+        }
+    }
+
+    /// Removes the node's password from its answers.
+    pub(crate) fn redact(&mut self, address: &Address) {
+        let words =
+            [&mut self.run_id, &mut self.replication, &mut self.former, &mut self.eviction, &mut self.fsync];
+        for word in words.into_iter().flatten().filter(|_| address.has_password()) {
+            *word = address.redact(word);
+        }
+    }
+
+    /// Whether the server certainly writes every change to disk before it answers.
+    pub(crate) fn is_durable(&self) -> bool {
+        self.append_only == Some(true) && self.fsync.as_deref() == Some("always") && self.syncs_in_rewrite
+    }
+
+    pub(crate) fn abilities(&self) -> Abilities {
+        let at_least =
+            |version: Option<Version>, (major, minor): (u16, u16)| version >= Some((major, minor, 0));
+        let delete = if self.valkey.is_some() {
+            at_least(self.valkey, (9, 0)).then_some(NativeDelete::Delifeq)
+        } else {
+            at_least(self.redis, (8, 4)).then_some(NativeDelete::Delex)
+        };
+        // Every Valkey reports a Redis version of 7.2 or newer here.
+        let set_ifeq =
+            if self.valkey.is_some() { at_least(self.valkey, (8, 1)) } else { at_least(self.redis, (8, 4)) };
+        Abilities {
+            set_get: at_least(self.redis, (7, 0)),
+            delete,
+            one_slot: self.cluster,
+            set_ifeq,
+            ..Abilities::default()
+        }
+    }
+
+    /// The server and its version, if it told them.
+    pub(crate) fn version(&self) -> Option<Arc<str>> {
+        match (self.valkey, self.redis) {
+            (Some((major, minor, patch)), _) => Some(format!("Valkey {major}.{minor}.{patch}").into()),
+            (None, Some((major, minor, patch))) => Some(format!("Redis {major}.{minor}.{patch}").into()),
+            (None, None) => None,
+        }
+    }
+}
+
+fn version(text: &str) -> Option<Version> {
+    let mut parts = text.trim().split('.');
+    let major = parts.next()?.parse().ok()?;
+    let mut next = || parts.next().and_then(|part| part.parse().ok()).unwrap_or(0);
+    Some((major, next(), next()))
+}
+
+/// Servers report zeros for an id that they do not have.
+fn is_id(text: &str) -> bool {
+    text.bytes().any(|byte| byte != b'0')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::redis::probe::lists::read_lists;
+
+    fn info(text: &str) -> Info {
+        let mut info = Info::default();
+        info.read(&Value::BulkString(text.as_bytes().to_vec()));
+        info
+    }
+
+    fn bulk(text: &str) -> Value {
+        Value::BulkString(text.as_bytes().to_vec())
+    }
+
+    /// Both protocols tell the record of lists and the settings, each in its own shape.
+    #[test]
+    fn both_protocols_are_read() {
+        let entry = "use 1@a";
+        let (text, at) = (bulk(entry), 1_000.0);
+        let older = Value::Array(vec![text.clone(), bulk("1000")]);
+        let newer = Value::Array(vec![Value::Array(vec![text, Value::Double(at)])]);
+        assert_eq!(read_lists(&older, 2_000), read_lists(&newer, 2_000));
+        assert_ne!(read_lists(&older, 2_000), read_lists(&Value::Array(vec![]), 2_000));
+
+        let simple = |text: &str| Value::SimpleString(text.into());
+        for (name, value) in
+            [(bulk("appendfsync"), bulk("always")), (simple("appendfsync"), simple("always"))]
+        {
+            let mut found = Info::default();
+            found.read_config(&Value::Array(vec![name.clone(), value.clone()]));
+            assert_eq!(found.fsync.as_deref(), Some("always"));
+            let mut found = Info::default();
+            found.read_config(&Value::Map(vec![(name, value)]));
+            assert_eq!(found.fsync.as_deref(), Some("always"));
+        }
+    }
+
+    /// Which server can do what, by the versions that the servers report.
+    #[test]
+    fn abilities_follow_the_version() {
+        let cases = [
+            ("redis_version:6.2.14\r\n", false, None, false),
+            ("redis_version:7.0.15\r\n", true, None, false),
+            ("redis_version:8.2.1\r\n", true, None, false),
+            ("redis_version:8.4.0\r\n", true, Some(NativeDelete::Delex), true),
+            ("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.0.3\r\n", true, None, false),
+            ("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.1.3\r\n", true, None, true),
+            ("redis_version:7.2.4\r\nvalkey_version:9.1.0\r\n", true, Some(NativeDelete::Delifeq), true),
+            ("", false, None, false),
+            ("redis_version:nonsense\r\n", false, None, false),
+        ];
+        for (text, set_get, delete, set_ifeq) in cases {
+            let expected = Abilities { set_get, delete, set_ifeq, ..Abilities::default() };
+            assert_eq!(info(text).abilities(), expected, "{text}");
+        }
+        assert!(info("redis_version:7.0.15\r\nredis_mode:cluster\r\n").abilities().one_slot);
+        assert!(!info("redis_version:7.0.15\r\nredis_mode:standalone\r\n").abilities().one_slot);
+        let mut nothing = Info::default();
+        nothing.read(&Value::Int(3));
+        assert_eq!((nothing.clone(), nothing.version()), (Info::default(), None));
+        assert_eq!(
+            info("redis_version:7.2.4\nvalkey_version:9.1.0").version().as_deref(),
+            Some("Valkey 9.1.0")
+        );
+    }
+
+    /// A server is durable only if all its settings say so, in both shapes of the answer.
+    #[test]
+    fn durable_is_read_and_never_assumed() {
+        let config = |fsync: &str, rewrite: &str| {
+            [bulk("no-appendfsync-on-rewrite"), bulk(rewrite), bulk("appendfsync"), bulk(fsync)]
+        };
+        let is_durable = |text: &str, config: &Value| {
+            let mut info = info(text);
+            info.read_config(config);
+            info.is_durable()
+        };
+        let good = config("always", "no");
+        let map = Value::Map(vec![(good[0].clone(), good[1].clone()), (good[2].clone(), good[3].clone())]);
+        let good = Value::Array(good.to_vec());
+
+        assert!(is_durable("aof_enabled:1\r\n", &good) && is_durable("aof_enabled:1\r\n", &map));
+        assert!(!is_durable("aof_enabled:0\r\n", &good) && !is_durable("", &good));
+        assert!(!is_durable("aof_enabled:1\r\n", &Value::Array(config("everysec", "no").to_vec())));
+        assert!(!is_durable("aof_enabled:1\r\n", &Value::Array(config("always", "yes").to_vec())));
+        assert!(!is_durable("aof_enabled:1\r\n", &Value::Nil));
+    }
+
+    /// A history that follows on no other has none before it: the server then answers with zeros.
+    #[test]
+    fn a_first_history_has_none_before_it() {
+        let former = |id: &str| info(&format!("master_replid2:{id}\r\n")).former;
+        assert_eq!((former("0000"), former("00a0").as_deref()), (None, Some("00a0")));
+    }
+}

@@ -1,0 +1,93 @@
+//! Logs what is wrong with a node when it begins, and not at each probe.
+
+use std::sync::Arc;
+
+use crate::meter;
+use crate::node::redis::permissions::lost;
+use crate::protocol::message::ServerMessage;
+use crate::protocol::quorum::NodeId;
+use crate::protocol::restart::{Episode, Evidence, Standing};
+use crate::protocol::time::Instant;
+use crate::registry::Facts;
+
+/// What has been logged about one node.
+pub(crate) struct Log {
+    node: NodeId,
+    address: Arc<str>,
+    episode: Episode,
+    /// The missing permissions, and how many of them have been logged.
+    missing: (Vec<&'static str>, usize),
+    evicts: Option<Arc<str>>,
+    standing: Standing,
+    polls: bool,
+}
+
+impl Log {
+    pub(super) fn new(node: NodeId, address: Arc<str>) -> Self {
+        let (episode, missing, evicts, polls) = Default::default();
+        Self { node, address, episode, missing, evicts, standing: Standing::COUNTS, polls }
+    }
+
+    /// A handshake has ended. `polls` is why wake-ups do not arrive.
+    pub(crate) fn connected(&mut self, server: Option<&str>, polls: Option<&ServerMessage>) {
+        self.flush_missing();
+        let (node, address, server) = (self.node, &self.address, server.unwrap_or("unknown version"));
+        tracing::info!(%node, %address, %server, "connected");
+        if let (Some(why), false) = (polls, std::mem::replace(&mut self.polls, polls.is_some())) {
+            tracing::warn!(%node, %address, %why, "this node cannot wake waiters: the first in the queue asks every 50 ms");
+        }
+    }
+
+    pub(crate) fn note_missing(&mut self, permissions: &[&'static str]) {
+        for &what in permissions {
+            // If a whole command is missing, its single uses are no news.
+            let whole = what.split_once(" of the ").map_or(what, |(command, _)| command);
+            if !self.missing.0.contains(&what) && !self.missing.0.contains(&whole) {
+                self.missing.0.push(what);
+            }
+        }
+    }
+
+    /// Logs the newly missing permissions in one line.
+    pub(crate) fn flush_missing(&mut self) {
+        let (missing, logged) = &mut self.missing;
+        let news = missing.iter().skip(std::mem::replace(logged, missing.len()));
+        let forbidden = news.map(|what| format!("{what} ({})", lost(what))).collect::<Vec<_>>().join(", ");
+        let (node, address) = (self.node, &self.address);
+        if !forbidden.is_empty() {
+            tracing::warn!(%node, %address, forbidden, "this node forbids commands; the client works without them");
+        }
+    }
+
+    /// The node's state after a probe. `cause` is why it votes later than before.
+    pub(super) fn state(&mut self, facts: &Facts, standing: Standing, cause: Option<Evidence>, now: Instant) {
+        let (node, address) = (self.node, &self.address);
+        let evicts = facts.eviction.clone().filter(|policy| &**policy != "noeviction");
+        if let (true, Some(policy)) = (evicts != self.evicts, &evicts) {
+            tracing::warn!(safety = true, %node, %address, %policy, "this node may evict held locks: set maxmemory-policy noeviction");
+        }
+        self.evicts = evicts;
+        match standing {
+            _ if standing == self.standing => {}
+            Standing::Replica => tracing::warn!(%node, %address, "this node is a replica: it does not vote"),
+            Standing::Several => {
+                tracing::warn!(%node, %address, "several servers answer in turn at this address: it does not vote");
+            }
+            _ => {}
+        }
+        self.standing = standing;
+        let is_change = self.episode.handle(cause, standing, now);
+        let (Some(cause), Standing::CountsFrom(_)) = (cause, standing) else { return };
+        let remaining =
+            standing.remaining(now).map_or_else(|| "not known yet".to_owned(), |left| format!("{left:.1?}"));
+        if is_change {
+            meter::too_young(address);
+            tracing::warn!(
+                %node, %address, %cause, %remaining,
+                "this node may have forgotten a lock: it does not vote for one restart delay"
+            );
+        } else {
+            tracing::info!(%node, %address, %cause, %remaining, "this node still does not vote");
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Writes the marker: the key that names a node and dates its data.
+
+use std::time::Duration;
+
+use redis::RedisResult;
+use redis::aio::MultiplexedConnection;
+use uuid::Uuid;
+
+use super::reading::{MarkerValue, Plan, Probe, micros};
+use crate::clock::Clock;
+use crate::node::redis::command::{Form, NativeDelete, delete_if};
+use crate::node::redis::connect::bounds::KEPT;
+use crate::node::redis::names;
+use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
+use crate::protocol::restart::marker_date;
+
+/// Sets a key that still has this value.
+const REPLACE: &str =
+    "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('SET', KEYS[1], ARGV[2]) end";
+
+/// The right to give the node a marker, by the name that the log uses.
+pub(crate) const SET_MARKER: &str = "SET of the marker";
+
+/// Sets a marker for data of this `age`, if there is none or in place of an unusable one, and then loads the canary. Returns
+/// the marker that is there afterwards, since another client may have been first.
+pub(crate) async fn set(
+    connection: &MultiplexedConnection,
+    clock: &Clock,
+    plan: &Plan,
+    age: Duration,
+) -> RedisResult<Probe> {
+    let (name, sent) = (names::marker(plan.prefix.as_deref().unwrap_or_default()), clock.now());
+    let time = query(connection, command!("TIME")).await?;
+    let mut timed = Probe::received(plan, sent, clock);
+    // A marker without a date has no use.
+    let Some(now) = micros(&timed.unless_withheld("TIME", Some(time))?) else { return Ok(timed) };
+    let value = format!("{}:{}", Uuid::new_v4().simple(), marker_date(now, age, plan.replaces.is_some()));
+    let written = write(connection, &name, &value, plan.replaces.as_deref()).await?;
+    let [tracked, marker] = query_some(connection, [plan.track_next(), Some(command!("GET", &name))]).await?;
+    let mut probe = Probe { time: Some(now), ..Probe::received(plan, sent, clock) };
+    probe.take_marker(tracked, marker)?;
+    if written.as_ref().is_err_and(is_forbidden) || probe.marker == MarkerValue::Unread {
+        probe.forbidden.push(SET_MARKER);
+        if probe.marker == MarkerValue::Absent {
+            probe.marker = MarkerValue::Unread;
+        }
+    }
+    query_some(connection, [matches!(probe.marker, MarkerValue::Found(_)).then(|| plan.canary.load())])
+        .await?;
+    Ok(probe)
+}
+
+/// A compare-and-set, so that one client succeeds if many notice a loss together.
+async fn write(
+    connection: &MultiplexedConnection,
+    name: &[u8],
+    value: &str,
+    replaces: Option<&[u8]>,
+) -> RedisResult<Response> {
+    let Some(old) = replaces else { return query(connection, command!("SET", name, value, "NX")).await };
+    // A longer value was cut when it was read, so it cannot be compared. No client sets one.
+    if old.len() < KEPT {
+        for form in
+            [command!("EVAL", REPLACE, 1, name, old, value), command!("SET", name, value, "IFEQ", old)]
+        {
+            if let Ok(reply) = query(connection, form).await? {
+                return Ok(Ok(reply));
+            }
+        }
+    }
+    query(connection, command!("SET", name, value)).await
+}
+
+/// Deletes this marker, if it is still there. Returns whether the server executed the command.
+pub(crate) async fn delete(
+    connection: &MultiplexedConnection,
+    prefix: &[u8],
+    marker: &[u8],
+    native: Option<NativeDelete>,
+) -> RedisResult<bool> {
+    // A command that the server knows may be forbidden all the same.
+    for form in native.map(Form::Delete).into_iter().chain([Form::Text]) {
+        if query(connection, delete_if(&names::marker(prefix), marker, form)).await?.is_ok() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The date of a marker: the number after its last colon. The end of time if there is none.
+pub(crate) fn since(marker: &[u8]) -> u64 {
+    let text = std::str::from_utf8(marker).ok();
+    text.and_then(|text| text.rsplit_once(':')?.1.parse().ok()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A marker has its date. One without a date is from the end of time.
+    #[test]
+    fn markers_carry_their_date() {
+        assert_eq!(since(b"0123abcd:1700000000000000"), 1_700_000_000_000_000);
+        assert_eq!([since(b"another client's"), since(b"a:b"), since(&[0xff])], [u64::MAX; 3]);
+    }
+}

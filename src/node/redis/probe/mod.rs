@@ -1,0 +1,14 @@
+//! Probes: what the client asks a server about itself, in the handshake and regularly afterwards.
+//!
+//! These modules know the commands and their replies. [`crate::protocol::restart`] decides what follows from them.
+
+pub(super) mod canary;
+pub(super) mod counter;
+pub(super) mod health;
+pub(super) mod info;
+pub(super) mod lists;
+mod log;
+pub(super) mod marker;
+pub(super) mod old_connections;
+pub(super) mod reading;
+pub(super) mod schedule;

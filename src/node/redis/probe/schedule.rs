@@ -1,0 +1,300 @@
+//! When a session probes its server, and the upkeep that follows from a probe. One job is in flight at a time, so that results
+//! are handled in the order in which the server produced them.
+
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, OptionFuture, join};
+use redis::RedisResult;
+use redis::aio::MultiplexedConnection;
+use tokio::time::Instant as TokioInstant;
+
+use super::canary::Canary;
+use super::counter::{self, Count};
+use super::health::Health;
+use super::old_connections::{self, OldConnections};
+use super::reading::{self, Probe};
+use super::{lists, marker};
+use crate::node::redis::address::Address;
+use crate::node::redis::command::Abilities;
+use crate::node::redis::permissions::Permissions;
+use crate::node::redis::query::{query, query_all};
+use crate::node::redis::server_error;
+use crate::node::redis::settings::Settings;
+use crate::protocol::restart::{CLOCK_SETTLES, LOOK_EVERY, LOOKS_LAST};
+use crate::protocol::time::Instant;
+use crate::protocol::wait_queue::rank::NodeName;
+
+/// The least time between two probes that events ask for.
+const LEAST_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The first pause between two queries about old connections. It doubles each time.
+const OLD_CONNECTION_PAUSE: Duration = Duration::from_millis(50);
+
+/// How often the client tries to set a marker on a server that refuses it, for instance a full one.
+const MARK_EVERY: Duration = Duration::from_secs(1);
+
+/// A wall clock that goes further or less far than the client's own is a hint that one of them stood still.
+const CLOCKS_APART: Duration = Duration::from_secs(1);
+
+/// What a session must act on.
+pub(crate) enum Finding {
+    /// The node's name for ranking, which may have changed.
+    Named(NodeName),
+    /// The server has closed all of this client's old connections.
+    OldConnectionsClosed,
+    /// A new connection would do better, for this reason.
+    Reconnect(&'static str),
+}
+
+/// The result of a job.
+enum Done {
+    Probed(Box<Probe>),
+    Counted(Option<Count>),
+    CopiedMarkerDeleted(bool),
+    ScriptsAllowed(bool),
+    /// Whether the old connection with this id is closed, if the server tells.
+    OldConnection(u64, Option<bool>),
+}
+
+/// When each kind of job may begin.
+struct Due {
+    probe: TokioInstant,
+    marker: TokioInstant,
+    permissions: TokioInstant,
+    /// With the pause that follows.
+    old_connections: (TokioInstant, Duration),
+}
+
+/// The probes on one connection.
+pub(crate) struct Prober<'a> {
+    settings: &'a Settings,
+    health: &'a mut Health,
+    pub(crate) old_connections: &'a mut OldConnections,
+    connection: MultiplexedConnection,
+    tracked: bool,
+    job: Option<BoxFuture<'a, RedisResult<Done>>>,
+    due: Due,
+    /// When the last probe began, also on the clock that counts a suspend.
+    last: (TokioInstant, Instant),
+    /// No request was sent since then.
+    is_idle: bool,
+    /// Generation of the last probe request to all nodes.
+    generation: u64,
+    /// The client's clock and the wall clock, in microseconds, when they were last compared.
+    clocks: (Instant, u64),
+}
+
+impl<'a> Prober<'a> {
+    pub(crate) fn new(
+        settings: &'a Settings,
+        health: &'a mut Health,
+        old_connections: &'a mut OldConnections,
+        connection: MultiplexedConnection,
+        tracked: bool,
+    ) -> Self {
+        let (now, clock) = (TokioInstant::now(), &settings.clock);
+        let next = now + settings.connection.probe_interval;
+        Self {
+            settings,
+            health,
+            old_connections,
+            connection,
+            tracked,
+            job: None,
+            due: Due {
+                probe: next,
+                marker: now,
+                permissions: next,
+                old_connections: (now, OLD_CONNECTION_PAUSE),
+            },
+            last: (now, clock.now()),
+            is_idle: true,
+            generation: settings.node_table.looks_asked(),
+            clocks: (clock.now(), clock.wall_micros()),
+        }
+    }
+
+    /// Probes at once, unless that was just done.
+    pub(crate) fn probe_soon(&mut self) {
+        self.probe_by(self.last.0 + LEAST_INTERVAL);
+    }
+
+    /// Requests are about to be sent. If the last probe is too old, a new one goes ahead of them and is answered first.
+    pub(crate) fn before_requests(&mut self) {
+        if self.health.is_out_of_date() {
+            // A probe that began before this client was paused does not help.
+            if self.settings.clock.now().since(self.last.1) > LOOKS_LAST {
+                self.job = None;
+            }
+            if self.job.is_none() {
+                self.probe_by(TokioInstant::now());
+            }
+        } else if std::mem::take(&mut self.is_idle) {
+            self.probe_by(self.last.0 + LOOK_EVERY);
+        }
+    }
+
+    /// Probes if another node's task, or an invalidation from this node, has asked for it.
+    pub(crate) fn poll_triggers(&mut self, cx: &Context<'_>) {
+        let (node, node_table) = (self.settings.node, &self.settings.node_table);
+        node_table.wake_for_looks(node, cx.waker());
+        let generation = node_table.looks_asked();
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            self.health.sync_clock();
+            self.probe_soon();
+        } else if node_table.is_doubted(node) {
+            self.probe_soon();
+        }
+    }
+
+    /// Begins the most urgent job that is due.
+    pub(crate) fn tick(&mut self, now: TokioInstant, abilities: Abilities) {
+        let settings = self.settings;
+        // The wall clock is no evidence, but it may show at once that the client's clock was paused. Then the nodes prove it.
+        let clocks = (settings.clock.now(), settings.clock.wall_micros());
+        if are_apart(std::mem::replace(&mut self.clocks, clocks), clocks) {
+            self.probe_soon();
+        }
+        self.probe_by(self.due.probe);
+        self.mark_if_due(now);
+        if self.job.is_some() {
+            return;
+        }
+        if let Some(copy) = self.health.copied_marker().filter(|_| self.due.marker <= now) {
+            self.due.marker = now + MARK_EVERY;
+            self.begin(|connection| async move {
+                marker::delete(&connection, &settings.prefix, &copy, abilities.delete)
+                    .await
+                    .map(Done::CopiedMarkerDeleted)
+            });
+        } else if let Some(id) = self.old_connections.next().filter(|_| self.due.old_connections.0 <= now) {
+            let pause = self.due.old_connections.1;
+            self.due.old_connections = (now + pause, (2 * pause).min(LOOK_EVERY));
+            self.begin(|connection| async move {
+                let response = query(&connection, old_connections::is_known(id)).await?;
+                Ok(Done::OldConnection(id, old_connections::is_forgotten(&response)))
+            });
+        } else if abilities.no_scripts.is_some() && self.due.permissions <= now {
+            self.due.permissions = now + settings.connection.probe_interval;
+            self.begin(|connection| async move {
+                Ok(Done::ScriptsAllowed(
+                    Permissions::check(&connection, &settings.prefix, false).await?.allow_scripts(),
+                ))
+            });
+        }
+    }
+
+    /// Queues the commands of a new job, and handles a finished one. To be called until it returns `None`.
+    pub(crate) fn poll(&mut self, address: &Address, cx: &mut Context<'_>) -> Option<Finding> {
+        while let Poll::Ready(result) = self.job.as_mut()?.as_mut().poll(cx) {
+            self.job = None;
+            let finding = result.map(|done| self.handle(done, address)).unwrap_or_else(|error| {
+                // Not ready, or gone: what is known stays, and the requests will show it.
+                let why = server_error::told(&error, address);
+                tracing::debug!(node = %self.settings.node, %why, "probe failed");
+                None
+            });
+            self.health.log.flush_missing();
+            if finding.is_some() {
+                return finding;
+            }
+        }
+        None
+    }
+
+    fn handle(&mut self, done: Done, address: &Address) -> Option<Finding> {
+        let now = TokioInstant::now();
+        match done {
+            Done::Probed(mut probe) => {
+                probe.info.redact(address);
+                self.health.handle_probe(&probe);
+                self.health.share_lists(&mut probe, &self.settings.lists_in_use);
+                if self.health.is_demoted {
+                    return Some(Finding::Reconnect("the node is a replica"));
+                }
+                self.follow_up(&probe, now);
+                return self.health.name().map(Finding::Named);
+            }
+            Done::Counted(count) => self.health.handle_count(&count?),
+            // The probe finds no marker, or one that another client has set meanwhile.
+            Done::CopiedMarkerDeleted(true) => {
+                self.due.marker = now;
+                self.probe_by(now);
+            }
+            Done::ScriptsAllowed(true) => return Some(Finding::Reconnect("scripts may be used again")),
+            Done::OldConnection(id, Some(true)) => {
+                self.due.old_connections = (now, OLD_CONNECTION_PAUSE);
+                return self.old_connections.forgotten(id).then_some(Finding::OldConnectionsClosed);
+            }
+            Done::OldConnection(_, None) => self.due.old_connections.0 += Duration::from_secs(86_400),
+            Done::CopiedMarkerDeleted(false)
+            | Done::ScriptsAllowed(false)
+            | Done::OldConnection(_, Some(false)) => {}
+        }
+        None
+    }
+
+    /// After a probe: sets the marker, or else writes the probe counter, the record of lists and the canary.
+    fn follow_up(&mut self, probe: &Probe, now: TokioInstant) {
+        if self.health.awaits_clock() {
+            self.due.probe = self.due.probe.min(now + CLOCK_SETTLES);
+        }
+        self.mark_if_due(now);
+        if self.job.is_some() {
+            return;
+        }
+        let (settings, run) = (self.settings, self.health.run_to_count());
+        let change = settings.lists_in_use.change(settings.node, settings.clock.now());
+        let mut writes = change.map(|change| lists::write(&settings.prefix, &change)).unwrap_or_default();
+        if probe.has_canary == Some(false) && self.health.may_leave_canary() {
+            writes.push(Canary::of(settings).load());
+        }
+        self.begin(|connection| async move {
+            let count =
+                OptionFuture::from(run.map(|run| counter::increment(&connection, settings, run, false)));
+            join(count, query_all(&connection, writes)).await.0.transpose().map(Done::Counted)
+        });
+    }
+
+    /// Lets the next probe begin no later than `due`.
+    fn probe_by(&mut self, due: TokioInstant) {
+        let (settings, now) = (self.settings, TokioInstant::now());
+        self.due.probe = self.due.probe.min(due);
+        if self.job.is_none() && self.due.probe <= now {
+            self.due.probe = now + settings.connection.probe_interval;
+            (self.last, self.is_idle) = ((now, settings.clock.now()), true);
+            let plan = self.health.plan(settings, false, self.tracked);
+            self.begin(|connection| async move {
+                Ok(Done::Probed(Box::new(reading::read(&connection, &settings.clock, &plan).await?)))
+            });
+        }
+    }
+
+    fn mark_if_due(&mut self, now: TokioInstant) {
+        if self.job.is_some() || now < self.due.marker || !self.health.needs_marker() {
+            return;
+        }
+        let settings = self.settings;
+        self.due.marker = now + MARK_EVERY;
+        let adoption = settings.node_table.adopt(settings.node, false, settings.clock.now());
+        let Some(age) = adoption.age(self.health.uptime()) else { return };
+        let plan = self.health.plan(settings, false, self.tracked);
+        self.begin(|connection| async move {
+            Ok(Done::Probed(Box::new(marker::set(&connection, &settings.clock, &plan, age).await?)))
+        });
+    }
+
+    fn begin<F: Future<Output = RedisResult<Done>> + Send + 'a>(
+        &mut self,
+        job: impl FnOnce(MultiplexedConnection) -> F,
+    ) {
+        self.job = Some(Box::pin(job(self.connection.clone())));
+    }
+}
+
+/// Whether the wall clock went further or less far than the client's own, or back.
+pub(crate) fn are_apart((before, wall_before): (Instant, u64), (now, wall): (Instant, u64)) -> bool {
+    let went = Duration::from_micros(wall.saturating_sub(wall_before));
+    now.since(before).abs_diff(went) > CLOCKS_APART || wall < wall_before
+}

@@ -1,0 +1,65 @@
+//! Commands outside the request pipeline, as the handshake and the probes send them.
+//!
+//! A future of this module queues its commands when it is first polled, so joined futures share one round trip, in order.
+
+use redis::aio::MultiplexedConnection;
+use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
+
+/// A server's reply, which may be an error.
+pub(super) type Response = RedisResult<Value>;
+
+/// Builds a command from its arguments.
+macro_rules! command {
+    ($($argument:expr),+) => {{
+        let mut command = redis::Cmd::new();
+        $(command.arg($argument);)+
+        command
+    }};
+}
+pub(super) use command;
+
+/// Sends one command. The outer error is the connection's.
+pub(super) async fn query(connection: &MultiplexedConnection, command: Cmd) -> RedisResult<Response> {
+    connection.clone().send_packed_command(&command).await.map(Value::extract_error)
+}
+
+/// Sends these commands together, and returns a response for each.
+pub(super) async fn query_all(
+    connection: &MultiplexedConnection,
+    commands: impl IntoIterator<Item = Cmd>,
+) -> RedisResult<Vec<Response>> {
+    let mut pipeline = Pipeline::new();
+    for command in commands {
+        pipeline.add_command(command);
+    }
+    if pipeline.is_empty() {
+        return Ok(Vec::new());
+    }
+    let replies = connection.clone().send_packed_commands(&pipeline, 0, pipeline.len()).await?;
+    Ok(replies.into_iter().map(Value::extract_error).collect())
+}
+
+/// Sends the commands that are present together, and returns each response in its command's position.
+pub(super) async fn query_some<const N: usize>(
+    connection: &MultiplexedConnection,
+    commands: [Option<Cmd>; N],
+) -> RedisResult<[Option<Response>; N]> {
+    let present = commands.each_ref().map(Option::is_some);
+    let mut responses = query_all(connection, commands.into_iter().flatten()).await?.into_iter();
+    Ok(present.map(|is_present| is_present.then(|| responses.next()).flatten()))
+}
+
+/// A command that this user must not use, or that was renamed away, says nothing about the server's health.
+pub(super) fn is_forbidden(error: &RedisError) -> bool {
+    error.code() == Some("NOPERM") || is_unknown_command(error)
+}
+
+/// Whether a command is refused for good, by a server or a proxy. Each has its own words for that. A server that is not ready has
+/// another code.
+pub(super) fn is_withheld(error: &RedisError) -> bool {
+    is_forbidden(error) || error.code() == Some("ERR")
+}
+
+pub(super) fn is_unknown_command(error: &RedisError) -> bool {
+    error.to_string().to_ascii_lowercase().contains("unknown command")
+}

@@ -1,0 +1,331 @@
+//! One connection from its handshake to its end. [`Session::poll`] is the request path.
+
+mod liveness;
+mod refresh;
+#[cfg(test)]
+mod tests;
+
+use std::pin::{Pin, pin};
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use futures::stream::{BoxStream, StreamExt};
+use tokio::time::{Instant as TokioInstant, Sleep};
+use tokio_util::sync::CancellationToken;
+
+use self::liveness::{Liveness, Silence};
+use self::refresh::Change;
+use super::handshake::Link;
+use super::handshake::pushes::Subscription;
+use super::pipeline::late_extensions::LateExtensions;
+use super::pipeline::long_values::LongValues;
+use super::pipeline::{OutOfSync, Pipeline};
+use super::probe::health::Health;
+use super::probe::lists;
+use super::probe::old_connections::OldConnections;
+use super::probe::schedule::{Finding, Prober};
+use super::server_error;
+use super::settings::Settings;
+use crate::node::Inbox;
+use crate::protocol::message::{ConnectionId, ServerMessage};
+use crate::protocol::wait_queue::rank::NodeName;
+
+/// How long a client that was dropped goes on writing what it admitted: the releases of its last guards.
+pub(crate) const LINGER: Duration = Duration::from_millis(500);
+
+/// Calls taken in one poll before replies are read and other tasks get their turn.
+const CALLS_PER_POLL: usize = 128;
+
+/// Why a session ended.
+pub(super) enum Ended {
+    /// The server is probably still there, so calls wait for the next connection.
+    Closed(ServerMessage),
+    /// The server hangs or misbehaves.
+    GivenUp(ServerMessage),
+    ClientGone,
+}
+
+impl Ended {
+    fn to_reconnect(reason: &str) -> Self {
+        Self::Closed(format!("reconnecting, since {reason}").into())
+    }
+}
+
+/// What outlives a connection.
+pub(super) struct History {
+    pub(super) health: Health,
+    late: LateExtensions,
+    old_connections: OldConnections,
+    long_values: LongValues,
+}
+
+impl History {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let Settings { node, address, node_table, delay, clock, .. } = settings;
+        let health = Health::new(*node, address.name().clone(), node_table.clone(), *delay, clock.clone());
+        let (late, old_connections, long_values) = Default::default();
+        Self { health, late, old_connections, long_values }
+    }
+}
+
+/// Serves a node's inbox over one connection.
+pub(super) struct Session<'a> {
+    settings: &'a Settings,
+    inbox: &'a mut Inbox,
+    /// `None` once the session has ended.
+    id: Option<ConnectionId>,
+    link: Link,
+    pipeline: Pipeline<'a>,
+    prober: Prober<'a>,
+    liveness: Liveness,
+    changes: BoxStream<'a, Change>,
+    long_values: &'a mut LongValues,
+    /// The client's node lists were recorded along with its first lock.
+    has_announced: bool,
+    tick: Pin<Box<Sleep>>,
+    /// Until when a dropped client may finish its admitted calls.
+    linger: Option<TokioInstant>,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(
+        inbox: &'a mut Inbox,
+        link: Link,
+        history: &'a mut History,
+        settings: &'a Settings,
+    ) -> Self {
+        let History { health, late, old_connections, long_values } = history;
+        let (now, negotiated, connection) =
+            (TokioInstant::now(), &link.negotiated, &link.connected.connection);
+        let polls = if let Subscription::Absent(why) = &negotiated.subscription { Some(why) } else { None };
+        health.log.connected(settings.node_table.facts(settings.node).version.as_deref(), polls);
+        let name = health.name().unwrap_or_else(|| NodeName::of(settings.address.name().as_bytes()));
+        let id = inbox.open(name, polls.is_some());
+        link.unread.serve();
+        if old_connections.meets(negotiated.run_id.as_ref()) {
+            late.forget();
+            inbox.tell_forgotten();
+        }
+        Self {
+            settings,
+            inbox,
+            id: Some(id),
+            pipeline: Pipeline::new(settings, connection.clone(), negotiated.abilities, late),
+            prober: Prober::new(settings, health, old_connections, connection.clone(), negotiated.tracked),
+            liveness: Liveness::new(settings.connection.probe_interval, now),
+            changes: refresh::changes(settings, &link),
+            link,
+            long_values,
+            has_announced: false,
+            tick: Box::pin(tokio::time::sleep_until(now)),
+            linger: None,
+        }
+    }
+
+    /// Serves the inbox until the connection ends or the client is gone.
+    pub(super) async fn run(mut self, shutdown: &CancellationToken) -> Ended {
+        let (began, mut cancelled) = (TokioInstant::now(), pin!(shutdown.cancelled()));
+        let serving = std::future::poll_fn(|cx| {
+            if self.linger.is_none() && cancelled.as_mut().poll(cx).is_ready() {
+                self.inbox.shut();
+                self.linger = Some(TokioInstant::now() + LINGER);
+                self.tick.as_mut().reset(TokioInstant::now());
+            }
+            self.poll(cx).map_or_else(Poll::Ready, |()| Poll::Pending)
+        });
+        let ended = tokio::task::unconstrained(serving).await;
+        self.end(ended, began.elapsed())
+    }
+
+    /// Takes calls, writes them, reads replies and delivers them.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
+        self.link.connected.io.will_poll();
+        self.prober.poll_triggers(cx);
+        let callers_gone = self.take_calls(cx)?;
+        self.link.connected.io.poll(cx);
+        self.deliver_replies(cx)?;
+        self.check_connection(cx)?;
+        while self.tick.as_mut().poll(cx).is_ready() {
+            self.on_tick(cx)?;
+        }
+        self.poll_prober(cx)?;
+        if callers_gone && self.pipeline.waiting_since().is_none() { Err(Ended::ClientGone) } else { Ok(()) }
+    }
+
+    /// Moves queued calls into the pipeline. Returns whether there will never be another.
+    fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Ended> {
+        // Fetching such a value takes the server and the network long. A refusal without it is enough.
+        self.long_values.are_present |= self.link.unread.has_cut();
+        self.pipeline.abilities.set_get &= !self.long_values.are_present;
+        let (mut taken, mut locks) = (0, false);
+        let callers_gone = loop {
+            let call = match self.inbox.poll_call(cx) {
+                Poll::Ready(Some(call)) => call,
+                other => break other.is_ready(),
+            };
+            if taken == 0 {
+                self.liveness.is_busy = true;
+                self.prober.before_requests();
+                if let Err(ended) = self.poll_prober(cx) {
+                    call.refuse(self.settings.clock.now());
+                    return Err(ended);
+                }
+            }
+            locks |= call.request().is_some_and(|request| request.operation.creates());
+            if Some(call.connection) == self.id {
+                self.pipeline.push(call)
+            } else {
+                call.refuse(self.settings.clock.now())
+            }
+            taken += 1;
+            if taken == CALLS_PER_POLL {
+                cx.waker().wake_by_ref();
+                break false;
+            }
+        };
+        self.pipeline.flush();
+        if locks && !std::mem::replace(&mut self.has_announced, true) {
+            self.announce_lists();
+        }
+        Ok(callers_gone)
+    }
+
+    fn deliver_replies(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
+        // Replies that this task reads itself need not wake it.
+        let waker = if self.link.connected.io.is_inline() { Waker::noop() } else { cx.waker() };
+        while let Poll::Ready(batch) = self.pipeline.poll_replies(&mut Context::from_waker(waker)) {
+            let (replies, sent) =
+                batch.map_err(|error| Ended::Closed(server_error::told(&error, &self.link.address)))?;
+            // An earlier probe was answered before, and says what these replies are worth.
+            self.poll_prober(cx)?;
+            let now = TokioInstant::now();
+            self.liveness.handle_reply(now);
+            self.inbox.note_round_trip(now - sent);
+            self.inbox.set_suspect(false);
+            self.pipeline.handle_replies(replies, &self.link.address).map_err(|OutOfSync| {
+                Ended::GivenUp("replies are out of sync with requests; reconnecting".into())
+            })?;
+        }
+        if std::mem::take(&mut self.pipeline.wants_probe) {
+            self.prober.probe_soon();
+        }
+        self.link.unread.reader.register(cx.waker());
+        self.link.unread.was_read();
+        Ok(())
+    }
+
+    fn check_connection(&self, cx: &Context<'_>) -> Result<(), Ended> {
+        let has_ended = match &self.link.pushes {
+            Some(pushes) if !self.link.connected.io.is_inline() => {
+                pushes.on_disconnect.register(cx.waker());
+                pushes.disconnected.load(Ordering::SeqCst)
+            }
+            _ => self.link.connected.io.has_ended(),
+        };
+        if has_ended { Err(Ended::Closed("closed by the server".into())) } else { Ok(()) }
+    }
+
+    fn poll_prober(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
+        while let Some(finding) = self.prober.poll(&self.link.address, cx) {
+            match finding {
+                Finding::Named(name) => self.inbox.rename(name),
+                Finding::OldConnectionsClosed => {
+                    self.pipeline.late.forget();
+                    self.inbox.tell_forgotten();
+                }
+                Finding::Reconnect(reason) => return Err(Ended::to_reconnect(reason)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Everything that goes by time.
+    fn on_tick(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
+        let (now, timeouts, since) =
+            (TokioInstant::now(), self.settings.timeouts(), self.pipeline.waiting_since());
+        if self.linger.is_some_and(|until| until <= now) {
+            return Err(Ended::ClientGone);
+        }
+        match self.liveness.silence(since, timeouts, self.tick.deadline(), now) {
+            Silence::Normal => {}
+            Silence::Suspect => self.inbox.set_suspect(true),
+            Silence::TooLong(owed) => {
+                return Err(Ended::GivenUp(format!("no answer for {owed:.1?}, connection given up").into()));
+            }
+        }
+        if let Some(token) = self.liveness.ping(since, timeouts, now) {
+            self.pipeline.push_ping(token);
+            self.pipeline.flush();
+            self.deliver_replies(cx)?;
+        }
+        self.prober.tick(now, self.pipeline.abilities);
+        match self.changes.poll_next_unpin(cx) {
+            Poll::Ready(Some(Change::NameMoved)) => {
+                return Err(Ended::to_reconnect("the name leads to another address"));
+            }
+            Poll::Ready(Some(Change::Authenticated(address))) => self.link.address = *address,
+            _ => {}
+        }
+        self.tick.as_mut().reset(now + (timeouts.suspect_after() / 4).min(Duration::from_millis(250)));
+        Ok(())
+    }
+
+    /// Records the client's node lists now, because a short job ends before the first probe.
+    fn announce_lists(&mut self) {
+        let Settings { lists_in_use, node, clock, prefix, .. } = self.settings;
+        lists_in_use.note_lock();
+        if let Some(change) = lists_in_use.change(*node, clock.now()) {
+            lists::write(prefix, &change).into_iter().for_each(|command| self.pipeline.push_upkeep(command));
+            self.pipeline.flush();
+        }
+    }
+
+    fn end(&mut self, ended: Ended, lived: Duration) -> Ended {
+        self.id = None;
+        let ended = match self.link.unread.why() {
+            _ if self.linger.is_some() => Ended::ClientGone,
+            Some(sent_too_much) => Ended::GivenUp(sent_too_much.clone()),
+            None => ended,
+        };
+        let reason = match &ended {
+            Ended::Closed(reason) | Ended::GivenUp(reason) => reason.clone(),
+            Ended::ClientGone => "client closed".into(),
+        };
+        // First, so that no call is admitted to this connection while its calls are failed.
+        let is_closed = matches!(ended, Ended::Closed(_));
+        if is_closed {
+            self.inbox.reconnect(reason.clone())
+        } else {
+            self.inbox.close(reason.clone())
+        }
+        let negotiated = &self.link.negotiated;
+        self.long_values.are_present |= self.link.unread.has_cut();
+        self.long_values.handle_end(negotiated.run_id.clone(), lived, self.pipeline.fetches_holder());
+        if self.pipeline.abort(&reason) {
+            self.prober.old_connections.left(negotiated.run_id.clone(), negotiated.client_id);
+        }
+        ended
+    }
+}
+
+impl Drop for Session<'_> {
+    /// If the runtime shuts down under the session, this writes the queued releases as far as the socket takes them without
+    /// blocking. So a guard that is dropped at the end of `main` does not leave its lock to the TTL.
+    fn drop(&mut self) {
+        if self.id.is_none() {
+            return;
+        }
+        let cx = &mut Context::from_waker(Waker::noop());
+        self.inbox.shut();
+        while let Poll::Ready(Some(call)) = self.inbox.poll_call(cx) {
+            if Some(call.connection) == self.id
+                && call.request().is_some_and(|request| request.operation.releases())
+            {
+                self.pipeline.push(call);
+            }
+        }
+        self.pipeline.flush();
+        self.link.connected.io.poll(cx);
+    }
+}

@@ -1,0 +1,149 @@
+//! Timeouts that follow the network: the round-trip estimate of a node, and the limits derived from it.
+//!
+//! No timeout affects safety. The validity counts from before a request was sent, however late its replies are.
+
+use std::time::Duration;
+
+/// The smoothed round trip of one node and its variation, with the gains of RFC 6298, section 2.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RoundTrip {
+    /// In microseconds; zero before the first sample.
+    smoothed: u32,
+    variation: u32,
+}
+
+impl RoundTrip {
+    /// The estimate after one more sample.
+    #[must_use]
+    pub fn with_sample(self, sample: Duration) -> Self {
+        let sample = u32::try_from(sample.as_micros()).unwrap_or(u32::MAX).max(1);
+        if self.smoothed == 0 {
+            return Self { smoothed: sample, variation: sample / 2 };
+        }
+        Self {
+            smoothed: self.smoothed - self.smoothed / 8 + sample / 8,
+            variation: self.variation - self.variation / 4 + self.smoothed.abs_diff(sample) / 4,
+        }
+    }
+
+    /// The smoothed round trip, once there is a sample.
+    pub fn smoothed(self) -> Option<Duration> {
+        (self.smoothed > 0).then(|| Duration::from_micros(self.smoothed.into()))
+    }
+
+    /// When a reply is overdue. At least two round trips: the variation of a steady link decays to nothing, and a request may
+    /// need a second command.
+    pub fn timeout(self) -> Duration {
+        let (smoothed, variation) = (u64::from(self.smoothed), u64::from(self.variation));
+        Duration::from_micros(smoothed + smoothed.max(4 * variation))
+    }
+
+    /// Packed for an atomic.
+    pub fn to_bits(self) -> u64 {
+        (u64::from(self.smoothed) << 32) | u64::from(self.variation)
+    }
+
+    /// The inverse of [`RoundTrip::to_bits`].
+    pub fn from_bits(bits: u64) -> Self {
+        Self { smoothed: (bits >> 32) as u32, variation: bits as u32 }
+    }
+}
+
+/// How long requests wait for replies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Timeouts {
+    /// How long a round waits for the rest once a quorum has replied without a verdict: the cost of a hung minority.
+    pub reply: Duration,
+    /// How long it waits for a quorum to reply at all. `None` if the user has fixed `reply`, which then serves for both.
+    pub limit: Option<Duration>,
+}
+
+impl Timeouts {
+    /// A reply timeout that does not adapt.
+    pub const fn fixed(reply: Duration) -> Self {
+        Self { reply, limit: None }
+    }
+
+    /// The defaults before any measurement. A hung minority costs 2 % of the TTL. Without a majority there is nothing to gain
+    /// by giving up early, so the limit is generous, but a dead connection is still replaced within seconds.
+    pub fn for_ttl(ttl: Duration) -> Self {
+        Self {
+            reply: (ttl / 50).clamp(Duration::from_millis(10), Duration::from_millis(500)),
+            limit: Some((ttl / 5).clamp(Duration::from_secs(1), Duration::from_secs(5))),
+        }
+    }
+
+    /// Lengthened for a link with this round trip, unless fixed.
+    #[must_use]
+    pub fn adapted(self, round_trip: RoundTrip) -> Self {
+        let Some(limit) = self.limit else { return self };
+        let reply = self.reply.max(round_trip.timeout());
+        Self { reply, limit: Some(limit.max(reply.saturating_mul(2))) }
+    }
+
+    /// The longest wait for a quorum.
+    pub fn longest(self) -> Duration {
+        self.limit.unwrap_or(self.reply)
+    }
+
+    /// How long a round waits in all. `quorum_replied` is the time to the latest reply, once a quorum has replied. The others
+    /// get as long again, because the whole network may have slowed down since it was measured.
+    pub fn of_round(self, quorum_replied: Option<Duration>) -> Duration {
+        let wanted = quorum_replied.map_or(Duration::MAX, |took| self.reply.max(took.saturating_mul(2)));
+        wanted.min(self.longest())
+    }
+
+    /// A node that owes a reply for this long is suspect, and gets no new requests.
+    pub fn suspect_after(self) -> Duration {
+        self.reply.saturating_mul(3).max(Duration::from_millis(100))
+    }
+
+    /// A connection that owes a reply for this long is closed.
+    pub fn close_after(self) -> Duration {
+        self.reply.saturating_mul(4).max(Duration::from_secs(1)).max(self.longest())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    #[test]
+    fn the_estimate_follows_its_samples() {
+        assert_eq!(RoundTrip::default().smoothed(), None);
+        let first = RoundTrip::default().with_sample(ms(80));
+        assert_eq!((first.smoothed(), first.timeout()), (Some(ms(80)), ms(240)));
+        let second = first.with_sample(ms(160));
+        assert_eq!((second.smoothed(), second.timeout()), (Some(ms(90)), ms(290)));
+        assert_eq!(RoundTrip::from_bits(second.to_bits()), second);
+        let steady = |sample| (0..100).fold(first, |estimate, _| estimate.with_sample(sample));
+        assert_eq!(steady(ms(80)).timeout(), ms(160));
+        assert!(steady(Duration::MAX).timeout() > ms(4_000_000));
+    }
+
+    #[test]
+    fn only_default_timeouts_adapt() {
+        let (far, default) = (RoundTrip::default().with_sample(ms(500)), Timeouts::for_ttl(ms(10_000)));
+        let rounds = |timeouts: Timeouts| [Some(ms(1)), Some(ms(150)), None].map(|at| timeouts.of_round(at));
+        assert_eq!(rounds(default), [200, 300, 2_000].map(ms));
+        assert_eq!(rounds(default.adapted(far)), [1_500, 1_500, 3_000].map(ms));
+        assert_eq!(rounds(Timeouts::fixed(ms(200)).adapted(far)), [ms(200); 3]);
+    }
+
+    #[test]
+    fn nodes_are_suspect_before_their_connection_is_closed() {
+        for (timeouts, suspect, close) in [
+            (Timeouts::fixed(ms(1)), 100, 1_000),
+            (Timeouts::fixed(ms(100)), 300, 1_000),
+            (Timeouts::fixed(ms(500)), 1_500, 2_000),
+            (Timeouts::for_ttl(ms(10_000)), 600, 2_000),
+        ] {
+            assert_eq!((timeouts.suspect_after(), timeouts.close_after()), (ms(suspect), ms(close)));
+        }
+        assert_eq!(Timeouts::fixed(Duration::MAX).suspect_after(), Duration::MAX);
+    }
+}

@@ -1,0 +1,40 @@
+//! Shares the protocol's [`FirstUse`](crate::protocol::restart::FirstUse) among the node tasks.
+
+use std::time::Duration;
+
+use super::NodeTable;
+use crate::clock::Clock;
+use crate::protocol::quorum::NodeId;
+use crate::protocol::restart::{Adoption, MarkerSeen};
+use crate::protocol::time::Instant;
+
+impl NodeTable {
+    pub(crate) fn saw_marker(&self, node: NodeId, marker: MarkerSeen, has_canary: bool) {
+        self.first_use.send_modify(|first_use| first_use.handle_probe(node, marker, has_canary));
+    }
+
+    /// How to mark a node without a marker.
+    pub(crate) fn adopt(&self, node: NodeId, can_wait: bool, now: Instant) -> Adoption {
+        let mut adoption = Adoption::Undecided;
+        self.first_use.send_if_modified(|first_use| {
+            adoption = first_use.decide(node, can_wait, now);
+            false
+        });
+        adoption
+    }
+
+    /// The same once all nodes were probed, or as many as reply within `limit`.
+    pub(crate) async fn adopt_within(&self, node: NodeId, limit: Duration, clock: &Clock) -> Adoption {
+        let mut changes = self.first_use.subscribe();
+        let decided = tokio::time::timeout(limit, async {
+            loop {
+                match self.adopt(node, true, clock.now()) {
+                    // The sender is in `self`, so waiting cannot fail.
+                    Adoption::Undecided => drop(changes.changed().await),
+                    decided => return decided,
+                }
+            }
+        });
+        decided.await.unwrap_or_else(|_| self.adopt(node, false, clock.now()))
+    }
+}

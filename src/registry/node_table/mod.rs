@@ -1,0 +1,97 @@
+//! What one client knows of all its nodes. Each node's task writes its own entry; the request path reads without a lock.
+//!
+//! | file | holds |
+//! | --- | --- |
+//! | `eligibility` | whether a node's grants count, and requests for probes |
+//! | `server_info` | what each server reported, and which nodes are one server |
+//! | `clocks` | the nodes' clocks, and pauses of the client's own |
+//! | `first_use` | whether any client has used these nodes before |
+
+mod clocks;
+mod eligibility;
+mod first_use;
+mod server_info;
+#[cfg(test)]
+mod tests;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use self::clocks::Clocks;
+use self::eligibility::Cell;
+use self::server_info::NodeRecord;
+pub(crate) use self::server_info::{Facts, Remembered, ScriptUse};
+use crate::protocol::quorum::{NodeId, Quorum};
+use crate::protocol::restart::FirstUse;
+use crate::protocol::timeout::RoundTrip;
+
+/// The nodes of one client.
+#[derive(Debug)]
+pub(crate) struct NodeTable {
+    quorum: Quorum,
+    cells: Box<[Cell]>,
+    /// Rises when every node is to be probed.
+    probes: AtomicU64,
+    records: Mutex<Box<[NodeRecord]>>,
+    clocks: Clocks,
+    first_use: watch::Sender<FirstUse>,
+    round_trips: Box<[AtomicU64]>,
+}
+
+impl NodeTable {
+    pub(crate) fn new(quorum: Quorum) -> Arc<Self> {
+        Self::with(quorum, Clocks::new(quorum))
+    }
+
+    /// The table of the client's next nodes. `earlier` says for each of them which of these nodes it is, if it is one. A node
+    /// that may have forgotten a lock does not vote sooner because the client has another list or password.
+    pub(crate) fn next(&self, quorum: Quorum, earlier: &[Option<NodeId>]) -> Arc<Self> {
+        let next = Self::with(quorum, self.clocks.next(quorum));
+        for (index, earlier) in earlier.iter().enumerate() {
+            if let Some(remembered) = earlier.and_then(|node| self.remembered(node)) {
+                next.remember(NodeId::new(index), remembered);
+            }
+        }
+        next
+    }
+
+    fn with(quorum: Quorum, clocks: Clocks) -> Arc<Self> {
+        fn each<T: Default>(quorum: Quorum) -> Box<[T]> {
+            (0..quorum.places()).map(|_| T::default()).collect()
+        }
+        Arc::new(Self {
+            quorum,
+            cells: each(quorum),
+            probes: AtomicU64::new(0),
+            records: Mutex::new(each(quorum)),
+            clocks,
+            first_use: watch::Sender::new(FirstUse::new(quorum)),
+            round_trips: each(quorum),
+        })
+    }
+
+    /// The nodes that decide.
+    pub(crate) fn quorum(&self) -> Quorum {
+        self.quorum
+    }
+
+    /// A request to the node took this long.
+    pub(crate) fn note_round_trip(&self, node: NodeId, sample: Duration) {
+        if let Some(bits) = self.round_trips.get(node.index()) {
+            bits.store(self.round_trip(node).with_sample(sample).to_bits(), Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn round_trip(&self, node: NodeId) -> RoundTrip {
+        RoundTrip::from_bits(
+            self.round_trips.get(node.index()).map_or(0, |bits| bits.load(Ordering::Relaxed)),
+        )
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

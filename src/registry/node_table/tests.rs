@@ -1,0 +1,217 @@
+use std::task::Wake;
+
+use super::*;
+use crate::protocol::restart::{Adoption, Id, Jump, Marker, MarkerSeen, Memory, Role, Standing};
+use crate::protocol::time::Instant;
+
+fn found() -> MarkerSeen {
+    MarkerSeen::Found(Marker { id: Id::of(b"x"), since: 0 })
+}
+
+fn node(index: usize) -> NodeId {
+    NodeId::new(index)
+}
+
+fn node_table() -> Arc<NodeTable> {
+    NodeTable::new(Quorum::of(3).unwrap())
+}
+
+fn facts(run: &str, marker: &str) -> Facts {
+    Facts { run_id: Some(run.into()), marker: Some(marker.as_bytes().into()), ..Facts::default() }
+}
+
+fn at(millis: u64) -> Instant {
+    Instant::default().after(Duration::from_millis(millis))
+}
+
+/// Of two addresses with the same run or marker the later one does not vote, until it is another server again.
+#[test]
+fn the_later_of_two_does_not_vote() {
+    let node_table = node_table();
+    node_table.note(node(2), facts("a", "x"));
+    node_table.note(node(1), facts("b", "y"));
+    assert_eq!([0, 1, 2].map(|index| node_table.double_of(node(index))), [None; 3]);
+    node_table.note(node(0), facts("a", "z"));
+    assert_eq!(node_table.double_of(node(2)), Some(node(0)), "found with the earlier one's connection");
+    assert_eq!(node_table.standing(node(2), at(0)), Standing::SameAs(node(0)));
+    assert_eq!([0, 1, 2].map(|index| node_table.shares_server(node(index))), [true, false, true]);
+    assert_eq!(
+        (node_table.standing(node(0), at(0)), node_table.standing(node(1), at(0))),
+        (Standing::COUNTS, Standing::COUNTS)
+    );
+
+    node_table.note(node(2), facts("c", "y"));
+    assert_eq!(node_table.double_of(node(2)), Some(node(1)), "a copied marker");
+    assert!(!node_table.has_copied_marker(node(2)), "nothing shows which of the two is the copy");
+    node_table.note(node(2), facts("c", "w"));
+    assert_eq!(node_table.standing(node(2), at(0)), Standing::COUNTS);
+}
+
+/// A replica takes no vote from its primary, and after its promotion stands aside with the copied marker until it has
+/// another.
+#[test]
+fn a_promoted_replica_leaves_its_primary_the_vote() {
+    let node_table = node_table();
+    node_table.note(node(1), facts("b", "x"));
+    node_table.note(node(0), Facts { role: Some(Role::Replica), ..facts("a", "x") });
+    assert_eq!(node_table.double_of(node(1)), None);
+    node_table.note(node(0), Facts { role: Some(Role::Primary), ..facts("a", "x") });
+    assert_eq!((node_table.double_of(node(0)), node_table.double_of(node(1))), (Some(node(1)), None));
+    assert!(node_table.has_copied_marker(node(0)) && !node_table.has_copied_marker(node(1)));
+    node_table.note(node(0), facts("a", "new"));
+    assert_eq!((node_table.double_of(node(0)), node_table.has_copied_marker(node(0))), (None, false));
+}
+
+/// What a node said of its memory holds until a probe that began later, and not until one that was under way.
+#[test]
+fn only_a_later_look_settles_a_doubt() {
+    let node_table = node_table();
+    let before = node_table.doubts(node(0));
+    node_table.doubt(node(0));
+    assert_eq!(node_table.standing(node(0), at(0)), Standing::UNSEEN);
+    assert_eq!(node_table.standing(node(1), at(0)), Standing::COUNTS);
+
+    node_table.probed(node(0), before, at(0));
+    assert!(node_table.is_doubted(node(0)), "that probe began before");
+    node_table.probed(node(0), node_table.doubts(node(0)), at(1));
+    assert_eq!(node_table.standing(node(0), at(1)), Standing::COUNTS);
+    assert!(!node_table.is_doubted(node(0)));
+}
+
+/// When a node's clock jumps, every node's task is woken to probe its own. The clock is put forward once.
+#[test]
+fn a_jump_wakes_every_task() {
+    struct Woken(AtomicU64);
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+    let (node_table, woken) = (node_table(), Arc::new(Woken(AtomicU64::new(0))));
+    let jump = Jump { by: Duration::from_secs(60), after: at(1), before: at(2), ..Jump::default() };
+    let mut stood = Vec::new();
+    for index in 0..3 {
+        (0..3).for_each(|index| node_table.wake_for_looks(node(index), &woken.clone().into()));
+        node_table.jumped(node(index), jump, |by| stood.push(by));
+        assert_eq!(woken.0.swap(0, Ordering::Relaxed), 3, "by node {index}");
+        assert_eq!(node_table.standstills(), u64::from(index > 0), "a quorum shows it");
+    }
+    assert_eq!((stood.as_slice(), node_table.looks_asked()), (&[jump.by][..], 3));
+}
+
+/// While a client has locks on its earlier nodes, it has two tables. Both see the pause of its clock in the probes that
+/// they made before, and it is corrected once.
+#[test]
+fn one_pause_is_corrected_once() {
+    let earlier = node_table();
+    let next = earlier.next(Quorum::of(3).unwrap(), &[]);
+    let jump =
+        |millis| Jump { by: Duration::from_millis(millis), after: at(1), before: at(2), ..Jump::default() };
+    let mut stood = Vec::new();
+    for (index, millis) in [5_000, 5_100, 5_050].into_iter().enumerate() {
+        earlier.jumped(node(index), jump(millis), |by| stood.push(by));
+        next.jumped(node(index), jump(millis), |by| stood.push(by));
+    }
+    assert_eq!(stood, [Duration::from_millis(5_100)]);
+    assert_eq!((next.stood_still(), next.standstills()), (earlier.stood_still(), 1));
+    assert!(next.stood_still().is_some());
+}
+
+/// What the client knows of a node's memory goes along to its next nodes, to the same node there.
+#[test]
+fn the_next_nodes_are_remembered() {
+    let earlier = node_table();
+    let run_id = Some(Arc::from("a"));
+    earlier.remember(node(2), Remembered { memory: Memory::new(None), run_id: run_id.clone() });
+    let next = earlier.next(Quorum::of(2).unwrap(), &[Some(node(2)), None]);
+    assert_eq!(next.remembered(node(0)).and_then(|remembered| remembered.run_id), run_id);
+    assert!(next.remembered(node(1)).is_none() && next.remembered(node(2)).is_none());
+}
+
+/// The foremost clock that the client has seen counts for its next nodes, too, and for those after them.
+#[test]
+fn the_foremost_clock_of_earlier_nodes_counts() {
+    let earlier = node_table();
+    earlier.note_time(node(0), 7_000, at(0));
+    earlier.note_time(node(1), 5_000, at(0));
+    let next = earlier.next(Quorum::of(1).unwrap(), &[None]);
+    next.note_time(node(0), 1_000, at(0));
+    let last = next.next(Quorum::of(1).unwrap(), &[None]);
+    assert_eq!(next.times(at(1)).collect::<Vec<_>>(), [2_000]);
+    assert_eq!(next.all_times(9_000, at(1)).collect::<Vec<_>>(), [2_000, 8_000]);
+    assert_eq!(last.all_times(9_000, at(1)).collect::<Vec<_>>(), [8_000]);
+    assert_eq!(last.all_times(3_000, at(1)).collect::<Vec<_>>(), [3_000]);
+    assert_eq!(earlier.all_times(9_000, at(1)).count(), 2);
+}
+
+/// A probe holds for two intervals, to the nanosecond.
+#[test]
+fn looks_go_out_of_date() {
+    let node_table = node_table();
+    node_table.probed(node(0), 0, at(0));
+    assert_eq!(node_table.standing(node(0), at(10_000)), Standing::COUNTS);
+    let later = at(10_000).after(Duration::from_nanos(1));
+    assert_eq!(node_table.standing(node(0), later), Standing::UNSEEN);
+    node_table.probed(node(0), 0, at(10_000));
+    assert_eq!(node_table.standing(node(0), later), Standing::COUNTS);
+}
+
+/// Nodes are adopted if all were asked and none had been met before: each once, and only at first.
+#[test]
+fn adoption_is_for_nodes_that_nobody_met() {
+    let node_table = node_table();
+    node_table.saw_marker(node(0), MarkerSeen::Absent, false);
+    assert_eq!(node_table.adopt(node(0), false, at(0)), Adoption::Undecided);
+    node_table.saw_marker(node(1), MarkerSeen::Absent, false);
+    assert_eq!(node_table.adopt(node(0), true, at(1)), Adoption::Undecided, "the third may have one");
+    assert_eq!(node_table.adopt(node(0), false, at(1)), Adoption::Renew, "it does not answer");
+    node_table.saw_marker(node(2), MarkerSeen::Absent, false);
+    assert_eq!(node_table.adopt(node(0), true, at(1)), Adoption::Adopt);
+    assert_eq!(node_table.adopt(node(1), true, at(2)), Adoption::Adopt);
+    assert_eq!(node_table.adopt(node(1), true, at(3)), Adoption::Renew, "once");
+    assert_eq!(node_table.adopt(node(2), true, at(2_000)), Adoption::Renew, "too late");
+}
+
+/// If another client marked a node after it was first asked, the node has been met, and is never new again.
+#[test]
+fn nodes_that_others_marked_are_met() {
+    let node_table = node_table();
+    (0..3).for_each(|index| node_table.saw_marker(node(index), MarkerSeen::Absent, false));
+    (0..3).for_each(|index| node_table.saw_marker(node(index), found(), false));
+
+    node_table.saw_marker(node(0), MarkerSeen::Absent, false);
+
+    assert_eq!(node_table.adopt(node(0), false, at(0)), Adoption::Renew);
+}
+
+/// One marker is enough to show that the nodes were met before, and that the others may have lost theirs.
+#[test]
+fn a_marker_anywhere_rules_adoption_out() {
+    let node_table = node_table();
+    node_table.saw_marker(node(0), MarkerSeen::Absent, false);
+    node_table.saw_marker(node(1), found(), false);
+    assert_eq!(node_table.adopt(node(0), true, at(0)), Adoption::Renew);
+}
+
+/// The clocks of all nodes that were ever read go on from there, ahead or behind.
+#[test]
+fn clocks_of_nodes_go_on() {
+    let node_table = node_table();
+    assert_eq!(node_table.times(at(5)).collect::<Vec<_>>(), [0; 0]);
+    node_table.note_time(node(0), 1_000_000, at(5));
+    node_table.note_time(node(2), 2_000, at(5));
+    assert_eq!(node_table.times(at(7)).collect::<Vec<_>>(), [1_002_000, 4_000]);
+    node_table.note_time(node(0), 0, at(10));
+    node_table.note_time(node(1), u64::MAX, at(0));
+    assert_eq!(node_table.times(at(9)).collect::<Vec<_>>(), [0, i64::MAX as u64 + 9_000, 6_000]);
+}
+
+/// A round trip is smoothed, and never unknown again.
+#[test]
+fn round_trips_are_smoothed() {
+    let node_table = node_table();
+    assert_eq!(node_table.round_trip(node(0)).smoothed(), None);
+    node_table.note_round_trip(node(0), Duration::from_micros(800));
+    node_table.note_round_trip(node(0), Duration::from_micros(1_600));
+    assert_eq!(node_table.round_trip(node(0)).smoothed(), Some(Duration::from_micros(900)));
+}
