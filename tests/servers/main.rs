@@ -3,6 +3,8 @@
 mod access;
 mod blocking;
 mod changing;
+mod compatible;
+mod credentials;
 mod crowds;
 mod dns;
 mod equivalence;
@@ -19,6 +21,7 @@ mod line;
 mod lists_in_use;
 mod memory_of_nodes;
 mod mixed;
+mod networks;
 mod no_scripts;
 mod node_clocks;
 mod outcomes;

@@ -1,0 +1,175 @@
+//! One suite on hosted and compatible servers: real Kvrocks, and stand-ins for the rest. The restart delay is on.
+
+use std::time::Duration;
+
+use clients::{SOON, builder, client, ms};
+use harness::Quirk::{self, *};
+use harness::{Cluster, Kvrocks, Server, StandIn};
+use redquorum::{AcquireError, Redlock};
+
+const TTL: Duration = Duration::from_secs(3);
+const EVICTS: Quirk = Reports("maxmemory_policy", "volatile-lru");
+
+/// What a server supports beyond plain locks and waiting.
+#[derive(Clone, Copy)]
+struct Supports {
+    uptime: bool,
+    fencing: bool,
+}
+
+const ALL: Supports = Supports { uptime: true, fencing: true };
+
+async fn suite(urls: &[String], supports: Supports) {
+    let connect = async || Redlock::builder().nodes(urls).ttl(TTL).build().await.expect("connected");
+    let first = connect().await;
+    let mut held = first.lock("k").keep_alive().await.expect("granted after the restart delay");
+    held.extend(TTL).await.expect("extended");
+
+    // Uptimes are rounded to seconds, so a new client may need two more.
+    tokio::time::sleep(ms(2_500)).await;
+    let second = connect().await;
+    match second.try_acquire("free").await {
+        Ok(_) => assert!(supports.uptime, "granted without evidence of the nodes' age"),
+        Err(error) => {
+            assert!(!supports.uptime && matches!(error, AcquireError::NodesTooYoung { .. }), "{error:#}");
+            let message = error.to_string();
+            assert!(message.contains("uptime") && message.contains("INFO"), "{message}");
+        }
+    }
+
+    let refused = second.try_acquire("k").await.expect_err("held");
+    assert!(refused.is_contention(), "{refused:#}");
+    let (next, ()) = tokio::join!(second.acquire("k"), async {
+        tokio::time::sleep(ms(200)).await;
+        held.release().await.expect("released");
+    });
+    next.expect("the waiter's turn").release().await.expect("released");
+
+    let mut last = None;
+    for client in [&first, &second, &first] {
+        match client.lock("fenced").fenced().await {
+            Ok(mut guard) => {
+                assert!(supports.fencing && guard.fencing_token() > last);
+                last = guard.fencing_token();
+                guard.extend(TTL).await.expect("a fenced lock is extended");
+                guard.release().await.expect("released");
+            }
+            Err(error) => {
+                assert!(!supports.fencing && matches!(error, AcquireError::NoQuorum { .. }), "{error:#}");
+                assert!(format!("{error:#}").contains("TIME"), "{error:#}");
+            }
+        }
+    }
+}
+
+macro_rules! profiles {
+    ($($name:ident: $quirks:expr, $supports:expr;)*) => {$(
+        #[tokio::test]
+        async fn $name() {
+            let nodes = [(); 3].map(|()| StandIn::start(&$quirks));
+            suite(&nodes.each_ref().map(StandIn::url), $supports).await;
+        }
+    )*};
+}
+
+profiles! {
+    elasticache: [EVICTS, Lacks("CONFIG")], ALL;
+    memorystore: [EVICTS, Lacks("CONFIG"), Lacks("CLIENT")], ALL;
+    azure_cache: [EVICTS, Lacks("CONFIG"), Reports("redis_version", "6.0.14"), Omits("valkey_version")], ALL;
+    dragonfly: [Omits("run_id"), BareHelloDowngrades], ALL;
+    upstash: [Omits("run_id"), Omits("uptime"), Lacks("CONFIG")], Supports { uptime: false, ..ALL };
+    elasticache_serverless:
+        [Reports("run_id", "0"), Omits("uptime"), Omits("maxmemory"), Lacks("CONFIG"), NoTimeInScripts, ScriptsNeedKeys],
+        Supports { uptime: false, fencing: false };
+}
+
+#[tokio::test]
+async fn acl_without_dangerous_commands() {
+    let cluster = Cluster::start(3);
+    for server in cluster.iter() {
+        server.command(&["ACL", "SETUSER", "default", "+@all", "-@dangerous"]);
+    }
+    suite(&cluster.urls(), Supports { uptime: false, ..ALL }).await;
+}
+
+#[tokio::test]
+async fn kvrocks() {
+    let Some(server) = Kvrocks::start() else { return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)") };
+    wake_ups_shift_no_reply(&server.url()).await;
+    suite(&[server.url()], ALL).await;
+}
+
+#[tokio::test]
+async fn messages_as_arrays() {
+    wake_ups_shift_no_reply(&StandIn::start(&[MessagesAsArrays]).url()).await;
+}
+
+/// While two clients hand a lock back and forth, each reply reaches its own request.
+async fn wake_ups_shift_no_reply(url: &str) {
+    let mut raw = redis::Client::open(url).and_then(|client| client.get_connection()).expect("connected");
+    redis::cmd("SET").arg("held").arg("foreign").exec(&mut raw).expect("set");
+    let work = async |id: u32| {
+        let redlock = builder([url]).reply_timeout(SOON).build().await.expect("connected");
+        let turns = async {
+            for _ in 0..30 {
+                let guard = redlock.acquire("turns").await.expect("a turn");
+                tokio::time::sleep(ms(2)).await;
+                guard.release().await.expect("released");
+            }
+        };
+        let attempts = async {
+            for round in 0.. {
+                let free = format!("free-{id}-{round}");
+                let (free, held) = tokio::join!(redlock.try_acquire(&free), redlock.try_acquire("held"));
+                assert!(free.is_ok() && matches!(held, Err(AcquireError::Held { .. })), "{free:?} {held:?}");
+            }
+        };
+        tokio::select! {
+            () = turns => {}
+            () = attempts => {}
+        }
+    };
+    tokio::join!(work(0), work(1));
+}
+
+/// A node whose clock matches its forged counter does not lift the counters of the others.
+#[tokio::test]
+async fn one_wrong_clock_exhausts_no_tokens() {
+    const FORGED: u64 = 8_999_999_999_999_996;
+    let liar = StandIn::start(&[Time(FORGED / 1_000_000)]);
+    liar.server.set_fencing_counter("{k}:redquorum:fence", FORGED);
+    let honest = Cluster::start(4);
+    let proxies = honest.proxies();
+    let redlock = client(proxies.iter().map(harness::Proxy::url).chain([liar.url()])).await;
+    // The liar replies first.
+    proxies.iter().for_each(|proxy| proxy.replies(harness::Mode::Delay(ms(20))));
+
+    let mut last = 0;
+    for _ in 0..6 {
+        let guard = redlock.lock("k").fenced().await.expect("granted");
+        let token = guard.fencing_token().expect("a token").as_u64();
+        assert!(last < token && token < FORGED / 2, "{token} after {last}");
+        last = token;
+    }
+}
+
+/// A redirect is explained as a sharded cluster.
+#[tokio::test]
+async fn a_sharded_cluster_is_named() {
+    let ports = [(); 2].map(|()| harness::Port::reserve().expect("a port"));
+    if !Server::start().version().at_least((7, 0), (7, 2)) {
+        return harness::skip("needs cluster-port (Redis 7.0)");
+    }
+    let bus = |shard: usize| ports[shard].number().to_string();
+    let shards = Cluster::start_with(2, |shard| {
+        Server::builder().args(["--cluster-enabled", "yes", "--cluster-port", &bus(shard)])
+    });
+    shards[0].command(&["CLUSTER", "ADDSLOTS", "0"]);
+    shards[1].command(&["CLUSTER", "ADDSLOTSRANGE", "1", "16383"]);
+    shards[0].command(&["CLUSTER", "MEET", "127.0.0.1", &shards[1].port().to_string(), &bus(1)]);
+    let redirects = || shards[0].try_command(&["GET", "k"]).is_err_and(|error| error.code() == Some("MOVED"));
+    harness::eventually(3 * SOON, "the cluster is formed", redirects).await;
+
+    let error = Redlock::builder().node(shards[0].url()).build().await.expect_err("another shard's key");
+    assert!(format!("{error:#}").contains("sharded cluster"), "{error:#}");
+}

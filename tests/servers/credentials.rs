@@ -1,0 +1,105 @@
+//! Credentials that expire, own root certificates, client certificates and `#insecure`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use clients::ms;
+use futures::future::try_join_all;
+use harness::{Cluster, Server};
+use redquorum::{BuildError, Credentials, Redlock};
+
+/// For a minute, 100 renewed locks survive a new password and killed connections every second.
+#[tokio::test]
+async fn locks_survive_rotating_passwords() {
+    let (cluster, current) = (Cluster::start(3), Arc::<AtomicU64>::default());
+    let set_password = |number: u64| {
+        for server in cluster.iter() {
+            server.command(&[
+                "ACL",
+                "SETUSER",
+                "app",
+                "on",
+                "resetpass",
+                &format!(">token-{number}"),
+                "~*",
+                "&*",
+                "+@all",
+            ]);
+            server.command(&["CLIENT", "KILL", "USER", "app"]);
+        }
+        current.store(number, Ordering::SeqCst);
+    };
+    cluster.iter().for_each(|server| drop(server.command(&["ACL", "SETUSER", "default", "off"])));
+    set_password(0);
+    let read = current.clone();
+    let builder = Redlock::builder().nodes(cluster.urls()).ttl(ms(5_000)).keep_alive().credentials_provider(
+        move |_| {
+            let token = format!("token-{}", read.load(Ordering::SeqCst));
+            async { Ok::<_, String>(Credentials::new("app", token)) }
+        },
+    );
+    let redlock = builder.build().await.expect("connected");
+    let guards = try_join_all((0..100).map(|key| redlock.acquire(format!("k{key}")))).await.expect("granted");
+
+    for number in 1..=60 {
+        set_password(number);
+        tokio::time::sleep(ms(1_000)).await;
+    }
+
+    for guard in guards {
+        assert!(guard.is_valid(), "{guard:?}");
+        guard.release().await.expect("released");
+    }
+}
+
+/// A provider's error is the node's reason. Its password does not show, even if the server quotes it.
+#[tokio::test]
+async fn providers_fail_clearly_and_keep_their_secret() {
+    let server = harness::StandIn::start(&[harness::Quirk::Lacks("HELLO"), harness::Quirk::Lacks("AUTH")]);
+    let secret = Credentials::password("Zebra-Quartz");
+    for (result, expected) in [(Err("vault is sealed"), "vault is sealed"), (Ok(secret), "authentication")] {
+        let shown = format!("{result:?}");
+        let builder = Redlock::builder()
+            .node(server.url())
+            .credentials_provider(move |_| std::future::ready(result.clone()));
+        let error = format!("{:#}", builder.build().await.expect_err("no connection"));
+        assert!(error.contains(expected) && !(shown + &error).contains("Zebra"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn own_roots_and_client_certificates() {
+    if !Server::supports_tls() {
+        return harness::skip("needs a server with TLS");
+    }
+    let (server, other) = (
+        Server::builder().tls().args(["--tls-auth-clients", "yes"]).start(),
+        Server::builder().tls().start(),
+    );
+    let pem =
+        |server: &Server, name: &str| std::fs::read(server.ca().with_file_name(name)).expect("a PEM file");
+    let to = |url: String| Redlock::builder().node(url).without_restart_delay();
+    let identified =
+        |url| to(url).tls_client_certificate(pem(&server, "server.pem"), pem(&server, "server.key"));
+
+    for (key, builder) in [
+        ("verified", identified(server.url()).tls_root_certificates(pem(&server, "ca.pem"))),
+        ("insecure", identified(server.url() + "#insecure")),
+    ] {
+        builder.build().await.expect(key).try_acquire(key).await.expect(key).release().await.expect(key);
+    }
+    for builder in [
+        to(server.url()).tls_root_certificates(pem(&server, "ca.pem")),
+        identified(server.url()).tls_root_certificates(pem(&other, "ca.pem")),
+    ] {
+        let error = format!("{:#}", builder.build().await.expect_err("not trusted"));
+        assert!(error.to_lowercase().contains("certificate"), "{error}");
+    }
+    for builder in [
+        to(server.url()).tls_root_certificates("not PEM"),
+        to(server.url()).tls_client_certificate(pem(&server, "server.key"), pem(&server, "server.pem")),
+        to(server.url()).tls_client_certificate(pem(&server, "server.pem"), pem(&other, "server.key")),
+    ] {
+        assert!(matches!(builder.build().await, Err(BuildError::MalformedCertificate { .. })));
+    }
+}
