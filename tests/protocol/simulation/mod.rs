@@ -31,6 +31,7 @@ pub mod laws;
 mod line_laws;
 pub mod line_witness;
 mod looks;
+mod markers;
 mod network;
 mod node;
 mod plan;
@@ -41,6 +42,7 @@ mod trace;
 mod unpolled;
 mod waiter;
 mod wakeups;
+mod wide_area;
 mod witness;
 mod world;
 
