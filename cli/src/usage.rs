@@ -34,6 +34,7 @@ fn check_key(cli: &mut Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
     let is_address = |key: &str| key.contains("password=") || (key.contains('@') && key.into_node().is_ok());
     let has_stray_address = match &cli.command {
         Command::Watch(watch) => watch.keys.iter().any(|key| is_address(key)),
+        Command::Run(run) => run.keys().any(is_address),
         command => command.key().is_some_and(is_address),
     };
     // A shell splits `--nodes $NODES` at spaces, and lock names are printed and stored.

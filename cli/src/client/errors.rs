@@ -2,10 +2,13 @@
 
 use std::time::Instant;
 
-use redquorum::{AcquireError, BuildError, Outcome, ReleaseError, Report};
+use redquorum::{
+    AcquireError, BuildError, InvalidRequest, ListError, Outcome, Redlock, ReleaseError, Report, RevokeError,
+};
 
+use super::lock_view::LockView;
 use crate::config::is_login_refused;
-use crate::exit::{Failure, HELD, LOST, NO_QUORUM, SYSTEM, USAGE};
+use crate::exit::{CONFIG, Failure, HELD, LOST, NO_QUORUM, SYSTEM, USAGE};
 use crate::output::format::{strip_errno, time, with_flag_names};
 
 const CHECK_NODES: &str = "run `redquorum doctor` to check each node";
@@ -31,14 +34,27 @@ impl From<BuildError> for Failure {
     }
 }
 
-/// A lock that was not had. The caller began to wait before the client did.
-pub fn not_acquired(error: AcquireError, began: Instant) -> Failure {
-    match error {
-        AcquireError::TimedOut { last, .. } => {
-            AcquireError::TimedOut { waited: began.elapsed(), last }.into()
+/// Why a lock was not acquired, with its holder's metadata. The caller began to wait before the client did.
+pub async fn refusal(redlock: &Redlock, prefix: &str, mut error: AcquireError, began: Instant) -> Failure {
+    let cause = match &mut error {
+        AcquireError::TimedOut { waited, last } => {
+            *waited = began.elapsed();
+            &**last
         }
-        other => other.into(),
-    }
+        other => &*other,
+    };
+    let holder = match cause {
+        AcquireError::Held { key, .. } => describe_holder(redlock, &key[prefix.len()..]).await,
+        _ => String::new(),
+    };
+    let failure = Failure::from(error);
+    Failure { what: failure.what + &holder, ..failure }
+}
+
+/// The metadata of a lock's holder, as the end of a sentence. Empty if it has none.
+pub async fn describe_holder(redlock: &Redlock, name: &[u8]) -> String {
+    let found = redlock.inspect(name).await.ok().map(|found| LockView::new(found, &redlock.nodes()));
+    found.and_then(|found| found.description()).map(|text| format!(" ({text})")).unwrap_or_default()
 }
 
 impl From<AcquireError> for Failure {
@@ -73,6 +89,7 @@ fn summarize(error: &AcquireError) -> String {
                 None => text,
             }
         }
+        AcquireError::PeriodUnknown { .. } => format!("{error:#}"),
         other => other.to_string(),
     }
 }
@@ -95,7 +112,9 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
         AcquireError::Held { .. } => {
             (HELD, "held", "wait longer with --wait; `redquorum status` shows the holder and who waits")
         }
-        AcquireError::NoQuorum { .. } => (NO_QUORUM, "no_quorum", CHECK_NODES),
+        AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => {
+            (NO_QUORUM, "no_quorum", CHECK_NODES)
+        }
         AcquireError::NodesTooYoung { report, .. } if !node_errors(report, true).is_empty() => (
             NO_QUORUM,
             "too_young",
@@ -113,6 +132,9 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
         AcquireError::TokensExhausted { .. } => {
             (NO_QUORUM, "tokens_exhausted", "`redquorum doctor` checks the counter {KEY}:redquorum:fence")
         }
+        AcquireError::Invalid(InvalidRequest::MinHoldTooLong { .. }) => {
+            (USAGE, "usage", "raise --ttl, or use --once, which needs no long TTL")
+        }
         AcquireError::Invalid(_) => (USAGE, "usage", "see `redquorum help run`"),
         _ => (SYSTEM, "system", "try again"),
     }
@@ -122,4 +144,36 @@ impl From<ReleaseError> for Failure {
     fn from(error: ReleaseError) -> Self {
         Self::new(LOST, "lost", error.to_string())
     }
+}
+
+impl From<ListError> for Failure {
+    fn from(error: ListError) -> Self {
+        let what = with_source(&error);
+        match error {
+            ListError::Invalid(_) => Self::usage(what),
+            ListError::Forbidden { .. } => {
+                Self::new(CONFIG, "forbidden", what).next("use an ACL user with +scan")
+            }
+            _ => Self::new(NO_QUORUM, "no_quorum", what).next(CHECK_NODES),
+        }
+    }
+}
+
+impl From<RevokeError> for Failure {
+    fn from(error: RevokeError) -> Self {
+        let what = with_source(&error);
+        let (code, kind) = match error {
+            RevokeError::NotHeld { .. } => (LOST, "not_held"),
+            RevokeError::HolderChanged { .. } => (HELD, "holder_changed"),
+            RevokeError::NotRevocable { .. } => (USAGE, "not_revocable"),
+            RevokeError::Invalid(_) => return Self::usage(what),
+            RevokeError::Forbidden { .. } => return Self::new(CONFIG, "forbidden", what).next(CHECK_NODES),
+            _ => return Self::new(NO_QUORUM, "no_quorum", what).next(CHECK_NODES),
+        };
+        Self::new(code, kind, what).next("`redquorum status` shows the lock on each node")
+    }
+}
+
+fn with_source(error: &dyn std::error::Error) -> String {
+    strip_errno(&error.source().map_or_else(|| error.to_string(), |nodes| format!("{error}: {nodes}")))
 }

@@ -6,7 +6,8 @@ use redquorum::{Inspection, NodeInspection, NodeState, NodeStatus, NodeVote, Red
 
 use super::nodes::lists;
 use crate::exit::Failure;
-use crate::output::format::{millis, time};
+use crate::output::format::{count, millis, time};
+use crate::output::json::HolderDetails;
 
 /// Whether a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,13 +114,47 @@ impl LockView {
     }
 
     /// The holder that a majority carries, for people.
-    pub fn holder(&self) -> Option<&str> {
-        self.of_holder()?.0.holder.as_deref()
+    pub fn holder(&self) -> Option<String> {
+        let holder = self.of_holder()?.0.holder.clone();
+        match self.inspection.readers() {
+            Some(readers) => Some(count(readers as usize, "reader")),
+            None if self.inspection.is_revoked() => Some("a revoked holder".to_owned()),
+            None => holder,
+        }
     }
 
     /// The same for machines, whole.
     pub fn value(&self) -> Option<&str> {
         self.of_holder()?.0.value.as_deref()
+    }
+
+    /// The holder by its metadata if it has any, and else as [`Self::holder`].
+    pub fn who(&self) -> Option<String> {
+        let holder = self.holder()?;
+        let mark = if self.inspection.is_revoked() { "(revoked) " } else { "" };
+        Some(self.inspection.holder_info().map_or(holder, |info| format!("{mark}{info}")))
+    }
+
+    /// The holder's metadata, escaped, with its start time.
+    pub fn description(&self) -> Option<String> {
+        Some(format!("{}, since {}", self.inspection.holder_info()?, self.details().acquired_at?))
+    }
+
+    pub fn details(&self) -> HolderDetails {
+        let info = self.inspection.holder_info();
+        let acquired_at = info.and_then(|info| jiff::Timestamp::try_from(info.acquired_at).ok());
+        HolderDetails {
+            metadata: info.map(|info| info.metadata.clone()),
+            acquired_at: acquired_at.map(|at| format!("{at:.0}")),
+            readers: self.inspection.readers(),
+            revoked: self.inspection.is_revoked(),
+        }
+    }
+
+    /// How many nodes store the most frequent value.
+    pub fn votes(&self) -> usize {
+        let values = || self.nodes().iter().filter_map(|node| node.state.as_ref().ok()?.value.as_ref());
+        values().map(|value| values().filter(|other| *other == value).count()).max().unwrap_or_default()
     }
 
     /// For how long a majority keeps the holder's key.

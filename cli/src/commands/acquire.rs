@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::client::errors::not_acquired;
+use crate::client::errors::refusal;
 use crate::client::nested::refuse_nested;
 use crate::client::parts_file::{CLOSE_TIMEOUT, check_overwrite, print_result, save_parts};
 use crate::config::args::GlobalArgs;
@@ -79,7 +79,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             }
             saved.map(|valid| (valid, token)).map_err(|(failure, _)| failure)
         }
-        Err(error) => Err(not_acquired(error, began)),
+        Err(error) => Err(refusal(&redlock, &config.prefix, error, began).await),
     };
     redlock.close(CLOSE_TIMEOUT).await;
     let (valid, token) = taken?;

@@ -7,9 +7,11 @@ mod config;
 mod demo;
 mod doctor;
 mod extend;
+mod list;
 mod man;
 mod nodes;
 mod release;
+mod revoke;
 pub mod run;
 mod status;
 mod watch;
@@ -75,6 +77,8 @@ pub enum Command {
     Extend(extend::Args),
     Release(release::Args),
     Status(status::Args),
+    List(list::Args),
+    Revoke(revoke::Args),
     Nodes(nodes::Args),
     Doctor(doctor::Args),
     Bench(bench::Args),
@@ -131,6 +135,7 @@ impl Command {
             Self::Run(run) => Some(&run.key),
             Self::Acquire(acquire) => Some(&acquire.key),
             Self::Status(status) => Some(&status.key),
+            Self::Revoke(revoke) => Some(&revoke.key),
             _ => None,
         }
     }
@@ -149,6 +154,8 @@ pub fn dispatch(cli: &Cli, output: &Output) -> Result<u8, Failure> {
         Command::Extend(args) => single_threaded(extend::run(global, args, output)),
         Command::Release(args) => single_threaded(release::run(global, args, output)),
         Command::Status(args) => single_threaded(status::run(global, args, output)),
+        Command::List(args) => single_threaded(list::run(global, args, output)),
+        Command::Revoke(args) => single_threaded(revoke::run(global, args, output)),
         Command::Nodes(args) => single_threaded(nodes::run(global, args, output)),
         Command::Doctor(args) => single_threaded(doctor::run(global, args, output)),
         Command::Bench(args) => multi_threaded(bench::run(global, args, output)),

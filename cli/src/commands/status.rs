@@ -64,6 +64,9 @@ const NO_LOCK: &str = "data that is no lock";
 fn show(output: &Output, config: &Config, key: &str, found: &LockView) -> Result<(), Failure> {
     let shown = sanitize(key);
     output.line(format!("lock \"{shown}\": {}", output.paint(Tone::Strong, &found.summary())))?;
+    if let Some(description) = found.description() {
+        output.line(format!("holder: {description}"))?;
+    }
     let mut table = Table::new(&["", "node", "holder", "remaining", "waiting"]);
     let mut endless = Vec::new();
     for (index, NodeInspection { address, state, .. }) in found.nodes().iter().enumerate() {
@@ -124,6 +127,7 @@ pub fn value(key: &str, found: &LockView) -> json::Status {
         state: found.state().name(),
         held,
         holder: found.value().map(str::to_owned),
+        details: found.details(),
         remaining_ms: found.remaining().and_then(Expiry::millis),
         never_expires: found.remaining() == Some(Expiry::Never),
         waiting: found.waiting(),

@@ -14,7 +14,7 @@ pub enum Wait {
 
 impl Wait {
     /// A request that waits so long, counted from when it all began.
-    pub fn of(self, request: LockRequest, began: Instant) -> LockRequest {
+    pub fn of<G>(self, request: LockRequest<G>, began: Instant) -> LockRequest<G> {
         match self {
             Self::No => request.without_waiting(),
             Self::Forever => request.wait_forever(),

@@ -12,6 +12,7 @@ mod general;
 mod launch;
 mod loss;
 mod parts;
+mod primitives;
 mod process;
 mod run;
 mod schema;

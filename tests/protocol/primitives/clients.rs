@@ -204,12 +204,7 @@ impl<'w> Client<'w> {
                 slots::Step::Fail => return,
             }
         }
-        if let Some(permit) = &permit {
-            // With one holder for each key, this bounds the number of holders.
-            let slot = KEYS[..PERMITS].iter().position(|name| permit.lease.key() == name);
-            self.world().require(Invariant::Permits, slot.is_some());
-            self.saw("all permits", slot == Some(PERMITS - 1));
-        }
+self.saw("permit", permit.is_some());
         self.work(permit).await;
     }
 

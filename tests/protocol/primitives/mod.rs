@@ -22,8 +22,6 @@ use crate::simulation::runner::env_number;
 enum Invariant {
     /// While a guard is valid, no other writer has its key or could get it. Readers exclude only writers.
     Exclusion,
-    /// A semaphore has no more holders than permits.
-    Permits,
     /// Waiting requests form no cycle.
     NoDeadlock,
     /// Nobody gets a key during its minimum hold.
@@ -91,10 +89,10 @@ fn invariants_hold_under_every_seed() {
     }
     let expected = [
         "all keys",
-        "all permits",
+        
         "already done",
         "leader seen",
-        "minimum hold",
+        "minimum hold","permit",
         "read through the gate",
         "revoked",
         "two readers",

@@ -71,6 +71,38 @@ pub struct Args {
     #[arg(short, long)]
     pub quiet: bool,
 
+    /// Why the lock is held, for `status` and `list`: up to 400 bytes. They also show the host, process id and start time
+    #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
+    pub reason: Option<String>,
+
+    /// If the command ends sooner than this, the lock is left to expire with its TTL, which must be longer
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub hold_at_least: Option<Duration>,
+
+    /// Also locks this key: all keys or none, without deadlock. May be repeated
+    #[arg(long, value_name = "KEY", group = "kind", help_heading = KINDS)]
+    pub also: Vec<String>,
+
+    /// Lets up to N commands run at a time, at most 256. Each finds its number, from 0, in REDQUORUM_SLOT
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256), group = "kind", help_heading = KINDS)]
+    pub permits: Option<u16>,
+
+    /// Shares the lock with other --shared commands, as a reader
+    #[arg(long, conflicts_with_all = ["fenced", "reason"], group = "kind", help_heading = KINDS)]
+    pub shared: bool,
+
+    /// Holds back new --shared commands while it waits, so that they cannot starve it
+    #[arg(long, group = "kind", help_heading = KINDS)]
+    pub writer: bool,
+
+    /// Exits with 0, without running the command, if it has already succeeded for this id, such as a date
+    #[arg(long, value_name = "PERIOD-ID", group = "kind", help_heading = KINDS)]
+    pub once: Option<String>,
+
+    /// How long --once remembers a success [default: 7d]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "once", help_heading = KINDS)]
+    pub retention: Option<Duration>,
+
     /// The lock's name. One that begins with a dash stands after a `--` of its own
     #[arg(default_value = "", hide_default_value = true)]
     pub key: String,
@@ -81,6 +113,11 @@ pub struct Args {
 }
 
 impl Args {
+    /// The names of all locks, in the order given.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        [&self.key].into_iter().chain(&self.also).map(String::as_str)
+    }
+
     /// Finds the key in `run -- -key -- command`: the parser takes all of that for the command.
     pub fn find_key(&mut self, was_given: bool) -> Result<(), Failure> {
         if was_given {
@@ -96,6 +133,18 @@ impl Args {
     }
 }
 
+const KINDS: &str = "Kinds of lock";
+
+/// Leaves room for the host and the process id within the library's limit for metadata.
+const MAX_REASON: usize = 400;
+
+fn parse_reason(text: &str) -> Result<String, String> {
+    match text.len() {
+        0..=MAX_REASON => Ok(text.to_owned()),
+        length => Err(format!("it has {length} bytes, at most {MAX_REASON} are allowed")),
+    }
+}
+
 fn no_key() -> Failure {
     Failure::usage("the name of the lock is missing").next("redquorum run KEY -- COMMAND")
 }
@@ -105,6 +154,7 @@ Examples:
   redquorum run backup -- tar czf /backup/data.tgz /data
   redquorum run --wait 0 cron:billing -- ./billing.sh          # not twice at a time
   redquorum run --wait forever leader -- ./serve.sh            # stand by
+  redquorum run --once $(date -u +%F) billing -- ./billing.sh  # once a day
   redquorum run --fenced job -- sh -c 'curl -H \"X-Fence: $REDQUORUM_FENCING_TOKEN\" …'
 
 Exit codes: the command's own, 128+n if signal n ended it, and of the tool:

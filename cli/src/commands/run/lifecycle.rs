@@ -2,9 +2,10 @@
 
 use std::cell::Cell;
 use std::ffi::OsStr;
-use std::future::{Future, IntoFuture};
+use std::future::Future;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use nix::sys::signal::Signal;
 use redquorum::{AcquireError, LockGuard, Redlock};
 
@@ -12,13 +13,13 @@ use super::args::Args;
 use super::deadlines::Deadlines;
 use super::group::Group;
 use super::job::Job;
+use super::lock::Lock;
 use super::metrics::write_metrics;
 use super::signals::Signals;
 use super::terminal::Terminal;
 use super::watchdog::{Target, Watchdog, no_watchdog_message};
 use super::{group, launch, signals, supervisor, watchdog};
-use crate::client::errors::not_acquired;
-use crate::client::lock_view::LockView;
+use crate::client::lock_view::{LockView, State};
 use crate::client::nested::{enclosing_locks, refuse_nested};
 use crate::config::args::GlobalArgs;
 use crate::config::duration::Wait;
@@ -83,22 +84,38 @@ impl Job<'_> {
             Err(stopped) => return self.stopped(stopped),
         };
         let guard = match until_signal(&mut signals, self.acquire(&redlock, wait, began)).await {
-            Ok(guard) => guard,
+            Ok(Some(guard)) => guard,
+            Ok(None) => {
+                let period = self.args.once.clone().unwrap_or_default();
+                let text = format!("job \"{}\" is already done for \"{period}\"", self.args.key);
+                self.event(Event::AlreadyDone { period }, &text);
+                redlock.close(CLOSE_TIMEOUT).await;
+                return Ok(exit::OK);
+            }
             Err(stopped) => {
                 // What was set meanwhile is taken back.
                 redlock.close(CLOSE_TIMEOUT).await;
                 return self.stopped(stopped);
             }
         };
-        let token = guard.fencing_token().map(u64::from);
+        let token = guard.named(&self.config.prefix, &self.args.key).fencing_token().map(u64::from);
         let (valid, after) = (guard.remaining(), began.elapsed());
         self.waited.set(Some(after));
         let fenced = token.map_or_else(String::new, |token| format!(", fencing token {token}"));
         self.progress(
-            Event::Acquired { fencing_token: token, validity_ms: millis(valid), after_ms: millis(after) },
+            Event::Acquired {
+                fencing_token: token,
+                slot: guard.slot(),
+                validity_ms: millis(valid),
+                after_ms: millis(after),
+            },
             &format!("lock \"{}\" acquired after {}{fenced}", self.args.key, time(after)),
         );
         let code = self.hold(guard, watchdog, &mut signals).await;
+        if code.as_ref().is_err_and(|failure| failure.kind == "goes_on") {
+            // Closing would release the lock under a command that still runs.
+            return code;
+        }
         tokio::select! {
             biased;
             _ = redlock.close(CLOSE_TIMEOUT) => {}
@@ -109,44 +126,55 @@ impl Job<'_> {
     }
 
     /// The lock. Says what it waits for, if that takes long.
-    async fn acquire(&self, redlock: &Redlock, wait: Wait, began: Instant) -> Result<LockGuard, Failure> {
-        refuse_nested(redlock, &self.args.key).await?;
-        let mut request = wait.of(redlock.lock(&self.args.key), began).keep_alive();
-        if self.args.fenced {
-            request = request.fenced();
+    async fn acquire(&self, redlock: &Redlock, wait: Wait, began: Instant) -> Result<Option<Lock>, Failure> {
+        for key in self.args.keys().filter(|_| self.args.permits.is_none()) {
+            refuse_nested(redlock, key).await?;
         }
-        let mut acquiring = request.into_future();
+        let mut acquiring = Box::pin(Lock::acquire(redlock, self, wait, began));
         tokio::select! {
             biased;
-            acquired = &mut acquiring => return acquired.map_err(|error| not_acquired(error, began)),
+            acquired = &mut acquiring => return acquired,
             () = tokio::time::sleep(ANNOUNCE_WAIT_AFTER) => {}
         }
         let told = async {
-            if let Ok(found) = redlock.inspect(&self.args.key).await {
-                let found = LockView::new(found, &redlock.nodes());
-                let text = format!("waiting for lock \"{}\": {}", self.args.key, found.summary());
-                self.event(
-                    Event::Waiting {
-                        state: found.state().name(),
-                        holder: found.value().map(str::to_owned),
-                        waiting: found.waiting(),
-                    },
-                    &text,
-                );
-            }
+            self.announce_wait(redlock).await;
             std::future::pending().await
         };
         tokio::select! {
             biased;
-            acquired = acquiring => acquired.map_err(|error| not_acquired(error, began)),
+            acquired = acquiring => acquired,
             () = told => Err(AcquireError::Closed.into()),
         }
+    }
+
+    /// Says which lock is in the way.
+    async fn announce_wait(&self, redlock: &Redlock) {
+        let keys: Vec<_> = match self.args.permits {
+            Some(_) => vec![format!("{}:slot:0", self.args.key)],
+            None => self.args.keys().map(str::to_owned).collect(),
+        };
+        let views = join_all(keys.iter().map(|key| LockView::fetch(redlock, key))).await;
+        // Of several keys, this process may hold some itself. It waits in the queue of the next one.
+        let views = keys.iter().zip(views).filter_map(|(key, view)| Some((key, view.ok()?)));
+        let Some((key, found)) =
+            views.max_by_key(|(_, view)| (view.waiting() > 0, view.state() != State::Free))
+        else {
+            return;
+        };
+        let text = match self.args.permits {
+            Some(_) => {
+                format!("waiting for a permit of \"{}\"; slot 0 is {}", self.args.key, found.summary())
+            }
+            None => format!("waiting for lock \"{key}\": {}", found.summary()),
+        };
+        let (state, holder) = (found.state().name(), found.value().map(str::to_owned));
+        self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
     }
 
     /// Runs the command, and releases the lock after it.
     async fn hold(
         &self,
-        guard: LockGuard,
+        guard: Lock,
         watchdog: std::io::Result<Watchdog>,
         signals: &mut Signals,
     ) -> Result<u8, Failure> {
@@ -157,14 +185,20 @@ impl Job<'_> {
                 None
             }
         };
-        let value = guard.value();
+        let named = |key| guard.named(&self.config.prefix, key);
+        let tokens: Vec<_> =
+            self.args.keys().filter_map(|key| Some(named(key).fencing_token()?.to_string())).collect();
+        let value = named(&self.args.key).value();
         let mark = value.clone().unwrap_or_else(|| format!("{:032X}", rand::random::<u128>()));
-        let marks: Vec<_> = enclosing_locks().chain([mark.clone()]).collect();
+        let others = guard.locks().iter().filter_map(LockGuard::value).filter(|value| *value != mark);
+        let marks: Vec<_> = enclosing_locks().chain(others).chain([mark.clone()]).collect();
         let environment = [
             ("REDQUORUM_KEY", Some(self.args.key.clone())),
             ("REDQUORUM_TTL_MS", Some(self.ttl.as_millis().to_string())),
             ("REDQUORUM_HOLDER", value),
-            ("REDQUORUM_FENCING_TOKEN", guard.fencing_token().map(|token| token.to_string())),
+            ("REDQUORUM_FENCING_TOKEN", tokens.first().cloned()),
+            ("REDQUORUM_FENCING_TOKENS", (tokens.len() > 1).then(|| tokens.join(" "))),
+            ("REDQUORUM_SLOT", guard.slot().map(|slot| slot.to_string())),
             (RUN_MARKER, Some(marks.join(","))),
         ];
         // Addresses hold passwords.
@@ -218,7 +252,7 @@ impl Job<'_> {
             }
             supervisor::End::StillRunning(failure) => {
                 // The keys stay until their TTL ends.
-                let _ = guard.into_parts().await;
+                std::mem::forget(guard);
                 Err(failure)
             }
         }
@@ -226,7 +260,7 @@ impl Job<'_> {
 
     async fn release(
         &self,
-        guard: LockGuard,
+        guard: Lock,
         ended: u8,
         group: &Group,
         signals: &mut Signals,
@@ -235,15 +269,24 @@ impl Job<'_> {
             let text = "the command has ended, but processes that it started continue without the lock (--wait-for-all keeps it)";
             self.event(Event::Left, text);
         }
+        let finished = async {
+            if let (Lock::Once(guard), 0) = (&guard, ended)
+                && !guard.mark_done().await
+            {
+                self.event(Event::Unrecorded, "too few nodes recorded the job as done: it may run again");
+            }
+            guard.release().await
+        };
         let released = tokio::select! {
             biased;
-            released = guard.release() => released,
+            released = finished => released,
             // It has been handed to the nodes, and the command has ended: its code stands.
             _ = signals.next_end() => Ok(()),
         };
+        let fate = if self.args.hold_at_least.is_some() { "is free within its TTL" } else { "is released" };
         self.progress(
             Event::Released { code: ended, released: released.is_ok() },
-            &format!("the command ended with {ended}; lock \"{}\" is released", self.args.key),
+            &format!("the command ended with {ended}; lock \"{}\" {fate}", self.args.key),
         );
         let Err(error) = released else { return Ok(ended) };
         use redquorum::ReleaseError::{Expired, TakenOver};

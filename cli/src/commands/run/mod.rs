@@ -12,6 +12,8 @@ mod launch;
 #[cfg(unix)]
 mod lifecycle;
 #[cfg(unix)]
+mod lock;
+#[cfg(unix)]
 mod metrics;
 #[cfg(unix)]
 mod signals;

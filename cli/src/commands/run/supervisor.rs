@@ -8,12 +8,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use redquorum::{LockGuard, Lost};
+use redquorum::Lost;
 
 use super::deadlines::{Moment, now};
 use super::group::{Change, Ended, Group};
 use super::job::Job;
 use super::launch::Launch;
+use super::lock::Lock;
 use super::signals::Signals;
 use super::terminal::{Terminal, suspend_self};
 use super::watchdog::{Target, Watchdog, no_watchdog_message};
@@ -48,7 +49,7 @@ pub enum End {
 /// The watch over a command.
 pub struct Supervisor<'a> {
     job: &'a Job<'a>,
-    lock: &'a LockGuard,
+    lock: &'a Lock,
     /// For each watchdog.
     target: Target,
     group: &'a mut Group,
@@ -97,7 +98,7 @@ impl StopReason {
 impl<'a> Supervisor<'a> {
     pub fn new(
         job: &'a Job<'a>,
-        lock: &'a LockGuard,
+        lock: &'a Lock,
         target: Target,
         group: &'a mut Group,
         watchdog: &'a mut Option<Watchdog>,

@@ -82,7 +82,7 @@ impl Lock {
         Self {
             key: sanitize(key),
             state: found.state(),
-            holder: found.holder().map(str::to_owned),
+            holder: found.who(),
             remaining: found.remaining(),
             waiting: found.waiting(),
             answered: found.answered(),

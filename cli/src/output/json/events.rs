@@ -19,7 +19,11 @@ pub enum Event {
         waiting: u32,
     },
     /// `run` holds the lock and starts the command.
-    Acquired { fencing_token: Option<u64>, validity_ms: f64, after_ms: f64 },
+    Acquired { fencing_token: Option<u64>, slot: Option<usize>, validity_ms: f64, after_ms: f64 },
+    /// `run --once` does not start the command, because it has succeeded before.
+    AlreadyDone { period: String },
+    /// Too few nodes recorded the success of `run --once`. The command may run again.
+    Unrecorded,
     /// There is no watchdog to stop the command if redquorum is killed.
     Unguarded,
     /// The watchdog was killed.
@@ -74,7 +78,7 @@ pub enum Event {
     /// Why the command failed.
     Error {
         /// held, held_around, no_quorum, too_young, too_late, tokens_exhausted, unknown, lost, max_hold, goes_on, config,
-        /// usage, system, not_run, broken_pipe or flaw.
+        /// usage, system, not_run, not_held, holder_changed, not_revocable, forbidden, broken_pipe or flaw.
         error: &'static str,
         code: u8,
         /// What to do.

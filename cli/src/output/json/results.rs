@@ -14,6 +14,8 @@ pub struct Status {
     pub held: Option<bool>,
     /// The value that a majority of the nodes stores.
     pub holder: Option<String>,
+    #[serde(flatten)]
+    pub details: HolderDetails,
     /// How long a majority keeps that value.
     pub remaining_ms: Option<f64>,
     pub never_expires: bool,
@@ -21,6 +23,51 @@ pub struct Status {
     pub answered: usize,
     pub needed: usize,
     pub nodes: Vec<StatusNode>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct HolderDetails {
+    /// The holder's description of itself. `run` writes "pid PID on HOST", and ": REASON" if it has one.
+    pub metadata: Option<String>,
+    /// When a holder with metadata acquired the lock, in UTC by its own clock.
+    pub acquired_at: Option<String>,
+    /// Null unless readers share the lock.
+    pub readers: Option<u32>,
+    pub revoked: bool,
+}
+
+/// The result of `list`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "list")]
+pub struct List {
+    pub locks: Vec<ListedLock>,
+    /// More locks match than --limit allows.
+    pub truncated: bool,
+}
+
+/// An entry of `list`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "listed_lock")]
+pub struct ListedLock {
+    pub key: String,
+    /// Null if no value has a majority.
+    pub holder: Option<String>,
+    #[serde(flatten)]
+    pub details: HolderDetails,
+    pub remaining_ms: Option<f64>,
+    pub waiting: u32,
+    /// How many nodes store the most frequent value.
+    pub votes: usize,
+    pub answered: usize,
+}
+
+/// The result of `revoke`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "revoke")]
+pub struct Revoke {
+    pub key: String,
+    pub holder: String,
+    pub free_in_ms: f64,
 }
 
 /// A lock on one node.

@@ -5,7 +5,7 @@ use schemars::transform::RecursiveTransform;
 use serde_json::{Value, json};
 
 use super::events::{Envelope, Event};
-use super::results::{Bench, Check, Doctor, Nodes, Setting, Status, Step};
+use super::results::{Bench, Check, Doctor, List, Nodes, Revoke, Setting, Status, Step};
 
 /// One definition for each command, and one named `event_NAME` for each event.
 pub fn schema() -> Value {
@@ -22,6 +22,8 @@ pub fn schema() -> Value {
         ("extend", generator.subschema_for::<Step>()),
         ("release", generator.subschema_for::<Step>()),
         ("status", generator.subschema_for::<Status>()),
+        ("list", generator.subschema_for::<List>()),
+        ("revoke", generator.subschema_for::<Revoke>()),
         ("nodes", generator.subschema_for::<Nodes>()),
         ("doctor", generator.subschema_for::<Doctor>()),
         ("doctor_list", generator.subschema_for::<Vec<Check>>()),

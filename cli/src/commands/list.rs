@@ -1,0 +1,93 @@
+//! `redquorum list`: all held locks.
+
+use std::time::{Duration, Instant};
+
+use indicatif::ProgressBar;
+
+use crate::client::lock_view::{Expiry, LockView};
+use crate::client::nodes::{connect_observer, try_all_nodes};
+use crate::config::Config;
+use crate::config::args::GlobalArgs;
+use crate::exit::{self, Failure};
+use crate::output::Output;
+use crate::output::json::{self, Event};
+use crate::output::style::Tone;
+use crate::output::table::{Table, cell, plain};
+
+/// A shorter scan shows no progress.
+const PROGRESS_AFTER: Duration = Duration::from_millis(300);
+
+/// Lists the held locks.
+///
+/// It scans every node, which needs the SCAN permission and takes longer on a large database. Locks of other libraries are
+/// not listed; `status` shows them by name.
+#[derive(clap::Args, Clone, Debug)]
+pub struct Args {
+    /// The most locks to show
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: u32,
+
+    /// The names to list, without the prefix: * matches any text, ? one byte
+    #[arg(default_value = "*")]
+    pub pattern: String,
+}
+
+pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
+    let config = Config::find(global)?;
+    let redlock = connect_observer(&config).await?;
+    try_all_nodes(&redlock).await;
+    let bar = if output.json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
+    let (spinner, began) = (bar.clone(), Instant::now());
+    let progress = move |keys| {
+        if began.elapsed() > PROGRESS_AFTER {
+            spinner.set_message(format!("about {keys} keys scanned"));
+            spinner.tick();
+        }
+    };
+    let listing = redlock.list(&args.pattern).limit(args.limit as usize).on_progress(progress).await;
+    bar.finish_and_clear();
+    let (listing, nodes) = (listing?, redlock.nodes());
+    redlock.close(Duration::ZERO).await;
+
+    let locks = listing.locks.into_iter().map(|lock| {
+        let name = lock.key().strip_prefix(config.prefix.as_bytes()).unwrap_or(lock.key());
+        (String::from_utf8_lossy(name).into_owned(), LockView::new(lock, &nodes))
+    });
+    if output.json {
+        output.value(&json::List { locks: locks.map(entry).collect(), truncated: listing.truncated })?;
+    } else if locks.len() == 0 {
+        output.line("no locks are held")?;
+    } else {
+        output.show(&table(locks))?;
+    }
+    if listing.truncated {
+        output.remark(&Event::Warning, None, "more locks match: narrow the pattern, or raise --limit");
+    }
+    Ok(exit::OK)
+}
+
+fn table(locks: impl Iterator<Item = (String, LockView)>) -> Table {
+    let mut table = Table::new(&["lock", "remaining", "waiting", "votes", "holder"]);
+    for (name, lock) in locks {
+        table.row([
+            plain(name),
+            plain(lock.remaining().map_or("-".to_owned(), Expiry::describe)),
+            plain(lock.waiting().to_string()),
+            plain(format!("{}/{}", lock.votes(), lock.nodes().len())),
+            lock.who().map_or(cell(Tone::Warning, "no majority"), plain),
+        ]);
+    }
+    table
+}
+
+fn entry((key, lock): (String, LockView)) -> json::ListedLock {
+    json::ListedLock {
+        key,
+        holder: lock.value().map(str::to_owned),
+        details: lock.details(),
+        remaining_ms: lock.remaining().and_then(Expiry::millis),
+        waiting: lock.waiting(),
+        votes: lock.votes(),
+        answered: lock.answered(),
+    }
+}

@@ -1,0 +1,143 @@
+//! Which kind of lock the flags of `run` ask for, and its guard.
+
+use std::time::{Duration, Instant};
+
+use futures::future::select_all;
+use redquorum::{
+    AcquireError, Guard, LockGuard, LockRequest, Lost, MultiLockGuard, OnceGuard, OnceStart, ReadGuard,
+    Redlock, ReleaseError, SemaphorePermit,
+};
+
+use super::args::Args;
+use super::job::Job;
+use crate::client::errors::{describe_holder, refusal};
+use crate::config::duration::Wait;
+use crate::exit::{self, Failure};
+
+/// How long a finished period is remembered by default.
+const RETENTION: Duration = Duration::from_secs(7 * 86_400);
+
+/// The lock that a command runs under.
+pub enum Lock {
+    Exclusive(LockGuard),
+    All(MultiLockGuard),
+    Permit(SemaphorePermit),
+    Shared(ReadGuard),
+    Once(OnceGuard),
+}
+
+impl Lock {
+    /// Acquires it. `None` if the period of `--once` is already done.
+    pub async fn acquire(
+        redlock: &Redlock,
+        Job { args, config, .. }: &Job<'_>,
+        wait: Wait,
+        began: Instant,
+    ) -> Result<Option<Self>, Failure> {
+        let (key, options) = (&args.key, Options { args, wait, began });
+        let acquired: Result<_, AcquireError> = if let Some(period) = &args.once {
+            match options
+                .apply(redlock.lock(key))
+                .begin_once(period, args.retention.unwrap_or(RETENTION))
+                .await
+            {
+                Ok(OnceStart::Due(guard)) => Ok(Self::Once(guard)),
+                Ok(OnceStart::AlreadyDone) => return Ok(None),
+                Ok(OnceStart::InProgress) => {
+                    let what = format!(
+                        "job \"{key}\" is in progress{}",
+                        describe_holder(redlock, key.as_bytes()).await
+                    );
+                    return Err(Failure::new(exit::HELD, "held", what)
+                        .next("that run may still fail: wait for it with --wait"));
+                }
+                Err(error) => Err(error),
+            }
+        } else if let Some(permits) = args.permits {
+            options.apply(redlock.semaphore(key, permits.into()).acquire()).await.map(Self::Permit)
+        } else if args.shared {
+            options.apply(redlock.rw_lock(key).read()).await.map(Self::Shared)
+        } else if args.writer {
+            options.apply(redlock.rw_lock(key).write()).await.map(Self::Exclusive)
+        } else if args.also.is_empty() {
+            options.apply(redlock.lock(key)).await.map(Self::Exclusive)
+        } else {
+            options.apply(redlock.lock_all(args.keys())).await.map(Self::All)
+        };
+        match (acquired, args.permits) {
+            (Ok(lock), _) => Ok(Some(lock)),
+            (Err(error), Some(permits)) if error.is_contention() => {
+                let what = format!("no permit of \"{key}\" is free: {permits} of {permits} are in use");
+                Err(Failure { what, ..Failure::from(error) }
+                    .next("wait longer with --wait; `redquorum list` shows the holders"))
+            }
+            (Err(error), _) => Err(refusal(redlock, &config.prefix, error, began).await),
+        }
+    }
+
+    pub fn locks(&self) -> &[LockGuard] {
+        match self {
+            Self::Exclusive(guard) => guard.locks(),
+            Self::All(guard) => guard.locks(),
+            Self::Permit(guard) => guard.locks(),
+            Self::Shared(guard) => guard.locks(),
+            Self::Once(guard) => guard.locks(),
+        }
+    }
+
+    /// The lock of one of the keys on the command line, or else the only one.
+    pub fn named(&self, prefix: &str, name: &str) -> &LockGuard {
+        let key = [prefix, name].concat();
+        self.locks().iter().find(|lock| *lock.key() == *key).unwrap_or(&self.locks()[0])
+    }
+
+    pub fn slot(&self) -> Option<usize> {
+        if let Self::Permit(permit) = self { Some(permit.slot()) } else { None }
+    }
+
+    pub fn remaining(&self) -> Duration {
+        self.locks().iter().map(LockGuard::remaining).min().unwrap_or_default()
+    }
+
+    pub fn is_valid(&self) -> bool {
+        !self.remaining().is_zero()
+    }
+
+    pub async fn lost(&self) -> Lost {
+        select_all(self.locks().iter().map(|lock| Box::pin(lock.lost()))).await.0
+    }
+
+    pub async fn release(self) -> Result<(), ReleaseError> {
+        match self {
+            Self::Exclusive(guard) => guard.release().await,
+            Self::All(guard) => guard.release().await,
+            Self::Permit(guard) => guard.release().await,
+            Self::Shared(guard) => guard.release().await,
+            Self::Once(guard) => guard.release().await,
+        }
+    }
+}
+
+/// The settings that all kinds of request share.
+struct Options<'a> {
+    args: &'a Args,
+    wait: Wait,
+    began: Instant,
+}
+
+impl Options<'_> {
+    fn apply<G>(&self, request: LockRequest<G>) -> LockRequest<G> {
+        let Args { fenced, shared, hold_at_least, reason, .. } = self.args;
+        let request =
+            self.wait.of(request, self.began).keep_alive().hold_at_least(hold_at_least.unwrap_or_default());
+        let request = if *fenced { request.fenced() } else { request };
+        if *shared { request } else { request.metadata(identity(reason.as_deref())) }
+    }
+}
+
+/// Who runs the command. Its arguments may be secret, and are left out.
+fn identity(reason: Option<&str>) -> String {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+    format!("pid {} on {:.64}{reason}", std::process::id(), host.to_string_lossy())
+}

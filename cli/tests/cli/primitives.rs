@@ -1,0 +1,168 @@
+//! The kinds of lock of `run`, holder metadata, `list` and `revoke`.
+
+use std::process::Output;
+
+use harness::Cluster;
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use crate::schema::{assert_as, assert_events};
+use crate::support::*;
+
+/// Runs the CLI with these words, and checks its exit code.
+#[track_caller]
+fn call(cluster: &Cluster, words: &str, expected: i32) -> Output {
+    let output = run_to_end(cli(cluster, &words.split(' ').collect::<Vec<_>>()));
+    assert_eq!(code(&output), expected, "{words}: {output:?}");
+    output
+}
+
+#[track_caller]
+fn json(cluster: &Cluster, words: &str) -> Value {
+    let value = serde_json::from_str(&out(&call(cluster, &format!("--json {words}"), 0))).unwrap();
+    assert_as(words.split(' ').next().unwrap(), &value);
+    value
+}
+
+/// A `run` whose command has started.
+fn holding(cluster: &Cluster, flags: &str) -> Running {
+    let command = ["--", "sh", "-c", "echo slot=$REDQUORUM_SLOT started >&2; exec sleep 600", "hunter2"];
+    let mut running =
+        spawn(cli(cluster, &["run"].into_iter().chain(flags.split(' ')).chain(command).collect::<Vec<_>>()));
+    running.wait_for_stderr("started");
+    running
+}
+
+fn stop(running: Running) -> Output {
+    running.signal(Signal::SIGTERM);
+    running.end()
+}
+
+#[test]
+fn further_keys_are_taken_together_and_lost_together() {
+    let cluster = Cluster::start(3);
+    let holder = holding(&cluster, "b --also c");
+    assert!(err(&call(&cluster, "run --wait 0 a --also c -- true", 75)).contains("\"c\" is held"));
+    assert_eq!(cluster.values("a"), [None, None, None]);
+    call(&cluster, "revoke c", 0);
+    let lost = holder.end();
+    assert!(code(&lost) == 76 && err(&lost).contains("lock \"c\" was lost"), "{lost:?}");
+
+    let shown = call(
+        &cluster,
+        "run --fenced z --also y -- printenv REDQUORUM_FENCING_TOKEN REDQUORUM_FENCING_TOKENS",
+        0,
+    );
+    let counter = |key| {
+        cluster.iter().filter_map(|server| server.fencing_counter(format!("{{{key}}}:redquorum:fence"))).max()
+    };
+    let [z, y] = ["z", "y"].map(|key| counter(key).unwrap());
+    assert_eq!(out(&shown), format!("{z}\n{z} {y}\n"));
+}
+
+#[test]
+fn permits_limit_and_number_the_commands() {
+    let cluster = Cluster::start(3);
+    let holders = [(); 2].map(|()| holding(&cluster, "--permits 2 pool"));
+    assert!(err(&call(&cluster, "run --permits 2 --wait 0 pool -- true", 75)).contains("2 of 2 are in use"));
+    let said = holders.map(|holder| err(&stop(holder))).concat();
+    assert!(said.contains("slot=0") && said.contains("slot=1"), "{said}");
+}
+
+#[test]
+fn readers_share_until_a_writer_waits() {
+    let cluster = Cluster::start(3);
+    let readers = [(); 2].map(|()| holding(&cluster, "--shared data"));
+    assert!(out(&call(&cluster, "status data", 0)).contains("held by 2 readers"));
+    call(&cluster, "run --wait 0 data -- true", 75);
+    call(&cluster, "revoke data", 64);
+
+    let writer = spawn(cli(&cluster, &["run", "--writer", "data", "--", "true"]));
+    eventually("the writer waits", || json(&cluster, "status data")["waiting"] == 1);
+    call(&cluster, "run --shared --wait 0 data -- true", 75);
+    drop(readers.map(stop));
+    assert_eq!(code(&writer.end()), 0);
+}
+
+#[test]
+fn once_skips_only_after_a_success() {
+    let cluster = Cluster::start(3);
+    let running = holding(&cluster, "--once monday job");
+    assert!(err(&call(&cluster, "run --once monday --wait 0 job -- true", 75)).contains("in progress (pid"));
+    stop(running);
+    call(&cluster, "run --once monday job -- false", 1);
+    assert_eq!(out(&call(&cluster, "run --once monday --retention 2d job -- echo ran", 0)), "ran\n");
+
+    let skipped = call(&cluster, "--json run --once monday job -- false", 0);
+    assert_events(&skipped);
+    assert_eq!(event(&skipped, "already_done")["period"], "monday");
+    call(&cluster, "run --once tuesday job -- false", 1);
+}
+
+#[test]
+fn a_minimum_hold_outlasts_the_process() {
+    let cluster = Cluster::start(3);
+    call(&cluster, "run --ttl 2m --hold-at-least 1m job -- true", 0);
+    call(&cluster, "run --wait 0 job -- true", 75);
+    call(&cluster, "run --hold-at-least 10ms other -- sleep 0.1", 0);
+    call(&cluster, "run --wait 0 other -- true", 0);
+}
+
+#[test]
+fn the_holder_is_shown_escaped_and_without_its_arguments() {
+    let cluster = Cluster::start(3);
+    let holder = holding(&cluster, "--prefix app: --reason a\x1b[2J\nb job");
+    for (words, code) in [("status job", 0), ("list", 0), ("run --wait 0 job -- true", 75), ("revoke job", 0)]
+    {
+        let output = call(&cluster, &format!("--prefix app: {words}"), code);
+        let shown = out(&output) + &err(&output);
+        assert!(
+            shown.contains(&format!("pid {} on", holder.pid())) && shown.contains(r"a\u{1b}[2J\nb"),
+            "{shown}"
+        );
+        assert!(!shown.contains("hunter2") && !shown.contains('\x1b'), "{shown}");
+    }
+}
+
+#[test]
+fn list_and_revoke_report_as_json() {
+    let cluster = Cluster::start(3);
+    assert_eq!(out(&call(&cluster, "list", 0)), "no locks are held\n");
+    call(&cluster, "revoke job", 76);
+    let _holder = holding(&cluster, "--ttl 1m job");
+    cluster[0].command(&["SET", "stray", &"A".repeat(32), "EX", "600"]);
+
+    let locks = json(&cluster, "list")["locks"].take();
+    assert!(locks[0]["votes"].as_u64() >= Some(2) && locks[0]["acquired_at"].is_string(), "{locks}");
+    assert!(locks[1]["key"] == "stray" && locks[1]["votes"] == 1 && locks[1]["holder"].is_null(), "{locks}");
+    assert_eq!(json(&cluster, "list --limit 1")["truncated"], true);
+
+    call(&cluster, "revoke --holder another job", 75);
+    assert_eq!(json(&cluster, "status job")["revoked"], false);
+    let revoked = json(&cluster, &format!("revoke --holder {} job", locks[0]["holder"].as_str().unwrap()));
+    assert!(revoked["free_in_ms"].as_f64().is_some_and(|left| left > 0.0 && left <= 60_000.0));
+    assert_eq!(json(&cluster, "list j*")["locks"][0]["revoked"], true);
+
+    cluster.iter().for_each(|server| drop(server.command(&["ACL", "SETUSER", "default", "-scan"])));
+    assert!(err(&call(&cluster, "list", 78)).contains("+scan"));
+}
+
+#[test]
+fn invalid_flags_are_usage_errors() {
+    let cluster = Cluster::start(1);
+    let long = format!("--reason {}", "x".repeat(401));
+    let many: Vec<_> = (0..256).map(|key| format!("--also={key}")).collect();
+    for flags in [
+        "--permits 0",
+        "--permits 257",
+        "--shared --fenced",
+        "--shared --once 1",
+        "--once=",
+        "--retention 1h",
+        "--hold-at-least 1m",
+        &long,
+        &many.join(" "),
+    ] {
+        call(&cluster, &format!("run {flags} job -- true"), 64);
+    }
+}
