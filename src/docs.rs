@@ -33,6 +33,7 @@ macro_rules! document {
         /// [operations.md#restarts]: crate::docs::operations#restarts
         /// [operations.md#server-settings]: crate::docs::operations#server-settings
         /// [operations.md#without-scripts]: crate::docs::operations#without-scripts
+        /// [primitives.md]: crate::docs::primitives
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
         /// [safety.md#cancellation]: crate::docs::safety#cancellation
@@ -66,6 +67,8 @@ document! {
     migrating "../docs/migrating.md"
     /// Server settings, restarts, reconfiguration, ACLs and metrics.
     operations "../docs/operations.md"
+    /// Multi-key locks, semaphores, read-write locks, elections and run-once.
+    primitives "../docs/primitives.md"
     /// The guarantee, its assumptions and the undetected cases.
     safety "../docs/safety.md"
     /// Trust model, hardening and TLS.

@@ -138,6 +138,9 @@ mod manual {
     #[doc = include_str!("../docs/migrating.md")]
     struct Migrating;
 
+    #[doc = include_str!("../docs/primitives.md")]
+    struct Primitives;
+
     #[cfg(feature = "tls")]
     #[doc = include_str!("../docs/security.md")]
     struct Security;

@@ -86,23 +86,29 @@ fn invoices_are_booked_exactly_once() {
     shows("invoices", &lines);
 }
 
-/// A leader stood still, and others led meanwhile. Its next write is refused, and it steps down.
 #[test]
-fn leader_steps_down_when_its_lock_is_lost() {
-    let lines = [
-        "ann's write is refused",
-        "ann steps down: the lock expired",
-        "ben has led long enough",
-        "ann has led long enough",
-        "the journal: ann, ann, ben, ",
-    ];
-    shows("leader", &lines);
+fn leader_shows_each_candidate_in_turn() {
+    shows("leader", &["a leads in term", "observers see a", "observers see b", "observers see c"]);
 }
 
-/// Each tick runs on one machine, and on another one if the first is down.
 #[test]
-fn cron_runs_each_tick_once() {
-    shows("cron", &["tick 2 ran on three", "4 of 4 ticks ran once"]);
+fn cron_runs_until_it_succeeds() {
+    shows("cron", &["machine 1 failed", "machine 2 sent 12", "machine 3 found the job done"]);
+}
+
+#[test]
+fn transfer_completes_both_directions() {
+    shows("transfer", &["account:1 to account:2", "account:2 to account:1"]);
+}
+
+#[test]
+fn semaphore_uses_both_licences() {
+    shows("semaphore", &["licence 0", "licence 1", "job 5"]);
+}
+
+#[test]
+fn rw_lock_shares_and_excludes() {
+    shows("rw_lock", &["held by 2 readers", "the writer must wait", "the writer is alone"]);
 }
 
 /// A closing client ends work and waits, and leaves nothing open.

@@ -38,6 +38,7 @@ fn alike(text: &str) -> String {
         (r"\\\n", " "),
         (r"(?m)^([0-9]+)$", "exit code ($1)"),
         (r"127\.0\.0\.1:[0-9]+", "NODE"),
+        (r"pid [0-9]+ on \S+, since [0-9TZ:-]+", "PROCESS"),
         (r"-p [0-9]+", "-p PORT"),
         (r"[0-9A-F]{16}…", "HOLDER"),
         (r"(Redis|Valkey) [0-9.]+", "SERVER"),
@@ -112,6 +113,8 @@ impl Home {
     fn held(&self) -> Running {
         let holder = spawn(cli(&self.cluster, &["run", "nightly-report", "--", "sleep", "600"]));
         eventually("the lock is held", || self.cluster.iter().all(|node| node.exists("nightly-report")));
+        let record = || self.cluster[0].get("{nightly-report}:redquorum:holder").unwrap_or_default();
+        eventually("the holder is published", || record().contains(&format!("pid {} ", holder.pid())));
         holder
     }
 }

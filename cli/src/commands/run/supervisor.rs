@@ -326,13 +326,19 @@ impl<'a> Supervisor<'a> {
         self.still_running()
     }
 
+    /// Of several keys, the one that ends first.
+    fn lost_key(&self) -> &'a str {
+        let Job { args, config, .. } = self.job;
+        args.keys().min_by_key(|key| self.lock.named(&config.prefix, key).remaining()).unwrap_or(&args.key)
+    }
+
     /// The command could not be stopped.
     fn still_running(&mut self) -> End {
         if let Some(watchdog) = self.watchdog {
             watchdog.gone();
         }
         let Some(Stopping { why, .. }) = self.stopping.take() else { return End::Finished };
-        let key = &self.job.args.key;
+        let key = self.lost_key();
         let (code, why) = match why {
             StopReason::MaxHold => (exit::TIMED_OUT, format!("the command has run for {}", self.longest())),
             StopReason::Lock { reason, .. } => (exit::LOST, format!("lock \"{key}\" was lost: {reason}")),
@@ -362,7 +368,7 @@ impl<'a> Supervisor<'a> {
             late_ms: millis(late),
         };
         self.job.progress(event, "the command has ended");
-        let key = &self.job.args.key;
+        let key = self.lost_key();
         let when = match late.is_zero() {
             true => format!("{} before the end of validity", time(left)),
             false => format!("{} after the end of validity", time(late)),
