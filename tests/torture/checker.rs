@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::history::{End, Fault, Hold, Kind, Request, Target};
+use super::history::{End, Fault, Hold, Kind, READER, Request, Target};
 use super::time::Nanos;
 
 const MS: Nanos = 1_000_000;
@@ -137,16 +137,18 @@ fn said(request: &Request, hold: &Hold) -> String {
 }
 
 fn overlaps(key: &str, holds: &[&Request], found: &mut Vec<String>) {
-    let mut last: Option<(&Request, &Hold)> = None;
+    // The holds that end last so far: an exclusive one and a shared one.
+    let mut last: [Option<(&Request, &Hold)>; 2] = [None; 2];
     for request in holds {
         let Some(hold) = request.hold() else { continue };
-        if let Some((earlier, before)) = last
-            && hold.granted < before.ended
-        {
+        let is_shared = request.task == READER;
+        let mut rivals = last.iter().take(if is_shared { 1 } else { 2 }).flatten();
+        if let Some((earlier, before)) = rivals.find(|(_, before)| hold.granted < before.ended) {
             found.push(format!("{key}: {}, {}", said(earlier, before), said(request, hold)));
         }
+        let last = &mut last[usize::from(is_shared)];
         if last.is_none_or(|(_, before)| hold.ended > before.ended) {
-            last = Some((request, hold));
+            *last = Some((request, hold));
         }
     }
 }
@@ -320,6 +322,13 @@ mod tests {
     fn overlaps_are_found() {
         assert_eq!(found(&[held(0, 10, 20, 0), held(0, 19, 30, 0)]).overlaps.len(), 1);
         assert_eq!(found(&[held(0, 10, 90, 0), held(0, 11, 12, 0), held(0, 80, 95, 0)]).overlaps.len(), 2);
+    }
+
+    #[test]
+    fn readers_may_overlap_only_with_readers() {
+        let read = |granted, ended| Request { task: READER, ..held(0, granted, ended, 0) };
+        assert_eq!(found(&[read(10, 90), read(11, 12)]).overlaps.len(), 0);
+        assert_eq!(found(&[read(10, 90), read(11, 12), held(0, 80, 95, 0), read(94, 99)]).overlaps.len(), 2);
     }
 
     /// A token that is equal or smaller than an earlier one is found, also if others came in between.

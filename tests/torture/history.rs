@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use super::time::{Nanos, Time};
 
+/// The task whose holds are shared.
+pub const READER: usize = 10;
+
 /// Writes what one client does.
 #[derive(Clone)]
 pub struct Pen(Arc<File>, Time);

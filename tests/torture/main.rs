@@ -214,6 +214,15 @@ fn figures(
             enough,
         );
     }
+    let pool = requests.iter().filter(|request| request.key.starts_with("pool"));
+    let (reads, others): (Vec<_>, Vec<_>) = pool.partition(|request| request.task == history::READER);
+    let value = format!("{}, {}", reads.len(), others.len());
+    figure(
+        "holds of mixed primitives: shared, exclusive",
+        value,
+        "some",
+        !reads.is_empty() && !others.is_empty(),
+    );
     let grants = findings.acquisitions;
     // Beside other work on the machine, a short storm proves nothing about rates.
     let enough = if long { grants as f64 >= 200_000.0 * hours } else { grants > 200 };

@@ -1,5 +1,7 @@
 //! One client process: tasks that take locks of all kinds, and write down what they see.
 
+mod primitives;
+
 use std::future::IntoFuture;
 use std::path::Path;
 use std::time::Duration;
@@ -8,13 +10,13 @@ use redquorum::{AcquireError, LockGuard, LockRequest, Redlock};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::change;
-use super::history::Pen;
+use super::history::{Pen, READER};
 use super::known::Notebook;
 use super::time::{Nanos, Time};
 use super::{TTL, ms};
 
 /// Tasks of one client.
-pub const TASKS: usize = 9;
+pub const TASKS: usize = 11;
 
 /// Runs until a file says that the storm is over.
 pub async fn run(nodes: Vec<String>, folder: &Path) {
@@ -151,6 +153,7 @@ impl Client {
                 }
                 sleep(between(0, 30)).await;
             }
+            9 | READER => self.use_a_primitive().await,
             // A new lock each time, which no other client wants. Only the nodes decide whether it is granted.
             _ => {
                 let key = format!("free-{}-{}-{round}", std::process::id(), self.task);

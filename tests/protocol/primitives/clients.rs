@@ -204,7 +204,7 @@ impl<'w> Client<'w> {
                 slots::Step::Fail => return,
             }
         }
-self.saw("permit", permit.is_some());
+        self.saw("permit", permit.is_some());
         self.work(permit).await;
     }
 

@@ -89,10 +89,10 @@ fn invariants_hold_under_every_seed() {
     }
     let expected = [
         "all keys",
-        
         "already done",
         "leader seen",
-        "minimum hold","permit",
+        "minimum hold",
+        "permit",
         "read through the gate",
         "revoked",
         "two readers",
