@@ -6,6 +6,7 @@ mod contention;
 mod faults;
 mod latency;
 mod options;
+mod primitives;
 mod scaling;
 
 use std::error::Error;
@@ -24,6 +25,13 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("options", options::run),
     ("scaling", scaling::run),
     ("contention", contention::run),
+    ("multi-key", primitives::multi_key),
+    ("semaphore", primitives::semaphore),
+    ("rw-lock", primitives::rw_lock),
+    ("election", primitives::election),
+    ("once", primitives::once),
+    ("list", primitives::list),
+    ("revoke", primitives::revoke),
 ];
 
 fn main() -> ExitCode {
@@ -31,6 +39,9 @@ fn main() -> ExitCode {
     let result = match &arguments[..] {
         [first, rest @ ..] if first == WORKER => {
             worker(rest, async |name, _, _| Err(format!("unknown client {name}")))
+        }
+        [first, rest @ ..] if first == primitives::worker::NAME => {
+            primitives::worker::run(rest).map_err(|error| error.to_string())
         }
         _ => run(arguments),
     };
