@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use redquorum::protocol::lease::Terms;
 use redquorum::protocol::quorum::Quorum;
+use redquorum::protocol::timeout::Timeouts;
 use redquorum::protocol::validity::{Drift, Ttl};
 
 use crate::simulation::runner::env_number;
@@ -75,7 +76,7 @@ fn terms(quorum: Quorum, ttl: Duration) -> Terms {
         ttl: Ttl::unchecked(ttl),
         drift: Drift::default(),
         min_validity: ms(5),
-        reply_timeout: ms(20),
+        timeouts: Timeouts::fixed(ms(20)),
     }
 }
 
