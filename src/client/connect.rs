@@ -87,7 +87,8 @@ pub(super) async fn refuse_if_behind(shared: &Shared) -> Result<(), BuildError> 
         }
         if !std::mem::replace(&mut is_told, true) {
             tracing::info!(
-                "the nodes were used with other lists of nodes a moment ago: the client waits to see whether they still are"
+                safety = true,
+                "a client with a different list of nodes was active a moment ago: waiting to see whether it still is"
             );
         }
         shared.node_table.ask_for_looks();

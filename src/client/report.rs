@@ -249,7 +249,9 @@ impl Report {
         Self { hint: hint.map(Into::into), ..self }
     }
 
-    pub(crate) fn hint(&self) -> Option<&str> {
+    /// The likely cause of a failed acquire and the setting that cures it, if the client can tell. The error's message ends
+    /// with it.
+    pub fn hint(&self) -> Option<&str> {
         self.hint.as_deref()
     }
 

@@ -64,6 +64,9 @@ pub struct Settings {
     /// See [`RedlockBuilder::fencing_retention`].
     #[serde(deserialize_with = "duration", alias = "fencing-retention")]
     pub fencing_retention: Option<Duration>,
+    /// See [`RedlockBuilder::probe_interval`].
+    #[serde(deserialize_with = "duration", alias = "probe-interval")]
+    pub probe_interval: Option<Duration>,
     /// See [`RedlockBuilder::keep_alive`].
     #[serde(alias = "keep-alive")]
     pub keep_alive: bool,
@@ -78,6 +81,7 @@ impl Settings {
         let durations: &[(_, Setter)] = &[
             (self.ttl, RedlockBuilder::ttl),
             (self.max_ttl, RedlockBuilder::max_ttl),
+            (self.probe_interval, RedlockBuilder::probe_interval),
             (self.wait, RedlockBuilder::wait),
             (self.max_hold, RedlockBuilder::max_hold),
             (self.restart_delay, RedlockBuilder::restart_delay),

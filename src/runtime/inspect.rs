@@ -1,7 +1,6 @@
 //! Looking at a key on all nodes, without touching it.
 
 use std::future::poll_fn;
-use std::pin::pin;
 
 use tokio::task::coop::consume_budget;
 
@@ -20,15 +19,14 @@ pub(crate) async fn inspect(shared: &Shared, key: &Key) -> Vec<Reply> {
     // As for events of a driver.
     consume_budget().await;
     let mailbox = Mailbox::new();
-    let timeout = shared.timeouts().reply;
+    let timeouts = shared.timeouts();
     let mut replies: Vec<Option<Reply>> = vec![None; shared.nodes.len()];
     for (node, reply) in shared.nodes.iter().zip(&mut replies) {
         let operation = Operation::Inspect { key: key.clone() };
         let request = Outgoing { operation, debt: None, mailbox: mailbox.clone(), call: CallId::default() };
         *reply = node.send(request).err().map(Reply::NotSent);
     }
-    let deadline = shared.clock.now().after(timeout);
-    let (mut over, mut answers) = (pin!(shared.clock.sleep_until(deadline)), Vec::new());
+    let (started, mut timeout, mut answers) = (shared.clock.now(), timeouts.longest(), Vec::new());
     while replies.iter().any(Option::is_none) {
         tokio::select! {
             biased;
@@ -37,8 +35,15 @@ pub(crate) async fn inspect(shared: &Shared, key: &Key) -> Vec<Reply> {
                     *reply = Some(answer.reply);
                 }
             },
-            () = &mut over => break,
+            () = shared.clock.sleep_until(started.after(timeout)) => break,
         }
+        let replied = shared
+            .quorum
+            .all()
+            .filter(|node| replies[node.index()].as_ref().is_some_and(Reply::is_an_answer));
+        timeout = timeouts.of_round(
+            shared.quorum.is_reached_by(replied.collect()).then(|| shared.clock.now().since(started)),
+        );
     }
     let replies = replies.into_iter().map(|reply| reply.unwrap_or(Reply::Unknown(Unknown::Timeout(timeout))));
     replies

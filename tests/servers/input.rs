@@ -217,3 +217,19 @@ fn futures_are_send_and_handles_are_sync() {
     shareable::<redquorum::RedlockBuilder>();
     shareable::<redquorum::Report>();
 }
+
+/// The short way to a client, with and without async.
+#[test]
+fn a_list_in_one_string_is_enough_to_connect() -> Result<(), redquorum::Error> {
+    let cluster = Cluster::start(3);
+    let list: String = cluster.iter().map(|server| format!("127.0.0.1:{}, ", server.port())).collect();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    assert_eq!(runtime.block_on(redquorum::Redlock::connect(&list))?.nodes().len(), 3);
+
+    let redlock = redquorum::blocking::Redlock::connect(list)?;
+    assert!(redlock.run("k", |guard| Ok::<_, redquorum::Error>(guard.is_valid()))?);
+    assert!(redlock.has_quorum());
+    redlock.close(Duration::ZERO);
+    assert!(!redlock.has_quorum());
+    Ok(())
+}

@@ -19,7 +19,7 @@ impl From<BuildError> for Failure {
         match error {
             BuildError::NotConnected { .. } => {
                 Self::new(NO_QUORUM, "no_quorum", what).next(match is_login_refused(&error) {
-                    true => "the nodes reject the login: check the user and the password",
+                    true => "check the user and the password in the addresses, or in the password file",
                     false => CHECK_NODES,
                 })
             }
@@ -114,6 +114,10 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
         }
         AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => {
             (NO_QUORUM, "no_quorum", CHECK_NODES)
+        }
+        // The message has the cure.
+        AcquireError::NodesTooYoung { report, .. } if report.hint().is_some() => {
+            (NO_QUORUM, "too_young", CHECK_NODES)
         }
         AcquireError::NodesTooYoung { report, .. } if !node_errors(report, true).is_empty() => (
             NO_QUORUM,

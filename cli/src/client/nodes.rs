@@ -120,7 +120,7 @@ pub fn current(redlock: &Redlock) -> Vec<NodeStatus> {
 /// Why a node takes no lock; nothing if it does, or if that is known already: it is away, or does not vote.
 async fn refusal(config: &Config, node: &NodeAddress) -> Option<String> {
     // Clients that are here have more nodes than this one.
-    let one = config.settings().client_name(OBSERVER_NAME).node(config.node(node)).allow_other_lists();
+    let one = config.settings().client_name(OBSERVER_NAME).node(node).allow_other_lists();
     let redlock = one.build().await.ok()?;
     let mut refusal = None;
     // A busy machine may miss an answer, but not all of them.

@@ -6,6 +6,7 @@ use redquorum::NodeAddress;
 
 use crate::config::args::GlobalArgs;
 use crate::config::duration::Wait;
+use crate::config::tls::PemFile;
 use crate::config::{Config, RestartDelay, TTL};
 use crate::exit::Failure;
 use crate::output::table::{Table, plain};
@@ -38,6 +39,7 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
     let list = |nodes: &[NodeAddress]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let duration = |duration: Duration| format!("{duration:?}");
     let timeout = |timeout: Option<Duration>| timeout.map_or("adaptive".to_owned(), duration);
+    let pem = |file: &Option<PemFile>| file.as_ref().map(|file| file.path.display().to_string());
     let ttl = config.ttl.unwrap_or(TTL);
     let wait = match config.wait(None) {
         Wait::AtMost(limit) => duration(limit),
@@ -61,9 +63,13 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
         ("connect-timeout", timeout(config.connect_timeout)),
         ("reply-timeout", timeout(config.reply_timeout)),
         ("retry-delay", retry),
+        ("probe-interval", config.probe_interval.map_or("5s".to_owned(), duration)),
+        ("tls-roots", pem(&config.tls.roots).unwrap_or("the system's".to_owned())),
+        ("tls-cert", pem(&config.tls.cert).unwrap_or_default()),
+        ("tls-key", pem(&config.tls.key).unwrap_or_default()),
         (
-            "tls-roots",
-            config.roots.as_ref().map_or("the system's".to_owned(), |roots| roots.path.display().to_string()),
+            "password-file",
+            config.password_file.as_ref().map(|file| file.path.display().to_string()).unwrap_or_default(),
         ),
     ]
 }

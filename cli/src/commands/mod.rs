@@ -161,7 +161,11 @@ pub fn dispatch(cli: &Cli, output: &Output) -> Result<u8, Failure> {
         Command::Bench(args) => multi_threaded(bench::run(global, args, output)),
         Command::Watch(args) => single_threaded(watch::run(global, args, output)),
         Command::Demo { real } => {
-            let nodes = if *real { Config::find(global)?.nodes } else { Vec::new() };
+            let config = real.then(|| Config::find(global)).transpose()?;
+            let nodes: Vec<_> = config
+                .iter()
+                .flat_map(|config| config.nodes.iter().filter_map(|node| config.endpoint(node)))
+                .collect();
             multi_threaded(async { Ok(demo::play(&nodes).await) })
         }
         Command::Schema => output.value(&json::schema()).map(|()| exit::OK),

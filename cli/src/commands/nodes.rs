@@ -53,6 +53,10 @@ An example file:
   reply-timeout = \"200ms\"
   retry-delay = [\"20ms\", \"250ms\"]   # pauses of waiters that have no queue
   tls-roots = \"/etc/ssl/our-roots.pem\"
+  tls-cert = \"/etc/ssl/client.pem\"
+  tls-key = \"/etc/ssl/client.key\"
+  password-file = \"/run/secrets/redis\"
+  probe-interval = \"5s\"
 
 Each key also has an environment variable, such as REDQUORUM_TTL. A flag overrides the variable, which overrides the file.
 

@@ -58,6 +58,22 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub tls_roots: Option<PathBuf>,
 
+    /// A client certificate for rediss:// addresses, as a PEM file
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
+    pub tls_cert: Option<PathBuf>,
+
+    /// Its private key, as a PEM file [default: the certificate's file]
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
+    pub tls_key: Option<PathBuf>,
+
+    /// A file with the password for all nodes. It is read for each connection, so the password can be rotated
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
+    pub password_file: Option<PathBuf>,
+
+    /// How often an idle client probes each node [default: 5s]
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
+    pub probe_interval: Option<Duration>,
+
     /// Writes JSON to standard output, and events and errors as JSON lines to standard error
     #[arg(long, global = true, help_heading = "Output")]
     pub json: bool,

@@ -2,12 +2,10 @@
 //!
 //! Shows no password.
 
-use std::path::PathBuf;
-
 use redis::{ConnectionAddr, ConnectionInfo, RedisError};
 use redquorum::IntoNode;
 
-use super::tls::Roots;
+use super::tls::Tls;
 use crate::output::format::{needs_escape, sanitize, shell_quote};
 
 /// The address of a node, for people.
@@ -17,8 +15,8 @@ pub struct Endpoint {
     /// Without credentials, as the library names it.
     pub name: String,
     pub host: Option<String>,
-    /// The file of root certificates by which the server proves its name, if it is not the system's.
-    roots: Option<PathBuf>,
+    /// The certificate flags for `redis-cli`.
+    tls_flags: String,
 }
 
 impl Endpoint {
@@ -31,15 +29,11 @@ impl Endpoint {
             ConnectionAddr::Unix(path) => (format!("unix:{}", path.display()), None),
             _ => ("?".to_owned(), None),
         };
-        Some(Self { info, name, host, roots: None })
+        Some(Self { info, name, host, tls_flags: String::new() })
     }
 
-    /// The same server, if it proves its name by one of these roots.
-    pub fn trusting(self, roots: Option<&Roots>) -> Self {
-        match roots.filter(|_| matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })) {
-            Some(roots) => Self { info: roots.of(self.info), roots: Some(roots.path.clone()), ..self },
-            None => self,
-        }
+    pub fn with_tls(self, tls: &Tls) -> Self {
+        Self { info: tls.attach(self.info), tls_flags: tls.cli_flags(), ..self }
     }
 
     /// Another server, to which the same users lead.
@@ -57,7 +51,7 @@ impl Endpoint {
             info: self.info.clone().set_addr(addr),
             name: named(host, port),
             host: Some(host.to_owned()),
-            roots: self.roots.clone(),
+            tls_flags: self.tls_flags.clone(),
         }
     }
 
@@ -74,12 +68,8 @@ impl Endpoint {
         let address = match self.info.addr() {
             ConnectionAddr::Unix(path) => format!("-s {}", shell_quote(&path.to_string_lossy())),
             ConnectionAddr::TcpTls { host, port, insecure, .. } => {
-                let roots = self
-                    .roots
-                    .as_ref()
-                    .map(|path| format!(" --cacert {}", shell_quote(&path.to_string_lossy())));
                 let insecure = if *insecure { " --insecure" } else { "" };
-                format!("-h {} -p {port} --tls{insecure}{}", shell_quote(host), roots.unwrap_or_default())
+                format!("-h {} -p {port} --tls{insecure}{}", shell_quote(host), self.tls_flags)
             }
             ConnectionAddr::Tcp(host, port) => format!("-h {} -p {port}", shell_quote(host)),
             _ => return "redis-cli".to_owned(),

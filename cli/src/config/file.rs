@@ -21,7 +21,11 @@ pub const KEYS: &[&str] = &[
     "connect-timeout",
     "reply-timeout",
     "retry-delay",
+    "probe-interval",
     "tls-roots",
+    "tls-cert",
+    "tls-key",
+    "password-file",
 ];
 
 /// Each key with its line and its value.
@@ -71,7 +75,15 @@ fn parse(text: &str) -> Result<Entries, String> {
     let line_at = |offset: usize| 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
     let table: BTreeMap<Spanned<String>, Value> = toml::from_str(text).map_err(|error| {
         // The error's `Display` would quote the line.
-        format!("line {}: {}", line_at(error.span().unwrap_or_default().start), error.message())
+        let number = line_at(error.span().unwrap_or_default().start);
+        let line = text.lines().nth(number - 1).unwrap_or_default();
+        let is_typeset = line.contains(['\u{a0}', '\u{200b}', '“', '”', '‘', '’', '`']);
+        let hint = if is_typeset {
+            "; it has a no-break space, curly quotes or backticks, as in text pasted from a page"
+        } else {
+            ""
+        };
+        format!("line {number}: {}{hint}", error.message())
     })?;
     let mut entries = Entries::new();
     for (key, value) in table {

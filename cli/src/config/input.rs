@@ -35,10 +35,13 @@ pub fn read_text(path: &Path) -> io::Result<String> {
         .ok_or_else(|| io::Error::other("its encoding is not supported: save it as UTF-8"))
 }
 
-/// The error for a file that cannot be used. The path is masked if it is a misplaced address.
+/// The error for a file that cannot be used. The path is masked if it is a misplaced address or key.
 pub fn unusable(path: &Path, why: impl Display) -> Failure {
     match path.to_string_lossy() {
         path if path.contains("://") => Failure::config("expected the path of a file, not a URL"),
+        path if path.contains("-----BEGIN") => {
+            Failure::config("expected the path of a PEM file, not its contents")
+        }
         path => Failure::config(format!("{path} cannot be used: {why}")),
     }
 }

@@ -5,6 +5,7 @@ pub mod duration;
 pub mod endpoint;
 pub mod file;
 pub mod input;
+pub mod password;
 pub mod sources;
 pub mod tls;
 
@@ -18,8 +19,9 @@ use args::GlobalArgs;
 use duration::Wait;
 use endpoint::{Endpoint, is_auth_error};
 use file::candidates;
+use password::PasswordFile;
 use sources::{Origins, Resolver, Source};
-use tls::{Roots, Trusting};
+use tls::Tls;
 
 /// The library's defaults.
 pub const TTL: Duration = Duration::from_secs(10);
@@ -39,7 +41,9 @@ pub struct Config {
     pub reply_timeout: Option<Duration>,
     /// The shortest and the longest pause of a waiter without a queue.
     pub retry_delay: Option<[Duration; 2]>,
-    pub roots: Option<Roots>,
+    pub probe_interval: Option<Duration>,
+    pub tls: Tls,
+    pub password_file: Option<PasswordFile>,
     /// Whether to start in spite of clients with other nodes.
     pub allow_other_lists: bool,
     pub origins: Origins,
@@ -103,10 +107,15 @@ impl Config {
             connect_timeout: resolver.get("connect-timeout", global.connect_timeout)?,
             reply_timeout: resolver.get("reply-timeout", global.reply_timeout)?,
             retry_delay: resolver.get("retry-delay", None)?,
-            roots: resolver
-                .get("tls-roots", global.tls_roots.clone())?
-                .as_deref()
-                .map(Roots::read)
+            probe_interval: resolver.get("probe-interval", global.probe_interval)?,
+            tls: Tls::read(
+                resolver.get("tls-roots", global.tls_roots.clone())?,
+                resolver.get("tls-cert", global.tls_cert.clone())?,
+                resolver.get("tls-key", global.tls_key.clone())?,
+            )?,
+            password_file: resolver
+                .get("password-file", global.password_file.clone())?
+                .map(PasswordFile::open)
                 .transpose()?,
             allow_other_lists: global.allow_other_lists,
             origins: resolver.origins,
@@ -162,23 +171,28 @@ impl Config {
 
     /// The server at an address, with what is needed to reach it.
     pub fn endpoint(&self, node: &NodeAddress) -> Option<Endpoint> {
-        Endpoint::of(node).map(|endpoint| endpoint.trusting(self.roots.as_ref()))
-    }
-
-    /// An address for the library.
-    pub fn node<'a>(&'a self, url: &'a NodeAddress) -> Trusting<'a> {
-        Trusting(url, self.roots.as_ref())
+        let mut endpoint = Endpoint::of(node)?.with_tls(&self.tls);
+        if let Some(file) = &self.password_file {
+            endpoint.info = file.attach(endpoint.info);
+        }
+        Some(endpoint)
     }
 
     /// A builder of a client of these nodes.
     pub fn builder(&self) -> RedlockBuilder {
-        let [nodes, next] = [&self.nodes, &self.next].map(|urls| urls.iter().map(|url| self.node(url)));
-        self.settings().nodes(nodes).next_nodes(next)
+        self.settings().nodes(&self.nodes).next_nodes(&self.next)
     }
 
     /// The same, without its nodes.
     pub fn settings(&self) -> RedlockBuilder {
         let mut builder = Redlock::builder().prefix(&self.prefix);
+        builder = self.tls.configure(builder);
+        if let Some(file) = &self.password_file {
+            builder = file.configure(builder);
+        }
+        if let Some(interval) = self.probe_interval {
+            builder = builder.probe_interval(interval);
+        }
         builder = match self.delay {
             RestartDelay::Default => builder,
             RestartDelay::Of(delay) => builder.restart_delay(delay),

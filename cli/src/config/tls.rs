@@ -1,71 +1,114 @@
-//! Root certificates that the caller names, in place of the system's.
+//! Root certificates and the client certificate, for rediss:// nodes.
 
 use std::path::{Path, PathBuf};
 
 use redis::ConnectionInfo;
-use redquorum::{BuildError, IntoNode, NodeAddress};
+use redquorum::RedlockBuilder;
 
-use super::input::read_bytes;
-use crate::exit::{CONFIG, Failure};
+use super::input::{read_bytes, unusable};
+use crate::exit::Failure;
+use crate::output::format::shell_quote;
 
-/// A file of root certificates.
-#[derive(Clone, Debug)]
-pub struct Roots {
+#[derive(Clone)]
+pub struct PemFile {
+    /// Absolute, so that a suggested command works in any directory.
     pub path: PathBuf,
     #[cfg(feature = "tls")]
-    certificates: redis::TlsCertificates,
+    contents: Vec<u8>,
 }
 
-impl Roots {
-    pub fn read(path: &Path) -> Result<Self, Failure> {
-        let cannot = |why: String| {
-            Failure::new(
-                CONFIG,
-                "config",
-                format!("the root certificates {} cannot be used: {why}", path.display()),
-            )
-            .next("name a PEM file with --tls-roots, REDQUORUM_TLS_ROOTS or `tls-roots`")
-        };
-        let text = read_bytes(path).map_err(|error| cannot(error.to_string()))?;
-        let begin = b"-----BEGIN CERTIFICATE-----";
-        if !text.windows(begin.len()).any(|part| part == begin) {
-            return Err(cannot("it has no certificate in PEM form".to_owned()));
+impl PemFile {
+    fn read(path: &Path, label: &str) -> Result<Self, Failure> {
+        let contents = read_bytes(path).map_err(|error| unusable(path, error))?;
+        if !String::from_utf8_lossy(&contents).contains(&format!("{label}-----")) {
+            return Err(unusable(path, format!("it has no {} in PEM format", label.to_lowercase())));
         }
-        let roots = Self {
-            // A command that is offered must work in any directory.
+        Ok(Self {
             path: std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
             #[cfg(feature = "tls")]
-            certificates: redis::TlsCertificates { client_tls: None, root_cert: Some(text) },
-        };
-        #[cfg(feature = "tls")]
-        redis::Client::build_with_tls("rediss://localhost", roots.certificates.clone())
-            .map_err(|error| cannot(error.to_string()))?;
-        Ok(roots)
-    }
-
-    /// The same server, if it proves its name by one of these roots. What is reached without TLS stays as it is.
-    pub fn of(&self, info: ConnectionInfo) -> ConnectionInfo {
-        #[cfg(feature = "tls")]
-        if matches!(info.addr(), redis::ConnectionAddr::TcpTls { .. })
-            && let Ok(client) = redis::Client::build_with_tls(info.clone(), self.certificates.clone())
-        {
-            return client.get_connection_info().clone();
-        }
-        info
+            contents,
+        })
     }
 }
 
-/// The address of a node, as the caller wrote it, with the roots to trust.
-#[derive(Clone, Copy, Debug)]
-pub struct Trusting<'a>(pub &'a NodeAddress, pub Option<&'a Roots>);
+#[derive(Clone)]
+pub struct Tls {
+    pub roots: Option<PemFile>,
+    pub cert: Option<PemFile>,
+    pub key: Option<PemFile>,
+}
 
-impl IntoNode for Trusting<'_> {
-    fn into_node(self) -> Result<NodeAddress, BuildError> {
-        let Self(url, roots) = self;
-        // The library has the words for an address that is wrong.
-        match roots.and_then(|roots| Some(roots.of(url.connection_info()?))) {
-            Some(info) => info.into_node(),
-            None => url.into_node(),
+impl Tls {
+    /// Without a key file, the key is expected in the certificate's file.
+    pub fn read(
+        roots: Option<PathBuf>,
+        cert: Option<PathBuf>,
+        key: Option<PathBuf>,
+    ) -> Result<Self, Failure> {
+        if key.is_some() && cert.is_none() {
+            return Err(Failure::config("tls-key is set without tls-cert"));
         }
+        let read = |path: Option<&PathBuf>, label| path.map(|path| PemFile::read(path, label)).transpose();
+        let tls = Self {
+            roots: read(roots.as_ref(), "CERTIFICATE")?,
+            cert: read(cert.as_ref(), "CERTIFICATE")?,
+            key: read(key.as_ref().or(cert.as_ref()), "PRIVATE KEY")
+                .map_err(|failure| failure.next("name the private key with --tls-key"))?,
+        };
+        // Parses the files without connecting. The parser's message may quote a line of the key.
+        #[cfg(feature = "tls")]
+        redis::Client::build_with_tls("rediss://localhost", tls.certificates()).map_err(|_| {
+            Failure::config("the file of tls-roots, tls-cert or tls-key is damaged, or the key is encrypted")
+        })?;
+        Ok(tls)
+    }
+
+    /// The same files as flags of `redis-cli`.
+    pub fn cli_flags(&self) -> String {
+        let files = [("cacert", &self.roots), ("cert", &self.cert), ("key", &self.key)].into_iter();
+        files
+            .filter_map(|(flag, file)| {
+                Some(format!(" --{flag} {}", shell_quote(&file.as_ref()?.path.to_string_lossy())))
+            })
+            .collect()
+    }
+}
+
+#[cfg(feature = "tls")]
+impl Tls {
+    pub fn configure(&self, mut builder: RedlockBuilder) -> RedlockBuilder {
+        let redis::TlsCertificates { root_cert, client_tls } = self.certificates();
+        if let Some(roots) = root_cert {
+            builder = builder.tls_root_certificates(roots);
+        }
+        if let Some(client) = client_tls {
+            builder = builder.tls_client_certificate(client.client_cert, client.client_key);
+        }
+        builder
+    }
+
+    /// For connections that bypass the library. An address without TLS stays as it is.
+    pub fn attach(&self, info: ConnectionInfo) -> ConnectionInfo {
+        let client = redis::Client::build_with_tls(info.clone(), self.certificates());
+        client.map_or(info, |client| client.get_connection_info().clone())
+    }
+
+    fn certificates(&self) -> redis::TlsCertificates {
+        let [root_cert, cert, key] =
+            [&self.roots, &self.cert, &self.key].map(|file| Some(file.as_ref()?.contents.clone()));
+        let client_tls =
+            cert.zip(key).map(|(client_cert, client_key)| redis::ClientTlsConfig { client_cert, client_key });
+        redis::TlsCertificates { root_cert, client_tls }
+    }
+}
+
+#[cfg(not(feature = "tls"))]
+impl Tls {
+    pub fn configure(&self, builder: RedlockBuilder) -> RedlockBuilder {
+        builder
+    }
+
+    pub fn attach(&self, info: ConnectionInfo) -> ConnectionInfo {
+        info
     }
 }

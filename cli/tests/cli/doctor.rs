@@ -773,3 +773,39 @@ fn a_sharded_cluster_is_named() {
         assert!(code(&output) == 69 && err(&output).contains("Cluster"), "{output:?}");
     }
 }
+
+#[test]
+fn servers_that_tell_less_are_judged_by_what_they_tell() {
+    use harness::Quirk::{Lacks, Omits, Reports};
+
+    let caches = [(); 3].map(|()| {
+        harness::StandIn::start(&[
+            Reports("run_id", "0"),
+            Reports("redis_version", "6.0.14"),
+            Omits("uptime"),
+            Omits("maxmemory"),
+            Lacks("CONFIG"),
+        ])
+    });
+    let urls: Vec<_> = caches.iter().map(harness::StandIn::url).collect();
+    assert_found(
+        &urls,
+        &["--ignore", "no-append-only-file"],
+        1,
+        &["old-version", "unchecked", "limited-access"],
+    );
+
+    let report = diagnose(&urls, &[YOUNG]).2.to_string();
+    let refusal = err(&run_to_end(cli_without_nodes(&[
+        "-n",
+        &urls.join(","),
+        "run",
+        "--nonblock",
+        "job",
+        "--",
+        "true",
+    ])));
+    for text in [report, refusal] {
+        assert!(text.contains("no uptime") && !text.contains("--no-restart-delay"), "{text}");
+    }
+}

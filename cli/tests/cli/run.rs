@@ -445,13 +445,13 @@ fn a_wait_covers_nodes_that_are_down() {
 
     cluster.iter().for_each(Server::freeze);
     let began = Instant::now();
-    let output = run_to_end(cli(&cluster, &["run", "--wait", "2s", "job", "--", "true"]));
+    let output = run_to_end(cli(&cluster, &["run", "--wait", "5s", "job", "--", "true"]));
     let took = began.elapsed();
     cluster.iter().for_each(Server::thaw);
     assert_eq!(code(&output), 69, "{output:?}");
-    let message = regex::Regex::new("gave up after ([2-9]|[1-9][0-9])[.]").expect("a pattern");
+    let message = regex::Regex::new("gave up after ([5-9]|[1-9][0-9])[.]").expect("a pattern");
     assert!(message.is_match(&err(&output)), "it tells the whole time: {output:?}");
-    assert!(took > Duration::from_millis(1_900), "{took:?}");
+    assert!(took > Duration::from_millis(4_900), "{took:?}");
 }
 
 /// Invariant: the command runs for as long as it may, not less, whatever the TTL; and it is told which limit ended it.

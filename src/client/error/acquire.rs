@@ -121,7 +121,7 @@ impl fmt::Display for AcquireError {
                     "no quorum for lock \"{key}\": {granted} of {nodes} nodes granted it, need {needed}"
                 )?;
             }
-            Self::NodesTooYoung { key, remaining, .. } => {
+            Self::NodesTooYoung { key, remaining, report } => {
                 let time = remaining.map_or_else(
                     || "for an unknown time".to_owned(),
                     |left| format!("for another {}", rounded(left)),
@@ -129,9 +129,13 @@ impl fmt::Display for AcquireError {
                 write!(
                     f,
                     "lock \"{key}\" not acquired: the restart delay keeps too many nodes from voting, {time}. They are \
-                     new, restarted or lost data, and may have forgotten a held lock. Wait; the delay is the longest TTL, so \
-                     prefer a short TTL with `keep_alive`"
+                     new, restarted or lost data, and may have forgotten a held lock"
                 )?;
+                if report.hint().is_none() {
+                    f.write_str(
+                        ". Wait; the delay is the longest TTL, so prefer a short TTL with `keep_alive`",
+                    )?;
+                }
             }
             Self::TooSlow { key, remaining, needed, .. } => write!(
                 f,

@@ -140,7 +140,7 @@ async fn slowed(config: &Config, args: &Args) -> Result<Option<RedlockBuilder>, 
         // The proxy delays the handshake, too.
         settings = settings.connect_timeout(timeout + (args.slow * 10).min(CONNECTING));
     }
-    Ok(Some(settings.nodes(others.iter().map(|url| config.node(url))).node(slow)))
+    Ok(Some(settings.nodes(others).node(slow)))
 }
 
 fn show(output: &Output, measured: &Measured, args: &Args) -> Result<(), Failure> {

@@ -10,9 +10,10 @@ use std::time::Duration;
 use redis::aio::MultiplexedConnection;
 use redis::{ConnectionAddr, ConnectionInfo};
 use redquorum::testing::{MemoryCluster, MemoryNode};
-use redquorum::{NodeAddress, Redlock, RedlockBuilder};
+use redquorum::{Redlock, RedlockBuilder};
 
 use super::proxy::{Mode, Proxy};
+use crate::config::endpoint::Endpoint;
 
 /// What a network would take for the way to a node in memory, so that times mean something.
 const PRETENDED_WAY: Duration = Duration::from_millis(1);
@@ -54,9 +55,9 @@ impl Nodes {
     }
 
     /// The servers at these addresses, each behind a proxy.
-    pub async fn real(addresses: &[NodeAddress]) -> Result<Self, Box<dyn Error>> {
+    pub async fn real(addresses: &[Endpoint]) -> Result<Self, Box<dyn Error>> {
         let mut nodes = Vec::with_capacity(addresses.len());
-        for info in addresses.iter().filter_map(NodeAddress::connection_info) {
+        for info in addresses.iter().map(|endpoint| endpoint.info.clone()) {
             let ConnectionAddr::Tcp(host, port) = info.addr() else {
                 return Err(
                     "the demo puts a proxy before each node, and takes plain redis:// addresses".into()

@@ -20,9 +20,9 @@ use crate::config::duration::parse_duration;
 use crate::config::{Config, RestartDelay, TTL};
 use crate::exit::{self, Failure};
 use crate::output::Output;
-use checks::all_checks;
+use checks::{CHECKS, all_checks};
 use diagnosis::diagnose;
-use model::{Level, Survey};
+use model::{Check, Level, Survey};
 use report::{list, show, value};
 
 /// Finds what is wrong with the nodes, why it matters, and how to fix it.
@@ -41,11 +41,11 @@ pub struct Args {
     pub clocks: Duration,
 
     /// Runs only these checks, separated by commas; exits with 1 if one cannot be made
-    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = faults(), hide_possible_values = true)]
+    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = names(CHECKS.iter()), hide_possible_values = true)]
     pub only: Vec<String>,
 
     /// Leaves out faults that were accepted; separate several by commas
-    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = faults(), hide_possible_values = true)]
+    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = names(all_checks()), hide_possible_values = true)]
     pub ignore: Vec<String>,
 
     /// Lists all checks
@@ -53,8 +53,8 @@ pub struct Args {
     pub list: bool,
 }
 
-fn faults() -> PossibleValuesParser {
-    PossibleValuesParser::new(all_checks().map(|fault| fault.name))
+fn names(checks: impl Iterator<Item = &'static Check>) -> PossibleValuesParser {
+    PossibleValuesParser::new(checks.map(|fault| fault.name))
 }
 
 /// What was found wants to be looked at.

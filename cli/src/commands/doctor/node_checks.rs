@@ -568,15 +568,23 @@ pub fn idle_timeout(survey: &Survey) -> Vec<Finding> {
 pub fn too_young(survey: &Survey) -> Vec<Finding> {
     let fix = "wait, if it was just set up or restarted; with --no-restart-delay it votes at once, if it surely holds nothing. \
                 If it was neither, find out why it lost its memory";
-    let young = survey.distinct().filter_map(|(index, ..)| match survey.probes.get(index)?.status.vote {
-        NodeVote::TooYoung { remaining } => {
-            let left = remaining.map_or("until a client has written its marker".to_owned(), |left| {
-                format!("for another {}", time(left))
-            });
-            let what = format!("does not vote {left}: it is new, restarted or lost data");
-            Some(Finding { node: Some(index), what, fix: Fix::advice(fix) })
-        }
-        _ => None,
-    });
+    let young =
+        survey.distinct().filter_map(|(index, _, server)| match survey.probes.get(index)?.status.vote {
+            NodeVote::TooYoung { .. } if info(server, "uptime_in_seconds").is_none() => Some(Finding {
+                node: Some(index),
+                what: "reports no uptime, so every new connection waits out the restart delay".to_owned(),
+                fix: Fix::advice(
+                    "allow INFO (ACL +info); if the service has no uptime, use a --wait longer than the TTL",
+                ),
+            }),
+            NodeVote::TooYoung { remaining } => {
+                let left = remaining.map_or("until a client has written its marker".to_owned(), |left| {
+                    format!("for another {}", time(left))
+                });
+                let what = format!("does not vote {left}: it is new, restarted or lost data");
+                Some(Finding { node: Some(index), what, fix: Fix::advice(fix) })
+            }
+            _ => None,
+        });
     young.collect()
 }

@@ -248,6 +248,7 @@ fn no_majority_of(survey: &Survey, called: &str, probes: &[&NodeProbe]) -> Vec<F
         })
         .collect();
     waits.sort();
+    let seen_uptime = survey.reachable().all(|(.., server)| server.info.contains_key("uptime_in_seconds"));
     match waits.get(needed - 1) {
         Some(wait) => {
             let when = match *wait {
@@ -258,7 +259,12 @@ fn no_majority_of(survey: &Survey, called: &str, probes: &[&NodeProbe]) -> Vec<F
                 format!(
                     "{voting} of {nodes}{called} nodes vote now, need {needed}: a quorum can vote {when}"
                 ),
-                "wait for the restart delay; if the nodes were just set up and hold nothing, use --no-restart-delay",
+                match seen_uptime {
+                    true => {
+                        "wait for the restart delay; if the nodes were just set up and hold nothing, use --no-restart-delay"
+                    }
+                    false => "some nodes report no uptime: see the finding for each",
+                },
             )
         }
         None => of_set(

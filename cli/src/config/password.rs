@@ -1,0 +1,56 @@
+//! A password that another program may rotate in its file.
+
+use std::path::PathBuf;
+use std::{fs, io};
+
+use redis::ConnectionInfo;
+use redquorum::{Credentials, RedlockBuilder};
+
+use super::input::read_text;
+use crate::exit::Failure;
+
+#[derive(Clone)]
+pub struct PasswordFile {
+    pub path: PathBuf,
+}
+
+impl PasswordFile {
+    /// Fails unless the file has a password now.
+    pub fn open(path: PathBuf) -> Result<Self, Failure> {
+        let file = Self { path };
+        // The path is not shown: it may be the password itself, given by mistake.
+        file.read().map_err(|error| Failure::config(format!("the password file cannot be used: {error}")))?;
+        Ok(file)
+    }
+
+    /// Has the client read the file for each connection.
+    pub fn configure(&self, builder: RedlockBuilder) -> RedlockBuilder {
+        let file = self.clone();
+        builder.credentials_provider(move |_node| {
+            let file = file.clone();
+            // A hung disk must not stall the thread that renews the lock.
+            async move { tokio::task::spawn_blocking(move || file.read()).await?.map(Credentials::password) }
+        })
+    }
+
+    /// The address with the present password, for connections that bypass the library. If the file has become unreadable,
+    /// the server refuses the login.
+    pub fn attach(&self, info: ConnectionInfo) -> ConnectionInfo {
+        let settings = info.redis_settings().clone().set_password(self.read().unwrap_or_default());
+        info.set_redis_settings(settings)
+    }
+
+    fn read(&self) -> io::Result<String> {
+        if !fs::metadata(&self.path)?.is_file() {
+            return Err(io::Error::other(
+                "it must be a regular file, because it is read for each connection",
+            ));
+        }
+        match read_text(&self.path)?.trim_end_matches(['\r', '\n']) {
+            line if line.is_empty() || line.contains('\n') => {
+                Err(io::Error::other("expected one line with the password"))
+            }
+            line => Ok(line.to_owned()),
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Client certificates and password files.
+
+use crate::doctor::{diagnose, good};
+use crate::doctor_fixes::pasted;
+use crate::support::*;
+use harness::Server;
+
+#[test]
+fn run_and_doctor_present_a_client_certificate() {
+    if !cfg!(feature = "tls") || !Server::supports_tls() {
+        return harness::skip("needs TLS");
+    }
+    let server = good().tls().start();
+    server.command(&["CONFIG", "SET", "tls-auth-clients", "yes"]);
+    server.command(&["CONFIG", "SET", "appendfsync", "no"]);
+    // The server's own certificate is signed by the authority that it trusts.
+    let [roots, cert, key] = ["ca.pem", "server.pem", "server.key"]
+        .map(|name| server.ca().with_file_name(name).display().to_string());
+    let flags = ["--tls-roots", &roots, "--tls-cert", &cert, "--tls-key", &key];
+    let run = |urls: &[String], flags: &[&str]| {
+        run_to_end(cli_with(urls, &[flags, &["run", "--nonblock", "job", "--", "true"]].concat()))
+    };
+    let urls = [server.url()];
+    assert_eq!(code(&run(&urls, &flags[..2])), 69);
+    assert_eq!(code(&run(&urls, &flags[..4])), 78);
+    assert_eq!(code(&run(&urls, &flags)), 0);
+    let (_, _, report) = diagnose(&urls, &[&flags[..], &["--only", "fsync"]].concat());
+    pasted("sh", &report["findings"][0]);
+
+    let unverified = [format!("{}#insecure", server.url())];
+    let output = run(&unverified, &flags[2..]);
+    assert!(code(&output) == 0 && err(&output).contains("warning"), "{output:?}");
+    let (code, _, report) = diagnose(&unverified, &[&flags[2..], &["--only", "fsync"]].concat());
+    assert_eq!(code, 0, "{report:#}");
+}
+
+#[test]
+fn a_running_job_survives_the_rotation_of_its_password() {
+    let (server, scratch) = (good().start(), Scratch::new());
+    let file = scratch.path("password");
+    let rotate = |password: &str| {
+        server.command(&[
+            "ACL",
+            "SETUSER",
+            "app",
+            "reset",
+            "on",
+            &format!(">{password}"),
+            "~*",
+            "&*",
+            "+@all",
+        ]);
+        std::fs::write(&file, format!("{password}\r\n")).expect("a file");
+    };
+    rotate("Zebra/1");
+    let urls = [server.url().replace("://", "://app@")];
+    let flags = ["--password-file", file.to_str().expect("a path")];
+    let script = "echo up > $0; while [ -e $0 ]; do sleep 0.05; done";
+    let mut command = cli_with(&urls, &flags);
+    command.args(["-v", "run", "job", "--", "sh", "-c", script]).arg(scratch.path("running"));
+    let running = spawn(command);
+    eventually("the job runs", || !scratch.read("running").is_empty());
+
+    rotate("Zebra/2");
+    assert_ne!(server.command(&["CLIENT", "KILL", "USER", "app"]), redis::Value::Int(0));
+    let mut before = server.pttl("job");
+    eventually("the lock is renewed", || std::mem::replace(&mut before, server.pttl("job")) < before);
+    std::fs::remove_file(scratch.path("running")).expect("it is there");
+
+    let output = running.end();
+    assert!(code(&output) == 0 && !err(&output).contains("Zebra"), "{output:?}");
+    server.command(&["ACL", "SETUSER", "default", "off"]);
+    let (code, _, report) = diagnose(&urls, &[&flags[..], &["--ignore", "one-node"]].concat());
+    assert_eq!(code, 0, "{report:#}");
+}

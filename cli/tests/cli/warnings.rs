@@ -1,0 +1,77 @@
+//! Whatever allows a second holder is reported without `--verbose`.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::support::*;
+use harness::{Cluster, Server};
+
+#[test]
+fn run_and_acquire_warn_about_eviction() {
+    let cluster = Cluster::start_with(1, |_| {
+        Server::builder().args(["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"])
+    });
+    let scratch = Scratch::new();
+    let parts = scratch.path("parts");
+    for args in
+        [&["run", "job", "--", "true"][..], &["acquire", "other", "--parts", parts.to_str().expect("a path")]]
+    {
+        let output = run_to_end(cli(&cluster, args));
+        assert!(code(&output) == 0 && err(&output).matches("noeviction").count() == 1, "{output:?}");
+    }
+    assert_eq!(err(&run_to_end(cli(&cluster, &["run", "-q", "job", "--", "true"]))), "");
+}
+
+#[test]
+fn a_refusal_after_an_evicted_marker_names_eviction() {
+    let server = Server::builder().args(["--maxmemory-policy", "allkeys-lru"]).start();
+    let run = |args: &[&str]| {
+        run_to_end(cli_without_nodes(
+            &[&["-n", &server.url(), "run", "-q", "--ttl", "5s"], args, &["job", "--", "true"]].concat(),
+        ))
+    };
+    assert_eq!(code(&run(&[])), 0);
+    server.command(&["CONFIG", "SET", "maxmemory", "1"]);
+    eventually("the marker is evicted", || !server.exists("redquorum:node"));
+    server.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
+
+    let output = run(&["--nonblock"]);
+    assert!(code(&output) == 69 && err(&output).contains("evict"), "{output:?}");
+}
+
+#[test]
+fn a_lock_that_outlives_the_restart_delay_is_a_warning() {
+    let server = Server::start();
+    server.command(&["SET", "job", "somebody", "EX", "3600"]);
+    let call = |args: &[&str]| cli_without_nodes(&[&["-n", &server.url()], args].concat());
+    assert!(err(&run_to_end(call(&["status", "job"]))).contains("set --restart-delay"));
+    spawn(call(&["run", "job", "--", "true"])).wait_for_stderr("second holder");
+}
+
+#[test]
+fn an_outdated_node_list_is_refused_in_a_fleet_of_short_jobs() {
+    let (cluster, stop) = (Cluster::start(4), AtomicBool::new(false));
+    let urls = cluster.urls();
+    let run = |urls: &[String]| run_to_end(cli_with(urls, &["run", "job", "--", "true"]));
+    assert_eq!(code(&run(&urls[1..])), 0);
+
+    let outdated = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !stop.load(Ordering::Relaxed) {
+                assert_eq!(code(&run(&urls[1..])), 0);
+                std::thread::sleep(std::time::Duration::from_millis(200));
+            }
+        });
+        let output = run(&urls[..3]);
+        stop.store(true, Ordering::Relaxed);
+        output
+    });
+    assert!(code(&outdated) == 78 && err(&outdated).contains("--allow-other-lists"), "{outdated:?}");
+}
+
+/// `nodes` takes a lock on each node alone. If that were recorded, other clients would warn about it.
+#[test]
+fn a_health_check_records_no_node_list() {
+    let cluster = Cluster::start(3);
+    assert_eq!(code(&run_to_end(cli(&cluster, &["nodes", "--check"]))), 0);
+    assert!(cluster.iter().all(|server| !server.exists("redquorum:lists")));
+}
