@@ -67,6 +67,7 @@
 //! | `testing` | In-memory nodes with fault injection |
 //!
 //! The manual is in [`docs`]; start with the [guide](docs::guide).
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "blocking")]
 pub mod blocking;

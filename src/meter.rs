@@ -9,28 +9,67 @@ pub(crate) use on::*;
 #[cfg(not(feature = "metrics"))]
 pub(crate) use off::*;
 
+/// The value of the label `kind`, if the caller gave one.
+pub(crate) type Kind = Option<&'static str>;
+
 #[cfg(feature = "metrics")]
 mod on {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use ::metrics::{counter, gauge, histogram};
+    use ::metrics::{
+        Label, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
+    };
 
+    use super::Kind;
     use crate::protocol::in_doubt::Balance;
     use crate::protocol::lease::{End, Event, Lease, NotExtended, Released};
     use crate::protocol::message::Reply;
     use crate::protocol::time::Instant;
+
+    /// Registers units and descriptions with the current recorder.
+    pub(crate) fn describe() {
+        describe_counter!("redquorum_acquires_total", Unit::Count, "Finished acquires, by outcome");
+        describe_counter!("redquorum_releases_total", Unit::Count, "Awaited releases, by outcome");
+        describe_counter!("redquorum_extends_total", Unit::Count, "Extensions, by outcome");
+        describe_counter!(
+            "redquorum_locks_lost_total",
+            Unit::Count,
+            "Locks that ended while held, by reason"
+        );
+        describe_counter!("redquorum_cleanups_dropped_total", Unit::Count, "Cleanups dropped on overflow");
+        describe_counter!("redquorum_wakeups_dropped_total", Unit::Count, "Unknown or excess wake-ups");
+        describe_counter!("redquorum_node_answers_total", Unit::Count, "Replies of a node, by outcome");
+        describe_counter!("redquorum_node_too_young_total", Unit::Count, "Suspected data losses of a node");
+        describe_gauge!("redquorum_locks_held", Unit::Count, "Locks currently held");
+        describe_gauge!("redquorum_waiters", Unit::Count, "Acquires waiting in a queue");
+        describe_gauge!("redquorum_pending_cleanups", Unit::Count, "Deletions still being retried");
+        describe_gauge!("redquorum_node_up", Unit::Count, "1 while a node is connected and in use");
+        describe_histogram!("redquorum_acquire_seconds", Unit::Seconds, "Acquire time, including waiting");
+        describe_histogram!("redquorum_wait_seconds", Unit::Seconds, "Time before the successful round");
+        describe_histogram!("redquorum_round_seconds", Unit::Seconds, "Duration of the successful round");
+        describe_histogram!("redquorum_hold_seconds", Unit::Seconds, "Time from grant to release or loss");
+        describe_histogram!("redquorum_release_seconds", Unit::Seconds, "Release time, up to a quorum");
+        describe_histogram!("redquorum_node_seconds", Unit::Seconds, "Command latency of a node");
+        describe_histogram!("redquorum_queue_place", Unit::Count, "Position on entering a queue, from 1");
+    }
+
+    fn labels(kind: Kind, other: Option<(&'static str, &'static str)>) -> Vec<Label> {
+        let pairs = other.into_iter().chain(kind.map(|kind| ("kind", kind)));
+        pairs.map(|(name, value)| Label::from_static_parts(name, value)).collect()
+    }
 
     /// One acquire, from the call on. If its caller gives it up, it counts as cancelled.
     #[derive(Debug)]
     pub(crate) struct Acquire {
         began: Instant,
         is_open: bool,
+        kind: Kind,
     }
 
     impl Acquire {
-        pub(crate) fn begin(now: impl FnOnce() -> Instant) -> Self {
-            Self { began: now(), is_open: true }
+        pub(crate) fn begin(kind: Kind, now: impl FnOnce() -> Instant) -> Self {
+            Self { began: now(), is_open: true, kind }
         }
 
         /// It was no acquire: the request is not valid.
@@ -42,11 +81,12 @@ mod on {
         pub(crate) fn end(mut self, ended: Result<&Lease, &'static str>, now: impl FnOnce() -> Instant) {
             self.is_open = false;
             let outcome = ended.map_or_else(|why| why, |_| "held");
-            counter!("redquorum_acquires_total", "outcome" => outcome).increment(1);
-            histogram!("redquorum_acquire_seconds", "outcome" => outcome).record(now().since(self.began));
+            counter!("redquorum_acquires_total", labels(self.kind, Some(("outcome", outcome)))).increment(1);
+            histogram!("redquorum_acquire_seconds", labels(self.kind, Some(("outcome", outcome))))
+                .record(now().since(self.began));
             if let Ok(lease) = ended {
                 let waited = lease.round().started().since(self.began);
-                histogram!("redquorum_wait_seconds").record(waited);
+                histogram!("redquorum_wait_seconds", labels(self.kind, None)).record(waited);
             }
         }
     }
@@ -54,7 +94,8 @@ mod on {
     impl Drop for Acquire {
         fn drop(&mut self) {
             if self.is_open {
-                counter!("redquorum_acquires_total", "outcome" => "cancelled").increment(1);
+                counter!("redquorum_acquires_total", labels(self.kind, Some(("outcome", "cancelled"))))
+                    .increment(1);
             }
         }
     }
@@ -144,6 +185,7 @@ mod on {
     /// One lease's life. It is watched from outside: the lease itself reports nothing.
     #[derive(Debug, Default)]
     pub(crate) struct Hold {
+        kind: Kind,
         began: Option<Instant>,
         ended: Option<Instant>,
         /// When the holder is told that the validity ends, and whether that is the end of the longest hold.
@@ -151,6 +193,10 @@ mod on {
     }
 
     impl Hold {
+        pub(crate) fn new(kind: Kind) -> Self {
+            Self { kind, ..Self::default() }
+        }
+
         /// Looks at the lease after it changed. Its holder is told so long before the end of the validity.
         pub(crate) fn see(&mut self, lease: &Lease, early: Duration, now: impl FnOnce() -> Instant) {
             if let Some(validity) = lease.validity() {
@@ -160,14 +206,15 @@ mod on {
                 (None, _, Some(_), _) => {
                     let now = now();
                     self.began = Some(now);
-                    gauge!("redquorum_locks_held").increment(1.0);
-                    histogram!("redquorum_round_seconds").record(now.since(lease.round().started()));
+                    gauge!("redquorum_locks_held", labels(self.kind, None)).increment(1.0);
+                    histogram!("redquorum_round_seconds", labels(self.kind, None))
+                        .record(now.since(lease.round().started()));
                 }
                 (Some(began), None, _, Some(end)) => {
                     let now = now();
                     self.ended = Some(now);
-                    gauge!("redquorum_locks_held").decrement(1.0);
-                    histogram!("redquorum_hold_seconds").record(now.since(began));
+                    gauge!("redquorum_locks_held", labels(self.kind, None)).decrement(1.0);
+                    histogram!("redquorum_hold_seconds", labels(self.kind, None)).record(now.since(began));
                     let lost = match end {
                         End::Lost => "forgotten",
                         End::Expired => "expired",
@@ -181,7 +228,8 @@ mod on {
                         },
                         End::NotAcquired | End::HandedOn => return,
                     };
-                    counter!("redquorum_locks_lost_total", "reason" => lost).increment(1);
+                    counter!("redquorum_locks_lost_total", labels(self.kind, Some(("reason", lost))))
+                        .increment(1);
                 }
                 _ => {}
             }
@@ -190,7 +238,8 @@ mod on {
         /// What happened to the lease.
         pub(crate) fn happened(&self, event: Event, now: impl FnOnce() -> Instant) {
             let extended = |outcome: &'static str| {
-                counter!("redquorum_extends_total", "outcome" => outcome).increment(1);
+                counter!("redquorum_extends_total", labels(self.kind, Some(("outcome", outcome))))
+                    .increment(1);
             };
             match event {
                 Event::Extended(_) => extended("extended"),
@@ -203,9 +252,11 @@ mod on {
                         Released::TakenOver => "taken_over",
                         Released::Unconfirmed => "unconfirmed",
                     };
-                    counter!("redquorum_releases_total", "outcome" => outcome).increment(1);
+                    counter!("redquorum_releases_total", labels(self.kind, Some(("outcome", outcome))))
+                        .increment(1);
                     if let Some(ended) = self.ended {
-                        histogram!("redquorum_release_seconds").record(now().since(ended));
+                        histogram!("redquorum_release_seconds", labels(self.kind, None))
+                            .record(now().since(ended));
                     }
                 }
                 Event::Held(_) | Event::Failed(_) => {}
@@ -219,6 +270,7 @@ mod off {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use super::Kind;
     use crate::protocol::in_doubt::Balance;
     use crate::protocol::lease::{Event, Lease};
     use crate::protocol::message::Reply;
@@ -229,7 +281,7 @@ mod off {
 
     impl Acquire {
         #[inline(always)]
-        pub(crate) fn begin(_: impl FnOnce() -> Instant) -> Self {
+        pub(crate) fn begin(_: Kind, _: impl FnOnce() -> Instant) -> Self {
             Self(())
         }
 
@@ -261,6 +313,9 @@ mod off {
     #[inline(always)]
     pub(crate) fn stands(_: u32) {}
 
+    #[inline(always)]
+    pub(crate) fn describe() {}
+
     #[derive(Debug)]
     pub(crate) struct Waiting(());
 
@@ -275,6 +330,11 @@ mod off {
     pub(crate) struct Hold(());
 
     impl Hold {
+        #[inline(always)]
+        pub(crate) fn new(_: Kind) -> Self {
+            Self(())
+        }
+
         #[inline(always)]
         pub(crate) fn see(&mut self, _: &Lease, _: Duration, _: impl FnOnce() -> Instant) {}
 

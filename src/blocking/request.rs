@@ -50,6 +50,12 @@ impl<G: Guard> LockRequest<G> {
         self
     }
 
+    /// Labels the metrics of this lock, as [`redquorum::LockRequest::metrics_kind`](crate::LockRequest::metrics_kind) does.
+    pub fn metrics_kind(mut self, kind: &'static str) -> Self {
+        self.inner = self.inner.metrics_kind(kind);
+        self
+    }
+
     /// Waits for the lock without limit.
     pub fn wait_forever(mut self) -> Self {
         self.inner = self.inner.wait_forever();

@@ -130,6 +130,7 @@ fn name(client_name: &str, lists: &Lists, prefix: &[u8]) -> String {
 impl Epochs {
     /// The first epoch of a client.
     pub(super) fn new(settings: Settings, lists: Lists) -> Self {
+        crate::meter::describe();
         let present = Arc::new(Epoch::start(&settings, lists, None));
         let in_use = RwLock::new(InUse { present, earlier: Vec::new() });
         Self { settings, in_use, changing: tokio::sync::Mutex::default() }

@@ -15,13 +15,21 @@ pub(super) struct Options {
     pub(super) wait: Option<Wait>,
     pub(super) fenced: bool,
     pub(super) min_hold: Duration,
+    pub(super) metrics_kind: crate::meter::Kind,
     keeping: KeepAlive,
 }
 
 impl Options {
     /// The client's settings.
     pub(super) fn of(config: &Config) -> Self {
-        Self { ttl: None, wait: None, fenced: false, min_hold: Duration::ZERO, keeping: config.keeping }
+        Self {
+            ttl: None,
+            wait: None,
+            fenced: false,
+            min_hold: Duration::ZERO,
+            metrics_kind: None,
+            keeping: config.keeping,
+        }
     }
 
     /// Keeps the lock alive, up to the client's maximum if it has one.

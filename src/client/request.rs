@@ -71,6 +71,13 @@ impl<G> LockRequest<G> {
         self
     }
 
+    /// Adds the label `kind` to the metrics of this lock, for example `"invoice"` for all invoice locks. The text is static
+    /// because each value creates new time series. Has no effect without the feature `metrics`.
+    pub fn metrics_kind(mut self, kind: &'static str) -> Self {
+        self.target.options.metrics_kind = Some(kind);
+        self
+    }
+
     /// Waits for the lock without limit.
     pub fn wait_forever(mut self) -> Self {
         self.target.options.wait = Some(Wait::Unlimited);

@@ -67,7 +67,7 @@ struct Others {
 impl Target {
     pub(super) async fn acquire(&self, epochs: &Epochs) -> Result<Acquired, AcquireError> {
         let started = epochs.clock().now();
-        let mut metered = meter::Acquire::begin(|| started);
+        let mut metered = meter::Acquire::begin(self.options.metrics_kind, || started);
         let mut others = Others::default();
         let (request, epoch, acquired) = loop {
             let epoch = epochs.present();
@@ -181,6 +181,7 @@ impl Target {
             wait: options.wait.unwrap_or(config.wait),
             fenced: options.fenced.then(|| config.retention()),
             role: Role::Exclusive,
+            metrics_kind: options.metrics_kind,
             contended: matches!(self.kind, Kind::Campaign),
         };
         let named = |name: &[u8]| config.key(name).map(|key| Request { key, ..request.clone() });

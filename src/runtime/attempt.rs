@@ -29,6 +29,7 @@ pub(crate) struct Request {
     pub(crate) role: Role,
     /// Others are expected to wait, whatever the client has seen of the key.
     pub(crate) contended: bool,
+    pub(crate) metrics_kind: crate::meter::Kind,
 }
 
 /// In which way a request holds its key.
@@ -120,7 +121,7 @@ pub(super) async fn attempt(
     if let Role::Reader { gate } = &request.role {
         lease.share(gate.clone());
     }
-    let mut driver = Driver::start(lease, shared.clone());
+    let mut driver = Driver::start(lease, shared.clone(), request.metrics_kind);
     let event = driver.event().await;
     // A closing client gets no new lock. Without the client's tasks, which end with its runtime, waiting does not help.
     if shared.closes() {

@@ -46,8 +46,8 @@ pub(crate) struct Driver {
 
 impl Driver {
     /// Starts what the lease wants started.
-    pub(crate) fn start(lease: Lease, shared: Arc<Shared>) -> Self {
-        let (lease, watched, hold) = (Box::new(lease), Arc::default(), meter::Hold::default());
+    pub(crate) fn start(lease: Lease, shared: Arc<Shared>, kind: meter::Kind) -> Self {
+        let (lease, watched, hold) = (Box::new(lease), Arc::default(), meter::Hold::new(kind));
         let mut driver = Self {
             lease,
             mailbox: Some(Mailbox::new()),

@@ -61,7 +61,7 @@ pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<(Dr
     let (fence, contended) = (carry.map(Fence::Carry), shared.contended_keys.contains(&key));
     let options = Options { longest: keeping.longest, queues, contended, fence, ..Options::default() };
     let lease = Lease::resume(terms.adapted(shared.slowest()), key, owner, resumed, options, now);
-    let mut driver = Driver::start(lease, shared.clone());
+    let mut driver = Driver::start(lease, shared.clone(), None);
     match driver.event().await {
         Event::Failed(Failure::Unavailable) => {
             let round = driver.round();

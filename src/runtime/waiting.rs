@@ -224,7 +224,7 @@ impl<'a> Queued<'a> {
         let (key, terms) = (self.request.key.clone(), self.request.terms.adapted(self.shared.slowest()));
         let options = self.request.options(self.shared, Some(self.queues), Some(vote));
         let lease = Lease::acquire(terms, key, self.waiter.owner(), Asking::Claim, options, self.now());
-        let mut driver = Driver::start(lease, self.shared.clone());
+        let mut driver = Driver::start(lease, self.shared.clone(), self.request.metrics_kind);
         driver.listen(self.listening.take());
         let event = {
             let mut event = pin!(driver.event());

@@ -106,6 +106,9 @@ async fn all_is_counted_under_its_documented_name() {
     tokio::time::sleep(3 * ttl).await;
     assert!(extended() >= before + 8, "{} in three TTLs", extended() - before);
     kept.release().await.expect("released");
+    for name in shown(&text) {
+        assert!(text.contains(&format!("# HELP {name} ")), "{name} has no description");
+    }
     // Metrics that this test does not reach are documented as well.
     let rare = [
         "redquorum_cleanups_dropped_total",
@@ -136,4 +139,31 @@ async fn a_client_that_is_gone_owes_nothing() {
     tokio::time::sleep(Duration::from_secs(1)).await;
 
     assert!(metrics.render().contains("redquorum_pending_cleanups 0"), "{}", metrics.render());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_kind_labels_a_lock_from_acquire_to_release() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _counting = metrics::set_default_local_recorder(&recorder);
+    let cluster = MemoryCluster::new(3);
+    let redlock = cluster.builder().build().await.expect("nodes");
+    let request = || redlock.lock("customer-4711").metrics_kind("invoice").keep_alive();
+
+    let first = request().await.expect("free");
+    let queued = tokio::spawn(request().into_future());
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    first.release().await.expect("released");
+    let _second = queued.await.expect("no panic").expect("handed over");
+
+    let text = recorder.handle().render();
+    for expected in [
+        r#"redquorum_acquires_total{outcome="held",kind="invoice"} 2"#,
+        r#"redquorum_extends_total{outcome="extended",kind="invoice"} 1"#,
+        r#"redquorum_releases_total{outcome="released",kind="invoice"} 1"#,
+        r#"redquorum_hold_seconds_count{kind="invoice"} 1"#,
+        r#"redquorum_locks_held{kind="invoice"} 1"#,
+    ] {
+        assert!(text.contains(expected), "{expected} is not in\n{text}");
+    }
+    assert!(!text.contains("customer"), "{text}");
 }
