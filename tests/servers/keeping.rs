@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use clients::{
     SLACK, SOON, acquired, all_vote, keys_left, lock_commands, lock_keys, ms, quorum_value, scripts,
 };
+use futures::FutureExt;
+use futures::future::join_all;
 use harness::{Cluster, Proxy, Server, ServerBuilder, eventually};
 use redquorum::{LockGuard, Lost, Redlock, ReleaseError, WithLockError};
 
@@ -310,20 +312,32 @@ fn in_time(Told { early, after_rival }: Told, share: usize) -> bool {
     early[share] >= 0.0 && soon <= 5.0
 }
 
-/// Holders are told of the loss before their validity ends, and before another client holds the lock, whatever the
-/// connections do.
+/// By the time another client holds the lock, a holder that is cut off from all nodes sees the loss. How early it is told is
+/// tested under paused time, in `memory/runtime/loss.rs`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holders_are_told_in_time() {
-    // On a busy machine, a process may get no processor for longer than the signal comes early. So there are a few tries.
-    for _ in 0..5 {
-        if in_time(lose(200).await, 100) {
-            return;
-        }
-    }
-    panic!("late five times");
+async fn holders_are_told_before_the_next_grant() {
+    let cluster = Cluster::start(5);
+    let proxies = cluster.proxies();
+    let redlock = client(proxies.iter().map(Proxy::url).collect()).await;
+    let rival = clients::client(cluster.urls()).await;
+    let keys: Vec<_> = (0..50).map(|i| format!("k{i}")).collect();
+    let guards = join_all(keys.iter().map(|key| kept(&redlock, key))).await;
+    tokio::time::sleep(TTL).await;
+    assert!(guards.iter().all(LockGuard::is_valid));
+
+    proxies.iter().for_each(Proxy::black_hole);
+
+    let take_over = async |(key, guard): (&String, &LockGuard)| {
+        let mut lost = Box::pin(tokio::task::unconstrained(guard.lost()));
+        assert_eq!(lost.as_mut().now_or_never(), None);
+        let _next = rival.acquire(key).await.expect("free once it expires");
+        assert_eq!(lost.now_or_never(), Some(Lost::Expired));
+        assert!(!guard.is_valid());
+    };
+    join_all(keys.iter().zip(&guards).map(take_over)).await;
 }
 
-/// The same for 1 000 locks, with the 99th percentile.
+/// On an idle machine, 99 % of 1,000 holders are woken before their validity ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
 async fn a_thousand_holders_are_told_in_time() {
@@ -334,7 +348,7 @@ mod in_memory {
     use super::*;
     use redquorum::testing::{MemoryCluster, MemoryNode};
 
-    /// Keeps locks on five nodes in memory for three TTLs, in real time.
+    /// Keeps locks on five nodes in memory for three TTLs.
     async fn keep(locks: usize, ttl: Duration) {
         let cluster = MemoryCluster::new(5);
         let redlock = cluster.builder().ttl(ttl).build().await.expect("nodes");
@@ -363,12 +377,12 @@ mod in_memory {
     }
 
     /// Keeps thousands of locks, and none is lost.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[tokio::test(start_paused = true)]
     async fn thousands_of_locks_are_kept() {
         keep(if cfg!(debug_assertions) { 5_000 } else { 20_000 }, Duration::from_secs(4)).await;
     }
 
-    /// The same, 100 000 locks and TTLs of 10 s.
+    /// The same in real time, with 100 000 locks and TTLs of 10 s.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "full size"]
     async fn a_hundred_thousand_locks_are_kept() {

@@ -33,7 +33,6 @@ pub struct Aftermath {
     pub faults: Vec<Fault>,
     pub lives: Lives,
     pub from: Nanos,
-    pub to: Nanos,
     /// Lock keys on the servers after all clients have closed.
     pub leftovers: Vec<String>,
     /// Clients that ended with an error or a panic.
@@ -327,7 +326,6 @@ impl Storm {
 
     /// All clients finish and close. After that no key may be left.
     fn end(mut self, from: Nanos, memory: MemoryWatch) -> Aftermath {
-        let to = self.time.now();
         thread::sleep(ms(500));
         File::create(self.folder.join("over")).expect("a file");
         for (place, mut client) in self.clients.drain(..).enumerate() {
@@ -365,7 +363,6 @@ impl Storm {
             faults: std::mem::take(&mut self.faults),
             lives: Lives(std::mem::take(&mut self.ended)),
             from,
-            to,
             leftovers,
             steps: None,
             failed: std::mem::take(&mut self.failed),
