@@ -1,0 +1,150 @@
+//! Flags, configuration keys, exit codes and JSON fields, compared with the released programs.
+
+use std::collections::BTreeSet;
+
+use harness::{Cluster, Port};
+use regex::Regex;
+use serde_json::Value;
+
+use crate::{CURRENT, FIRST, SECOND, redquorum, stdout};
+
+/// A flag may be hidden from the help, so each is given to the parser.
+#[test]
+#[ignore = "make compat"]
+fn released_flags_are_accepted() {
+    let command_line = Regex::new(r"(?m)^  ([a-z]+)  ").expect("a pattern");
+    let flag_line = Regex::new(r"(?m)^  (?:(-\w), |    )(--[a-z-]+)( <)?").expect("a pattern");
+    for release in [FIRST, SECOND] {
+        let (help, mut tried) = (stdout(redquorum(release).arg("--help")), 0);
+        for command in command_line.captures_iter(&help).filter(|command| &command[1] != "help") {
+            let command = &command[1];
+            for line in flag_line.captures_iter(&stdout(redquorum(release).args([command, "--help"]))) {
+                for flag in [line.get(1), line.get(2)].into_iter().flatten().map(|flag| flag.as_str()) {
+                    // With a value missing the parser says so; without the need for one it prints the help.
+                    let output = redquorum(CURRENT)
+                        .args([command, flag])
+                        .args(line.get(3).is_none().then_some("--help"))
+                        .output();
+                    let output = output.expect("the CLI starts");
+                    let error = String::from_utf8_lossy(&output.stderr);
+                    let is_known = if line.get(3).is_some() {
+                        error.contains("value is required")
+                    } else {
+                        output.status.success()
+                    };
+                    assert!(is_known, "{release}: {command} {flag}: {error}");
+                    tried += 1;
+                }
+            }
+        }
+        assert!(tried > 50, "only {tried} flags found in the help of {release}");
+    }
+}
+
+#[test]
+#[ignore = "make compat"]
+fn released_configuration_files_are_accepted() {
+    let (cluster, file) = (Cluster::start(3), tempfile::NamedTempFile::new().expect("a file"));
+    let next_nodes = format!("next-nodes = {:?}", &cluster.urls()[..2]);
+    for (release, keys) in [
+        (FIRST, &["no-restart-guard = true"][..]),
+        (FIRST, &["restart-guard = '3s'"]),
+        (SECOND, &["restart-delay = '3s'", "wait = '20s'", "retry-delay = ['5ms', '9ms']"]),
+        (
+            SECOND,
+            &["no-restart-delay = true", "connect-timeout = '9s'", "reply-timeout = '300ms'", &next_nodes],
+        ),
+    ] {
+        let text = format!("nodes = {:?}\nprefix = 'app:'\nttl = '3s'\n{}", cluster.urls(), keys.join("\n"));
+        std::fs::write(&file, &text).expect("written");
+        for version in [release, CURRENT] {
+            let arguments = ["run", "job", "--", "printenv", "REDQUORUM_TTL_MS"];
+            assert_eq!(
+                stdout(redquorum(version).arg("--config").arg(file.path()).args(arguments)),
+                "3000\n",
+                "{text}"
+            );
+        }
+    }
+}
+
+/// Collects the path and type of each field, and the value of those that scripts match on.
+fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
+    let kind = match value {
+        Value::Object(members) => {
+            return members.iter().for_each(|(name, value)| fields(&format!("{path}.{name}"), value, found));
+        }
+        Value::Array(items) => {
+            return items.iter().for_each(|item| fields(&format!("{path}[]"), item, found));
+        }
+        Value::String(word) if [".error", ".event", ".state"].contains(&path) => word,
+        Value::String(_) => "string",
+        Value::Number(_) => "number",
+        Value::Bool(_) => "boolean",
+        Value::Null => return drop(found.insert(path.to_owned())),
+    };
+    found.extend([path.to_owned(), format!("{path}: {kind}")]);
+}
+
+#[test]
+#[ignore = "make compat"]
+fn exit_codes_and_json_fields_remain() {
+    let closed = Port::reserve().expect("a port");
+    let unreachable = format!("--nodes redis://127.0.0.1:{} run --wait 0 job -- true", closed.number());
+    let cases = [
+        ("config", 0),
+        ("nodes", 0),
+        ("doctor --only eviction", 2),
+        ("doctor --only replica", 0),
+        ("doctor --list", 0),
+        ("status free", 0),
+        ("run -v --fenced a -- true", 0),
+        ("run b -- false", 1),
+        ("run c -- /dev/null", 126),
+        ("run d -- /nonexistent", 127),
+        ("run -v --max-hold 1s e -- sleep 60", 124),
+        ("status taken", 0),
+        ("status --free taken", 75),
+        ("run --wait 0 taken -- true", 75),
+        ("run --wait 0 -E 9 taken -- true", 9),
+        ("acquire job --fenced --parts parts", 0),
+        ("extend --parts parts", 0),
+        ("release --parts parts", 0),
+        ("run", 64),
+        ("--config /nonexistent nodes", 78),
+        (&unreachable, 69),
+    ];
+    let [old, new] = [SECOND, CURRENT].map(|version| {
+        let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().expect("a folder"));
+        cluster[0].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+        cluster[0].command(&["CONFIG", "SET", "maxmemory", "1gb"]);
+        cluster[0].command(&["SET", "taken", "another", "EX", "50"]);
+        let config = format!("nodes = {:?}\nno-restart-delay = true\nttl = '60s'", cluster.urls());
+        std::fs::write(folder.path().join("config"), config).expect("written");
+        let mut found = BTreeSet::new();
+        for (arguments, code) in cases {
+            let mut command = redquorum(version);
+            command
+                .current_dir(&folder)
+                .env("REDQUORUM_CONFIG", "config")
+                .arg("--json")
+                .args(arguments.split(' '));
+            let output = command.output().expect("the CLI starts");
+            assert_eq!(output.status.code(), Some(code), "{version} {arguments}: {output:?}");
+            for (stream, bytes) in [("stdout", output.stdout), ("stderr", output.stderr)] {
+                let mut paths = BTreeSet::new();
+                for value in serde_json::Deserializer::from_slice(&bytes).into_iter::<Value>() {
+                    let value = value.unwrap_or_else(|error| panic!("{version} {arguments}: {error}"));
+                    // What the library logs is not a stable interface.
+                    if value["event"] != "log" {
+                        fields("", &value, &mut paths);
+                    }
+                }
+                found.extend(paths.iter().map(|path| format!("{arguments}: {stream} {path}")));
+            }
+        }
+        found
+    });
+    let missing: Vec<_> = old.difference(&new).collect();
+    assert!(old.len() > 200 && missing.is_empty(), "of {} fields, these are gone: {missing:#?}", old.len());
+}

@@ -1,0 +1,89 @@
+//! Clients of different releases on the same five servers.
+
+use std::path::Path;
+use std::process::Command;
+
+use harness::Cluster;
+use tempfile::NamedTempFile;
+
+use crate::{CURRENT, FIRST, SECOND, folder, redquorum, stdout};
+
+const COUNTER: &str = "{job}:redquorum:fence";
+
+fn client(version: &str, cluster: &Cluster, command: &str, kind: &str, file: &Path) -> Command {
+    let program = if version == CURRENT { "examples/compat-client" } else { "compat-client" };
+    let mut client = Command::new(folder(version).join(program));
+    client.args([&cluster.urls().join(","), command, kind]).arg(file);
+    client
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "make compat"]
+async fn releases_exclude_each_other_and_take_fair_turns() {
+    for (release, kind) in [(FIRST, "plain"), (SECOND, "plain"), (SECOND, "fenced")] {
+        let (cluster, log) = (Cluster::start(5), NamedTempFile::new().expect("a file"));
+        let redlock = clients::client(cluster.urls()).await;
+        let gate = clients::held_on_all(&redlock, "job").await;
+        let start =
+            |version| client(version, &cluster, "contend", kind, log.path()).spawn().expect("started");
+        let mut contenders = [release, CURRENT].map(start);
+        clients::until_waiting(&redlock, "job", 4).await;
+        drop(gate);
+        let ends = contenders.each_mut().map(|contender| contender.wait().expect("ended").success());
+        assert_eq!(ends, [true; 2], "{release}, {kind}");
+
+        let turn = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [process, token, "end"] => (process.parse().expect("an ID"), token.parse().expect("a token")),
+            _ => panic!("{release}, {kind}: two holders at once: {line}"),
+        };
+        let turns: Vec<(u32, u64)> =
+            std::fs::read_to_string(&log).expect("the log").lines().map(turn).collect();
+        assert!(kind == "plain" || turns.is_sorted_by(|a, b| a.1 < b.1), "{release}: tokens do not rise");
+        let shares = contenders.map(|contender| turns.iter().filter(|turn| turn.0 == contender.id()).count());
+        println!("{release} and the current version, {kind}: {shares:?} turns");
+        assert!(shares.iter().all(|share| *share > turns.len() / 3), "{release}, {kind}: unfair: {shares:?}");
+    }
+}
+
+#[test]
+#[ignore = "make compat"]
+fn lock_parts_resume_in_another_release() {
+    for (from, to) in [(FIRST, CURRENT), (CURRENT, FIRST), (SECOND, CURRENT), (CURRENT, SECOND)] {
+        // The first release cannot read the counters of later ones.
+        for kind in ["plain", "fenced"].into_iter().filter(|kind| (to, *kind) != (FIRST, "fenced")) {
+            let (cluster, parts) = (Cluster::start(5), NamedTempFile::new().expect("a file"));
+            let token = stdout(&mut client(from, &cluster, "export", kind, parts.path()));
+            assert!(clients::quorum_value(&cluster, "job").is_some());
+
+            assert_eq!(stdout(&mut client(to, &cluster, "resume", kind, parts.path())), token);
+            assert_eq!(clients::quorum_value(&cluster, "job"), None, "{from} to {to}, {kind}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "make compat"]
+fn tokens_continue_above_the_counters_of_each_release() {
+    for (release, flag) in [(FIRST, "--no-restart-guard"), (SECOND, "--no-restart-delay")] {
+        let cluster = Cluster::start(5);
+        let run = |version| -> u64 {
+            let arguments =
+                [flag, "run", "--ttl", "60s", "--fenced", "job", "--", "printenv", "REDQUORUM_FENCING_TOKEN"];
+            let token =
+                stdout(redquorum(version).env("REDQUORUM_NODES", cluster.urls().join(",")).args(arguments));
+            token.trim().parse().expect("a token")
+        };
+        // Tokens follow the clock, so they would rise even if the counters were discarded. Put these a day ahead.
+        let ahead = run(release) + 86_400_000_000;
+        for server in cluster.iter() {
+            match release {
+                FIRST => drop(server.command(&["SET", COUNTER, &format!("{ahead} {:032X}", 10)])),
+                _ => server.set_fencing_counter(COUNTER, ahead),
+            }
+        }
+
+        let tokens = [ahead, run(release), run(CURRENT), run(CURRENT), run(SECOND)];
+
+        assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");
+    }
+}

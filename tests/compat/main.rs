@@ -1,0 +1,37 @@
+//! The working tree against earlier releases. `make compat` builds those and runs these tests.
+
+mod cli;
+mod fleet;
+mod source;
+
+use std::path::PathBuf;
+use std::process::Command;
+
+const FIRST: &str = "f7bf8af";
+const SECOND: &str = "b25cb16";
+const CURRENT: &str = "current";
+
+/// The folder with the programs of a version, and with the sources of a release.
+fn folder(version: &str) -> PathBuf {
+    match version {
+        CURRENT => {
+            std::env::current_exe().expect("this program").ancestors().nth(2).expect("target/debug").into()
+        }
+        _ => PathBuf::from(std::env::var_os("REDQUORUM_RELEASES").expect("run `make compat`")).join(version),
+    }
+}
+
+/// The CLI of a version, isolated from the user's configuration.
+fn redquorum(version: &str) -> Command {
+    let mut command = Command::new(folder(version).join("redquorum"));
+    command.env_clear().env("PATH", "/usr/bin:/bin").env("XDG_CONFIG_HOME", "/nonexistent");
+    command
+}
+
+/// Runs a command that must succeed, and returns what it printed.
+#[track_caller]
+fn stdout(command: &mut Command) -> String {
+    let output = command.output().expect("the program starts");
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
