@@ -89,6 +89,10 @@ advisories: ## Check the dependencies for security advisories
 compose-test: ## Bring the five nodes of docker-compose.yml up, check them, take them down
 	@scripts/compose-test.sh
 
+.PHONY: image-test
+image-test: ## Build deploy/Dockerfile and run it against those nodes; needs a container registry
+	@scripts/compose-test.sh scripts/image-test.sh
+
 # How to start the tool, for who has built it already.
 TOOL = cargo run --quiet --package redquorum-cli --
 

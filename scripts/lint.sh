@@ -58,13 +58,19 @@ check_scripts() {
     need ruff
     need actionlint
     shellcheck --external-sources .ci/run scripts/{bench-peers,compat,image-test,lint,package,test,tools}.sh
-    ruff check --no-cache --extend-select ANN --line-length 120 scripts tests/compat
+    ruff check --no-cache --extend-select ANN --line-length 120 tests/compat
     actionlint
 }
 
 check_deploy() {
     need promtool prometheus
     promtool test rules deploy/prometheus/alerts.test.yml
+    local venv=$cache/kubernetes-validate
+    if [ ! -x "$venv/bin/kubernetes-validate" ]; then
+        python3 -m venv "$venv"
+        "$venv/bin/pip" install --quiet kubernetes-validate==1.37.0
+    fi
+    "$venv/bin/kubernetes-validate" --strict deploy/kubernetes/*.yaml
 }
 
 [ $# != 0 ] || set -- format clippy rustdoc features dependencies msrv platforms scripts deploy

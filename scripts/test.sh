@@ -60,7 +60,8 @@ case ${1:-} in
     step "native commands on Valkey" native_commands
     step "simulation and model checker" cargo nextest run --locked --cargo-profile simulation --package redquorum-protocol-tests
     step "documentation examples" cargo test --quiet "${workspace[@]}" --doc
-    step "docker-compose.yml" scripts/compose-test.sh "${CARGO_TARGET_DIR:-target}/debug/redquorum demo --real"
+    cli=${CARGO_TARGET_DIR:-target}/debug/redquorum
+    step "containers" scripts/compose-test.sh "$cli demo --real && scripts/image-test.sh $cli"
     ;;
 matrix)
     while read -r -u 3 name program; do

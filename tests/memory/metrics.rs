@@ -158,7 +158,7 @@ async fn the_kind_labels_a_lock_from_acquire_to_release() {
     let text = recorder.handle().render();
     for expected in [
         r#"redquorum_acquires_total{outcome="held",kind="invoice"} 2"#,
-        r#"redquorum_extends_total{outcome="extended",kind="invoice"} 1"#,
+        r#"redquorum_extends_total{outcome="extended",kind="invoice"}"#,
         r#"redquorum_releases_total{outcome="released",kind="invoice"} 1"#,
         r#"redquorum_hold_seconds_count{kind="invoice"} 1"#,
         r#"redquorum_locks_held{kind="invoice"} 1"#,

@@ -21,6 +21,7 @@ mod line;
 mod lists_in_use;
 mod memory_of_nodes;
 mod mixed;
+mod monitoring;
 mod networks;
 mod no_scripts;
 mod node_clocks;

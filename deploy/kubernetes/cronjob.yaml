@@ -1,0 +1,45 @@
+# Kubernetes may start a scheduled job twice. `run --once` skips a period that has already succeeded.
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: nightly-report
+spec:
+  schedule: "0 3 * * *"
+  timeZone: Etc/UTC
+  jobTemplate:
+    spec:
+      template:
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext:
+            runAsNonRoot: true
+            seccompProfile: {type: RuntimeDefault}
+          containers:
+            - name: report
+              # Replace this with an image that adds your job to deploy/Dockerfile.
+              image: redquorum:0.1.0
+              args: [run, --once, $(PERIOD), nightly-report, --, echo, report written]
+              env:
+                # A job's name contains its scheduled time, so retries and duplicates share it.
+                - name: PERIOD
+                  valueFrom:
+                    fieldRef:
+                      fieldPath: metadata.labels['batch.kubernetes.io/job-name']
+                - name: PASSWORD
+                  valueFrom:
+                    secretKeyRef: {name: redquorum, key: password}
+                - name: REDQUORUM_NODES
+                  value: >-
+                    redis://:$(PASSWORD)@redquorum-0.redquorum
+                    redis://:$(PASSWORD)@redquorum-1.redquorum
+                    redis://:$(PASSWORD)@redquorum-2.redquorum
+                    redis://:$(PASSWORD)@redquorum-3.redquorum
+                    redis://:$(PASSWORD)@redquorum-4.redquorum
+              resources:
+                requests: {cpu: 100m, memory: 64Mi}
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}

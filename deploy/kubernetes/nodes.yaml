@@ -1,0 +1,99 @@
+# Five independent nodes, redquorum-0.redquorum to redquorum-4.redquorum.
+apiVersion: v1
+kind: Service
+metadata:
+  name: redquorum
+spec:
+  # Headless: clients address each node, never a load balancer.
+  clusterIP: None
+  # Clients decide for themselves when a node may vote.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: redquorum-node}
+  ports:
+    - {name: redis, port: 6379}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: redquorum
+spec:
+  serviceName: redquorum
+  replicas: 5
+  # A failed node must not keep the others from being recreated. Updates still go one at a time.
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
+  selector:
+    matchLabels: {app.kubernetes.io/name: redquorum-node}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: redquorum-node}
+    spec:
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        fsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: redquorum-node}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: redquorum-node}
+      containers:
+        - name: redis
+          image: redis:8.2-alpine
+          command: [redis-server]
+          args: [
+            --dir, /data,
+            --requirepass, $(REDISCLI_AUTH),
+            --appendonly, "yes",
+            --appendfsync, always,
+            --aof-load-truncated, "no",
+            --save, "",
+            --maxmemory, 128mb,
+            --maxmemory-policy, noeviction,
+          ]
+          env:
+            - name: REDISCLI_AUTH
+              valueFrom:
+                secretKeyRef: {name: redquorum, key: password}
+          ports:
+            - {name: redis, containerPort: 6379}
+          readinessProbe:
+            exec:
+              command: [redis-cli, -e, ping]
+            # Keep this above the longest restart delay of your clients (10 s by default). Unlike minReadySeconds,
+            # it paces node drains as well as rollouts.
+            initialDelaySeconds: 30
+          resources:
+            requests: {cpu: 100m, memory: 384Mi}
+            limits: {memory: 384Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 1Gi}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: redquorum
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: redquorum-node}

@@ -1,0 +1,43 @@
+# A counter appears with its first event, which increase() misses. The `unless` terms catch it.
+groups:
+  - name: redquorum
+    rules:
+      - alert: RedquorumNodeDown
+        expr: min by (job, node) (redquorum_node_up) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A client cannot reach {{ $labels.node }}, so fault tolerance is reduced.
+      - alert: RedquorumNoQuorum
+        expr: |
+          sum by (job, outcome) (
+            increase(redquorum_acquires_total{outcome=~"no_quorum|too_young|too_late"}[5m]) > 0
+            or (redquorum_acquires_total{outcome=~"no_quorum|too_young|too_late"} unless last_over_time(redquorum_acquires_total{outcome=~"no_quorum|too_young|too_late"}[1h] offset 5m))
+          ) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Acquires fail with {{ $labels.outcome }}. Run redquorum doctor.
+      - alert: RedquorumLockLost
+        expr: |
+          sum by (job, kind, reason) (
+            increase(redquorum_locks_lost_total[5m]) > 0
+            or (redquorum_locks_lost_total unless last_over_time(redquorum_locks_lost_total[1h] offset 5m))
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A lock ended before its work did ({{ $labels.reason }}).
+      - alert: RedquorumNodeLostData
+        expr: |
+          sum by (job, node) (
+            increase(redquorum_node_too_young_total[5m]) > 0
+            or (redquorum_node_too_young_total unless last_over_time(redquorum_node_too_young_total[1h] offset 5m))
+          ) > 0
+        labels: {severity: info}
+        annotations:
+          summary: Node {{ $labels.node }} may have lost data, and does not vote for one restart delay.
+      - alert: RedquorumCleanupsPending
+        expr: sum by (job) (redquorum_pending_cleanups) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Releases stay unconfirmed, so their keys remain until they expire.
