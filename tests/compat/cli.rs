@@ -81,7 +81,7 @@ fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
         Value::String(_) => "string",
         Value::Number(_) => "number",
         Value::Bool(_) => "boolean",
-        Value::Null => return drop(found.insert(path.to_owned())),
+        Value::Null => return found.extend([path.to_owned()]),
     };
     found.extend([path.to_owned(), format!("{path}: {kind}")]);
 }
