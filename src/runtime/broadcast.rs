@@ -20,6 +20,8 @@ pub(crate) struct Broadcast<'a> {
     /// One for each node. It is a timeout until the node has replied.
     replies: Vec<Reply>,
     timeouts: Timeouts,
+    /// Whether the replies of nodes that never vote count as refusals.
+    voters_only: bool,
 }
 
 impl<'a> Broadcast<'a> {
@@ -29,7 +31,17 @@ impl<'a> Broadcast<'a> {
         let least = Duration::from_secs(if matches!(request, Auxiliary::Scan { .. }) { 2 } else { 0 });
         let Timeouts { reply, limit } = shared.timeouts();
         let timeouts = Timeouts { reply: reply.max(least), limit: limit.map(|limit| limit.max(least)) };
-        let (operation, mailbox) = (Operation::Auxiliary { key: key.clone(), request }, Mailbox::new());
+        Self::start(shared, nodes, &Operation::Auxiliary { key: key.clone(), request }, timeouts)
+    }
+
+    /// Asks every node for the state of a key.
+    pub(crate) fn inspect(shared: &'a Shared, key: &Key) -> Self {
+        let operation = Operation::Inspect { key: key.clone() };
+        Self { voters_only: false, ..Self::start(shared, shared.quorum.all(), &operation, shared.timeouts()) }
+    }
+
+    fn start(shared: &'a Shared, nodes: NodeSet, operation: &Operation, timeouts: Timeouts) -> Self {
+        let mailbox = Mailbox::new();
         let mut replies = vec![Reply::Unknown(Unknown::Timeout(timeouts.reply)); shared.nodes.len()];
         let mut pending = NodeSet::EMPTY;
         for (index, node) in
@@ -41,7 +53,7 @@ impl<'a> Broadcast<'a> {
                 Err(reason) => replies[index] = Reply::NotSent(reason),
             }
         }
-        Self { shared, mailbox, pending, replies, timeouts }
+        Self { shared, mailbox, pending, replies, timeouts, voters_only: true }
     }
 
     /// Waits for all replies, or for the timeout.
@@ -63,10 +75,11 @@ impl<'a> Broadcast<'a> {
             for answer in answers.drain(..) {
                 self.pending.remove(answer.node);
                 // A server that is listed twice, or a replica, must not complete a quorum.
-                self.replies[answer.node.index()] = match answer.standing.objection(answer.read) {
-                    None | Some(Uncounted::TooYoung { .. }) => answer.reply,
-                    Some(why) => Reply::Refused(why.to_string().into()),
-                };
+                self.replies[answer.node.index()] =
+                    match answer.standing.objection(answer.read).filter(|_| self.voters_only) {
+                        None | Some(Uncounted::TooYoung { .. }) => answer.reply,
+                        Some(why) => Reply::Refused(why.to_string().into()),
+                    };
             }
             let quorum = self.shared.quorum;
             let replied = quorum.all().filter(|node| self.replies[node.index()].is_an_answer()).collect();

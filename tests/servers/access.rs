@@ -301,9 +301,15 @@ async fn the_documented_rights_are_enough() {
         assert!(log == "Array([])" || log == "array([])", "{log}");
         assert!(server.exists("app:redquorum:node"));
     }
-    let scripts = std::fs::read_dir(harness::top().join("src/node/scripts")).expect("scripts");
-    for script in scripts {
-        let text = std::fs::read_to_string(script.expect("a file").path()).expect("text");
+    let folders =
+        ["src/node/scripts", "src/node/scripts/primitives"].map(|folder| harness::top().join(folder));
+    let paths = folders
+        .iter()
+        .flat_map(|folder| folder.read_dir().expect("scripts"))
+        .map(|entry| entry.expect("a file").path());
+    // Listing is documented to need a further permission.
+    for script in paths.filter(|path| path.is_file() && !path.ends_with("scan.lua")) {
+        let text = std::fs::read_to_string(script).expect("text");
         for called in text.split("call('").skip(1).filter_map(|rest| rest.split('\'').next()) {
             let rule = format!("+{}", called.to_lowercase());
             assert!(rules.contains(&rule), "{rule}");

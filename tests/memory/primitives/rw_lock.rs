@@ -58,3 +58,19 @@ async fn a_revoked_writer_that_hangs_blocks_nobody() {
     let (reader, took) = timed(b.rw_lock("k").read()).await;
     assert!(reader.is_ok() && !writer.is_valid() && took < TTL + ms(200), "{took:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn looping_readers_do_not_starve_a_writer() {
+    let (_cluster, [writer, readers @ ..]) = start::<5>().await;
+    let hold = 50 * RTT;
+    for lock in readers.iter().cycle().take(16).map(|redlock| redlock.rw_lock("k")) {
+        tokio::spawn(
+            async move { while lock.read().with(async move |_| sleep(hold).await).await.is_ok() {} },
+        );
+    }
+    for pause in 0..50 {
+        sleep(3 * pause * RTT).await;
+        let (guard, took) = timed(writer.rw_lock("k").write()).await;
+        assert!(guard.is_ok() && took < 3 * hold, "{took:?}");
+    }
+}

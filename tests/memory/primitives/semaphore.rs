@@ -66,3 +66,20 @@ async fn a_burst_fills_all_slots() {
     let (permits, took) = timed(futures::future::try_join_all(burst)).await;
     assert!(permits.is_ok() && took < ms(1_000), "{took:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn contended_permits_stay_in_use() {
+    let (cluster, clients) = start::<4>().await;
+    let (hold, turns) = (50 * RTT, 20);
+    let task = async |redlock: &Redlock| {
+        for _ in 0..turns {
+            redlock.semaphore("s", 5).acquire().with(async |_| sleep(hold).await).await.unwrap();
+        }
+    };
+    let (_, took) = timed(futures::future::join_all(clients.iter().cycle().take(16).map(task))).await;
+
+    let in_use = (hold * turns * 16).div_duration_f64(took);
+    let commands = cluster.nodes().iter().map(|node| node.executed()).sum::<u64>() / u64::from(turns * 16);
+    println!("{in_use:.2} permits in use, {commands} commands a turn");
+    assert!((4.5..=5.0).contains(&in_use) && commands < 30);
+}
