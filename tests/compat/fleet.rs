@@ -67,7 +67,7 @@ fn tokens_continue_above_the_counters_of_each_release() {
     for release in [FIRST, SECOND] {
         let cluster = Cluster::start(5);
         let run = |version| -> u64 {
-let flag = if version == SECOND { "--no-restart-delay" } else { "--no-restart-guard" };
+            let flag = if version == SECOND { "--no-restart-delay" } else { "--no-restart-guard" };
             let arguments =
                 [flag, "run", "--ttl", "60s", "--fenced", "job", "--", "printenv", "REDQUORUM_FENCING_TOKEN"];
             let token =

@@ -142,3 +142,36 @@ async fn a_listing_has_every_lock_with_its_details_and_nothing_else() {
     assert!(examined.load(Ordering::Relaxed) >= 9_000);
     assert_eq!(redlock.list("[x]\\").await.unwrap().locks.len(), 1);
 }
+
+#[tokio::test]
+async fn the_new_commands_work_on_kvrocks() {
+    let Some(server) = harness::Kvrocks::start() else {
+        return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)");
+    };
+    let redlock = client([server.url()]).await;
+
+    let lock = redlock.rw_lock("k");
+    let (mut first, second) = tokio::try_join!(lock.read(), lock.read()).unwrap();
+    first.extend(2 * TTL).await.unwrap();
+    second.release().await.unwrap();
+    assert_eq!(redlock.inspect("k").await.unwrap().readers(), Some(1));
+    assert!(lock.try_write().await.unwrap_err().is_contention());
+    first.release().await.unwrap();
+
+    let writer = lock.try_write().metadata("me").await.unwrap();
+    redlock.revoke("k", &writer.value().unwrap()).await.unwrap();
+    let listed = redlock.list("*").await.unwrap().locks.remove(0);
+    assert!(listed.is_revoked() && listed.holder_info().is_some(), "{listed}");
+    assert!(listed.nodes()[0].state.as_ref().unwrap().remaining >= Some(writer.remaining()));
+
+    let job = || redlock.lock("job").once("1", TTL, async |_| Ok::<_, ()>(()));
+    assert!(matches!((job().await.unwrap(), job().await.unwrap()), (Once::Ran { .. }, Once::AlreadyDone)));
+}
+
+#[tokio::test]
+async fn a_semaphore_finds_its_last_slot_without_probes() {
+    let cluster = Cluster::start(3);
+    let redlock = restricted(&cluster, &["-exists"]).await;
+    let _held = redlock.lock_all((1..20).map(|slot| format!("s:slot:{slot}"))).await.unwrap();
+    assert_eq!(redlock.semaphore("s", 20).try_acquire().await.unwrap().slot(), 0);
+}
