@@ -30,6 +30,7 @@ build_release() (
 
 build_release f7bf8af . s/without_restart_delay/no_restart_guard/
 build_release b25cb16 cli ''
+scripts/languages.sh
 
 status=0
 rm -rf "$target/doc/redquorum"

@@ -2,6 +2,7 @@
 
 mod cli;
 mod fleet;
+mod primitives;
 mod source;
 
 use std::path::PathBuf;
