@@ -2,6 +2,9 @@
 //!
 //! Imports point one way: `commands`, `client`, `config`, `output`, `exit`.
 
+// Some exit codes and events belong to `run`, which needs Unix.
+#![cfg_attr(not(unix), allow(dead_code))]
+
 mod client;
 mod commands;
 mod config;
@@ -15,8 +18,6 @@ mod usage;
 
 use std::process::ExitCode;
 use std::time::Duration;
-
-use clap::CommandFactory;
 
 use crate::commands::{Command, dispatch};
 use crate::exit::Failure;

@@ -107,7 +107,7 @@ async fn absurd_ttls() {
         Duration::ZERO,
         Duration::from_nanos(1),
         Duration::from_micros(999),
-        Duration::from_micros(10_001_500),
+        Duration::from_micros(2_900),
         ms(1),
         ms(2),
         Duration::from_secs(61),

@@ -18,7 +18,6 @@ mod watch;
 
 use std::path::PathBuf;
 
-use clap::builder::TypedValueParser;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::config::Config;

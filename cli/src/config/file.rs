@@ -7,6 +7,7 @@ use toml::{Spanned, Value};
 
 use super::input::{read_text, unusable};
 use crate::exit::Failure;
+#[cfg(unix)]
 use crate::output::format::shell_quote;
 
 /// The keys of the file. Each also has an environment variable.

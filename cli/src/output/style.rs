@@ -1,7 +1,5 @@
 //! Colours and the width of the terminal.
 
-use std::io;
-
 use anstyle::{AnsiColor, Style};
 use clap::ValueEnum;
 
@@ -66,7 +64,7 @@ pub fn painted(on: bool, tone: Tone, text: &str) -> String {
 /// How wide a line may be: what the terminal says, or else `COLUMNS`, or else 80.
 pub fn width() -> u16 {
     #[cfg(unix)]
-    if let Ok(size) = rustix::termios::tcgetwinsize(io::stdout())
+    if let Ok(size) = rustix::termios::tcgetwinsize(std::io::stdout())
         && size.ws_col > 0
     {
         return size.ws_col;

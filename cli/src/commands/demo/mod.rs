@@ -238,12 +238,15 @@ impl Demo {
             format!("the last {lossy} did as they were told: they have the key, and Anna cannot know"),
         );
 
-        // The client closes a connection that owes a reply for too long.
+        nodes.last(lossy).iter().for_each(|node| node.go_down());
         let closed = || anna.nodes().iter().filter(|node| matches!(node.health, Health::Down(_))).count();
         within(Duration::from_secs(6), async || Ok(closed() == lossy)).await?;
         let released = Instant::now();
         guard.release().await?;
-        stage.event(released.elapsed(), "After some work, Anna has released it: a majority confirmed.");
+        stage.event(
+            released.elapsed(),
+            "Their connections break, and Anna releases the lock: a majority confirms.",
+        );
         let owed = within(Duration::from_secs(2), async || Ok(anna.pending_cleanups() == lossy)).await?;
         let left = nodes.read(&key).await?;
         let longest = left.iter().flatten().map(|entry| entry.remaining).max().unwrap_or_default();
@@ -265,7 +268,7 @@ impl Demo {
         stage.check(
             after.is_some(),
             format!(
-                "{} after replies came through again, the keys are deleted and no cleanup is pending",
+                "{} after they were reachable again, the keys are deleted and no cleanup is pending",
                 or_never(after)
             ),
         );
