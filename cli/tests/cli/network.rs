@@ -8,7 +8,10 @@ use harness::{Cluster, Mode, Proxy};
 
 /// Sets the round trip of each proxy, and returns their addresses.
 fn at_distance(proxies: &[Proxy], millis: u64) -> Vec<String> {
-    proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(Duration::from_millis(millis))));
+    for proxy in proxies {
+        proxy.slow_connect(Duration::from_millis(millis));
+        proxy.replies(Mode::Delay(Duration::from_millis(millis)));
+    }
     proxies.iter().map(Proxy::url).collect()
 }
 
