@@ -125,6 +125,19 @@ fn the_holder_is_shown_escaped_and_without_its_arguments() {
 }
 
 #[test]
+fn watch_shows_readers_and_long_metadata() {
+    let cluster = Cluster::start(3);
+    let Some(terminal) = crate::terminal::Terminal::open(cli(&cluster, &["watch", "data", "job"])) else {
+        return harness::skip("needs tmux");
+    };
+    let (_reader, holder) =
+        (holding(&cluster, "--shared data"), holding(&cluster, &format!("--reason {} job", "x".repeat(400))));
+    terminal.shows("1 reader");
+    terminal.shows(&format!("pid {}", holder.pid()));
+    assert!(terminal.screen().contains("remaining  waiting"), "{}", terminal.screen());
+}
+
+#[test]
 fn list_and_revoke_report_as_json() {
     let cluster = Cluster::start(3);
     assert_eq!(out(&call(&cluster, "list", 0)), "no locks are held\n");

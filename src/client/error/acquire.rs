@@ -10,7 +10,7 @@ use crate::client::report::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::acquire::{End, Failed};
 use crate::protocol::lease::Failure;
-use crate::protocol::message::Key;
+use crate::protocol::message::{HolderValue, Key, READERS};
 use crate::protocol::time::Instant;
 use crate::runtime::attempt::{NotAcquired, Request};
 use crate::runtime::shared::Shared;
@@ -112,6 +112,11 @@ impl fmt::Display for AcquireError {
             }
             Self::Held { key, report } if report.is_own() => {
                 write!(f, "lock \"{key}\" is held by this client itself: another of its guards has it")?;
+            }
+            Self::Held { key, report }
+                if report.holder() == Some(&HolderValue::read(READERS).to_string()) =>
+            {
+                write!(f, "lock \"{key}\" is held by readers")?;
             }
             Self::Held { key, .. } => write!(f, "lock \"{key}\" is held by another")?,
             Self::NoQuorum { key, report } => {

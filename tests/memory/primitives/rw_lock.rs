@@ -23,7 +23,7 @@ async fn the_key_stays_until_the_last_reader_has_left() {
     leaves.release().await.unwrap();
     sleep(ms(3_000)).await;
     assert_eq!(a.inspect("k").await.unwrap().readers(), Some(1));
-    assert!(b.try_acquire("k").await.unwrap_err().is_contention());
+    assert_eq!(b.try_acquire("k").await.unwrap_err().to_string(), "lock \"k\" is held by readers");
     assert!(b.rw_lock("k").try_write().await.unwrap_err().is_contention());
 
     long.release().await.unwrap();

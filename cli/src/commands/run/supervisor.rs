@@ -32,7 +32,7 @@ const STOPS_WITHIN: Duration = Duration::from_secs(1);
 /// What to do after a loss, by its cause.
 const AFTER_OUTAGE: &str = "check the nodes with `redquorum doctor`; a longer --ttl survives longer outages";
 const AFTER_TAKEOVER: &str =
-    "find out who deleted or overwrote the key; all clients need the same nodes and prefix";
+    "find out who revoked, deleted or overwrote the key; all clients need the same nodes and prefix";
 const AFTER_FORGETTING: &str = "find out who deleted the key, or why nodes lost their memory; `redquorum doctor` \
                                 checks each of them";
 

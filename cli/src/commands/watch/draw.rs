@@ -182,10 +182,12 @@ fn locks(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow:
     // One line says how many do not fit.
     let shown = if total > room { room.saturating_sub(1) } else { total };
     let above = model.above.min(total - shown);
+    let widest = usize::from(at.width) / 2;
     let row = |lock: &Lock| {
-        let (holder, tone) = match (lock.state, &lock.holder) {
+        let (holder, tone) = match (lock.state, &lock.who) {
             (State::Unknown, _) => ("not known".to_owned(), Tone::Bad),
             (_, Some(_)) if is_narrow => ("held".to_owned(), Tone::Good),
+            (_, Some(holder)) if holder.chars().count() > widest => (beginning(holder, widest), Tone::Good),
             (_, Some(holder)) => (holder.clone(), Tone::Good),
             (_, None) => ("free".to_owned(), Tone::Faint),
         };
@@ -244,6 +246,7 @@ mod tests {
             key: format!("lock-{number}"),
             state: State::Held,
             holder: Some("4C4CBB5B1F893CD1…".to_owned()),
+            who: Some("4C4CBB5B1F893CD1…".to_owned()),
             remaining: Some(Expiry::In(Duration::from_secs(9))),
             waiting: 0,
             answered: 3,

@@ -31,6 +31,8 @@ pub struct Lock {
     pub key: String,
     pub state: State,
     pub holder: Option<String>,
+    /// The holder by its metadata. Successive holders may have the same, so it does not show a change.
+    pub who: Option<String>,
     pub remaining: Option<Expiry>,
     pub waiting: u32,
     pub answered: usize,
@@ -82,7 +84,8 @@ impl Lock {
         Self {
             key: sanitize(key),
             state: found.state(),
-            holder: found.who(),
+            holder: found.holder(),
+            who: found.who(),
             remaining: found.remaining(),
             waiting: found.waiting(),
             answered: found.answered(),
@@ -145,7 +148,7 @@ fn changes(before: &Lock, after: &Lock) -> impl Iterator<Item = (Tone, String)> 
         _ => None,
     };
     let both = before.is_known() && after.is_known();
-    let holder = (both && before.holder != after.holder).then(|| match (&before.holder, &after.holder) {
+    let holder = (both && before.holder != after.holder).then(|| match (&before.who, &after.who) {
         (_, None) => (Tone::Plain, "is free".to_owned()),
         (None, Some(holder)) => (Tone::Good, format!("is held by {holder}")),
         (Some(last), Some(holder)) => (Tone::Good, format!("went from {last} to {holder}")),
@@ -176,7 +179,7 @@ mod tests {
             None => State::Free,
         };
         let holder = holder.map(str::to_owned);
-        Lock { key: "job".into(), state, holder, remaining, waiting, answered, nodes: 3 }
+        Lock { key: "job".into(), state, who: holder.clone(), holder, remaining, waiting, answered, nodes: 3 }
     }
 
     fn texts(before: &Lock, after: &Lock) -> Vec<String> {
