@@ -10,7 +10,7 @@ use redquorum::{IntoNode, LockGuard, Outcome, Redlock, RedlockBuilder, Report};
 
 use harness::{Cluster, Server, eventually};
 
-/// Long enough for a healthy server on a busy machine, short against every TTL here.
+/// The reply timeout of [`fixed_timeout`] clients: enough for a healthy server on a busy machine, short against every TTL here.
 pub const REPLY: Duration = Duration::from_millis(200);
 
 /// The time that scheduling may take on a busy machine, on top of a bound that the library promises. It is always short
@@ -41,7 +41,7 @@ pub async fn a_moment(longest: Duration) {
 /// A client's builder with the numbers above. The restart delay is off: the servers of most tests were just started, hold
 /// nothing, and may vote at once. The delay has tests of its own.
 pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    Redlock::builder().nodes(nodes).ttl(TTL).max_ttl(2 * TTL).reply_timeout(REPLY).without_restart_delay()
+    Redlock::builder().nodes(nodes).ttl(TTL).max_ttl(2 * TTL).without_restart_delay()
 }
 
 /// A client of these nodes, with all of them connected.
@@ -50,6 +50,23 @@ pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock 
     // `build` waits only a moment for the other nodes, which may not be enough on a busy machine.
     all_vote(&redlock).await;
     redlock
+}
+
+/// Clients for tests that wait for a reply to time out. All others use the default, which adapts to a busy machine.
+pub mod fixed_timeout {
+    use super::{IntoNode, REPLY, Redlock, RedlockBuilder, all_vote};
+
+    /// [`super::builder`] with the timeout [`REPLY`].
+    pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
+        super::builder(nodes).reply_timeout(REPLY)
+    }
+
+    /// [`super::client`] with the timeout [`REPLY`].
+    pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
+        let redlock = builder(nodes).build().await.expect("a quorum of nodes");
+        all_vote(&redlock).await;
+        redlock
+    }
 }
 
 /// A lock that every node has. A lock may be held while its request is still on the way to some nodes. Such a node would

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SOON, builder, ms};
+use clients::fixed_timeout::builder;
+use clients::{REPLY, SOON, ms};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::{AcquireError, ChangeError, ExtendError, NodeList, Redlock};
 

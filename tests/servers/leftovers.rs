@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use clients::{SOON, acquired, client, lock_keys, ms};
+use clients::fixed_timeout::client;
+use clients::{SOON, acquired, lock_keys, ms};
 use harness::{Cluster, eventually};
 use redquorum::{LockGuard, Redlock};
 

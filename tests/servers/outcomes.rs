@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SLACK, SOON, acquired, builder, client, count, ms, quorum_value, timed};
+use clients::fixed_timeout::{builder, client};
+use clients::{REPLY, SLACK, SOON, acquired, count, ms, quorum_value, timed};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::{AcquireError, Outcome, ReleaseError};
 

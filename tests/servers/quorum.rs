@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use clients::{REPLY, SLACK, SOON, builder, client, count, lock_commands, ms, quorum_value, sets, timed};
+use clients::fixed_timeout::{builder, client};
+use clients::{REPLY, SLACK, SOON, count, lock_commands, ms, quorum_value, sets, timed};
 use harness::{Cluster, Mode, Proxy, Server, eventually};
 use redquorum::{AcquireError, BuildError, Health, Outcome, Redlock};
 

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use clients::{REPLY, SOON, builder, held_on_all, ms};
+use clients::fixed_timeout::builder;
+use clients::{REPLY, SOON, held_on_all, ms};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::{NodeVote, Redlock, RedlockBuilder, ResumeError};
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use clients::fixed_timeout::{builder, client};
 use clients::{
-    REPLY, SLACK, SOON, TTL, acquired, builder, client, count, is_unknown, keys_left, ms, quorum_value,
-    scripts, sets, timed,
+    REPLY, SLACK, SOON, TTL, acquired, count, is_unknown, keys_left, ms, quorum_value, scripts, sets, timed,
 };
 use harness::{Cluster, Mode, Proxy, eventually};
 use redquorum::{AcquireError, ReleaseError};

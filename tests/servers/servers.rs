@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use clients::{REPLY, SLACK, SOON, TTL, builder, client, ms, quorum_value, timed, until_votes, votes};
+use clients::fixed_timeout::{builder, client};
+use clients::{REPLY, SLACK, SOON, TTL, ms, quorum_value, timed, until_votes, votes};
 use harness::{Cluster, Server, ServerBuilder, eventually};
 use redis::Value;
 use redquorum::{AcquireError, ExtendError, Outcome, Redlock, ReleaseError};

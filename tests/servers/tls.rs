@@ -1,6 +1,7 @@
 //! TLS with trusted and distrusted certificates, TLS to a plain port, and plain connections to a TLS port.
 
-use clients::{REPLY, SLACK, SOON, builder, client, ms, timed};
+use clients::fixed_timeout::{builder, client};
+use clients::{REPLY, SLACK, SOON, ms, timed};
 use harness::{Certificate, Cluster, Server, eventually};
 use redis::{Client, ConnectionInfo, IntoConnectionInfo, TlsCertificates};
 use redquorum::{AcquireError, BuildError, Health, NodeAddress};

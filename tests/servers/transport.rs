@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SLACK, SOON, builder, client, keys_left, ms, resident, sets, timed, until_votes};
+use clients::fixed_timeout::{builder, client};
+use clients::{REPLY, SLACK, SOON, keys_left, ms, resident, sets, timed, until_votes};
 use harness::{Cluster, Proxy, Server, alone, eventually};
 use redquorum::{AcquireError, Outcome, Redlock};
 

@@ -3,7 +3,8 @@
 use std::future::IntoFuture;
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SLACK, SOON, TTL, acquired, builder, client, ms, quorum_value, scripts, sets, timed};
+use clients::fixed_timeout::{builder, client};
+use clients::{REPLY, SLACK, SOON, TTL, acquired, ms, quorum_value, scripts, sets, timed};
 use harness::{Cluster, eventually};
 use redquorum::{AcquireError, ExtendError, InvalidRequest, Lost, ReleaseError};
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use clients::{REPLY, SLACK, SOON, acquired, builder, client, lock_commands, ms, sets, timed};
+use clients::fixed_timeout::{builder, client};
+use clients::{REPLY, SLACK, SOON, acquired, lock_commands, ms, sets, timed};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::AcquireError;
 

@@ -150,7 +150,9 @@ fn commands(server: &Server) -> Vec<(String, u64)> {
 async fn an_uncontended_lock_costs_two_commands_per_node() {
     const CYCLES: u64 = 500;
     let cluster = Cluster::start(5);
-    let redlock = builder(cluster.urls()).build().await.expect("nodes");
+    // Probes would be counted too.
+    let redlock =
+        builder(cluster.urls()).probe_interval(Duration::from_secs(3_600)).build().await.expect("nodes");
     clients::all_vote(&redlock).await;
     let connections: Vec<_> = cluster.iter().map(Server::total_connections_received).collect();
     tokio::time::sleep(ms(100)).await;
