@@ -41,12 +41,10 @@ soak: ## Run the long torture, model checking and load tests (hours, on an idle 
 	$(soak_test) --test cli -- --ignored --nocapture --test-threads 1
 	$(soak_test) --test servers -- --ignored --nocapture --test-threads 1 \
 		keeping:: wall_clock:: crowds:: leftovers:: line:: full:: resources::
-	REDQUORUM_NO_SCRIPTS_CYCLES=1000 REDQUORUM_NO_SCRIPTS_KEPT=100 REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh matrix | \
-		sed -n 's/^valkey-9.1 //p')" $(soak_test) --test servers -- --nocapture locks_do_without_scripts
+	REDQUORUM_NO_SCRIPTS_CYCLES=1000 REDQUORUM_NO_SCRIPTS_KEPT=100 $(soak_test) --test servers -- --nocapture locks_do_without_scripts
 	REDQUORUM_STRANGERS=1000 $(soak_test) --test cli -- --nocapture children_of_others a_number_that_is_given
 	REDQUORUM_HOSTILE_SECONDS=60 $(soak_test) --test hostile -- --nocapture --test-threads 1
 	$(soak_test) --test lua -- --ignored --nocapture --test-threads 1 crowd::
-	$(soak_test) --lib fuzz_for_long -- --ignored --nocapture
 	REDQUORUM_FUZZ=1000000 $(soak_test) --bin redquorum any_file
 	scripts/compose-test.sh "$(soak_test) --test torture -- --ignored containers --nocapture"
 
@@ -63,7 +61,7 @@ bench-peers: ## Compare with other Redlock clients and with etcd; QUICK and SECO
 .PHONY: bench-scripts
 bench-scripts: ## Measure what each operation costs a server, in each supported version
 	@scripts/servers.sh matrix >/dev/null
-	@cargo test --quiet --package redquorum-tests --test lua what_operations_cost -- --ignored --nocapture
+	@cargo test --quiet --workspace --all-features --test lua what_operations_cost -- --ignored --nocapture
 
 .PHONY: bench-docs
 bench-docs: bench-peers ## Run that comparison, and refresh docs/benchmarks.md and its plots

@@ -48,7 +48,17 @@ fn anchor(heading: &str) -> String {
 /// Every page of the project.
 fn pages() -> Vec<Page> {
     let mut paths: Vec<_> = files("docs", &["md"]);
-    paths.extend(["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "examples/README.md"].map(PathBuf::from));
+    paths.extend(
+        [
+            "README.md",
+            "CONTRIBUTING.md",
+            "CHANGELOG.md",
+            "SECURITY.md",
+            "deploy/README.md",
+            "examples/README.md",
+        ]
+        .map(PathBuf::from),
+    );
     let pages: Vec<_> = paths
         .into_iter()
         .map(|path| Page { text: fs::read_to_string(top().join(&path)).expect("a page"), path })
