@@ -63,7 +63,14 @@ check_scripts() {
 }
 
 check_deploy() {
-    need promtool prometheus
+    # conda-forge has no promtool. Debian's package is only unpacked, because installing it would start a server.
+    PATH=$PATH:$cache/promtool/usr/bin
+    command -v promtool >/dev/null || (
+        mkdir -p "$cache/promtool" && cd "$cache/promtool"
+        [ "$(id -u)" != 0 ] || apt-get update -qq
+        apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus
+        dpkg --extract ./*.deb .
+    )
     promtool test rules deploy/prometheus/alerts.test.yml
     local venv=$cache/kubernetes-validate
     if [ ! -x "$venv/bin/kubernetes-validate" ]; then

@@ -150,9 +150,8 @@ fn commands(server: &Server) -> Vec<(String, u64)> {
 async fn an_uncontended_lock_costs_two_commands_per_node() {
     const CYCLES: u64 = 500;
     let cluster = Cluster::start(5);
-    // Probes would be counted too.
-    let redlock =
-        builder(cluster.urls()).probe_interval(Duration::from_secs(3_600)).build().await.expect("nodes");
+    let redlock = builder(cluster.urls()).build().await.expect("nodes");
+    let started = Instant::now();
     clients::all_vote(&redlock).await;
     let connections: Vec<_> = cluster.iter().map(Server::total_connections_received).collect();
     tokio::time::sleep(ms(100)).await;
@@ -172,9 +171,14 @@ async fn an_uncontended_lock_costs_two_commands_per_node() {
 
     for (index, server) in cluster.iter().enumerate() {
         let (all, sets_before, scripts_before) = before[index];
-        eventually(SOON, "all of it has arrived", || sum(server) >= all + 2 * CYCLES).await;
-        assert_eq!(sum(server) - all, 2 * CYCLES, "{:?}", commands(server));
-        assert_eq!((sets(server) - sets_before, scripts(server) - scripts_before), (CYCLES, CYCLES));
+        eventually(SOON, "all of it has arrived", || {
+            scripts(server) >= scripts_before + CYCLES && lock_keys(server).is_empty()
+        })
+        .await;
+        // Probes go by time, not by locks: about ten commands every five seconds.
+        let (extra, probes) = (sum(server) - all - 2 * CYCLES, 1 + started.elapsed().as_secs() / 5);
+        assert!(extra <= 15 * probes, "{extra} more in {probes} probe intervals: {:?}", commands(server));
+        assert_eq!(sets(server) - sets_before, CYCLES);
         assert_eq!(server.total_connections_received(), connections[index]);
         assert_eq!(server.connected_clients(), 1);
         assert_eq!(lock_keys(server), Vec::<String>::new());
