@@ -64,6 +64,8 @@ pub(crate) struct Shared {
     pub(crate) debts: Arc<Debts>,
     pub(crate) balance: watch::Receiver<Balance>,
     pub(crate) wakeups: Arc<Wakeups>,
+    /// The keys for which a reader of this client has just passed the gate.
+    pub(crate) readable: tokio::sync::broadcast::Sender<Key>,
     pub(crate) contended_keys: Arc<ContendedKeys>,
     pub(crate) node_table: Arc<NodeTable>,
     pub(crate) lists_in_use: Arc<ListsInUse>,

@@ -136,6 +136,7 @@ pub(crate) fn start(
         leases: AtomicUsize::new(0),
         held,
         handed_on: AtomicU64::new(0),
+        readable: tokio::sync::broadcast::Sender::new(16),
         debts,
         balance: balance_seen,
         wakeups,

@@ -31,8 +31,28 @@ pub(crate) async fn read(
     }
     let gate = Request { contended: why.is_contention(), ..gate };
     let reader = Request { role: Role::Reader { gate: None }, contended: true, ..request.clone() };
-    let [_gate, member] = both(shared, [gate, reader], started).await?;
-    Ok(member)
+    tokio::select! {
+        biased;
+        passed = both(shared, [gate, reader], started) => {
+            let [_gate, member] = passed?;
+            let _ = shared.readable.send(request.key.clone());
+            Ok(member)
+        }
+        member = follow(shared, &newcomer) => Ok(member),
+    }
+}
+
+/// Tries as a new reader whenever another reader of this client has passed the gate. Passing it one by one would take
+/// three round trips each. A missed notice costs only that time.
+async fn follow(shared: &Arc<Shared>, newcomer: &Request) -> Member {
+    let mut readable = shared.readable.subscribe();
+    loop {
+        if readable.recv().await.is_ok_and(|key| key == newcomer.key)
+            && let Ok(member) = Box::pin(try_once(shared, newcomer)).await
+        {
+            return member;
+        }
+    }
 }
 
 /// Acquires the gate and the key.

@@ -74,3 +74,17 @@ async fn looping_readers_do_not_starve_a_writer() {
         assert!(guard.is_ok() && took < 3 * hold, "{took:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_waiting_readers_of_a_client_enter_together() {
+    let (_cluster, [a, b]) = start().await;
+    let writer = a.rw_lock("k").write().await.unwrap();
+    let readers: Vec<_> = (0..100).map(|_| tokio::spawn(b.rw_lock("k").read().into_future())).collect();
+    sleep(ms(500)).await;
+
+    drop(writer);
+    let (readers, took) = timed(futures::future::try_join_all(readers)).await;
+    assert!(readers.unwrap().iter().all(Result::is_ok) && took <= 5 * RTT, "{took:?}");
+    let (writer, took) = timed(a.rw_lock("k").write()).await;
+    assert!(writer.is_ok() && took <= 5 * RTT, "the readers have left the gate: {took:?}");
+}
