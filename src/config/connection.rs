@@ -15,6 +15,10 @@ pub(crate) struct ConnectionOptions {
     pub(crate) tls: super::tls::TlsOptions,
 }
 
+// Keeps `RedlockBuilder` unwind-safe, as released. It only stores the trait objects in here; node tasks call them.
+impl std::panic::UnwindSafe for ConnectionOptions {}
+impl std::panic::RefUnwindSafe for ConnectionOptions {}
+
 impl Default for ConnectionOptions {
     fn default() -> Self {
         Self {
