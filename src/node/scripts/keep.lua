@@ -14,8 +14,7 @@ end
 -- Sets the number of a counter if it is `higher` than before, and the counter's life in ms. Call read_counter first.
 -- Returns a table with `err` if that failed.
 local function keep(call, counter, number, higher, life)
-    local done = 1
-    if higher then done = redis.pcall('ZADD', counter, number, 'n') end
+    local done = higher and redis.pcall('ZADD', counter, number, 'n')
     if type(done) == 'table' then
         -- Only this error proves that ZADD is allowed, so that the string is never deleted without a replacement.
         if string.find(done.err, 'WRONGTYPE') then call('DEL', counter) end

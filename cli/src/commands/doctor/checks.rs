@@ -366,7 +366,7 @@ mod tests {
     use std::time::Duration;
 
     fn survey(server: Vec<ServerInfo>) -> Survey {
-        let endpoint = |index| Endpoint::of(&format!("redis://node{index}")).expect("an address");
+        let endpoint = |index| Endpoint::of(format!("redis://node{index}")).expect("an address");
         Survey {
             endpoints: (0..server.len()).map(endpoint).collect(),
             servers: server,
