@@ -160,6 +160,7 @@ impl Clock {
     }
 
     /// Changes when the clock is put forward. `None` for a clock that never is.
+    #[cfg(any(test, target_os = "linux", target_os = "android"))]
     pub(crate) fn corrections(&self) -> Option<watch::Receiver<()>> {
         match self {
             Self::System(steady) => Some(steady.forward.changed.subscribe()),

@@ -122,7 +122,7 @@ fn panics() -> usize {
 }
 
 fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    clients::builder(nodes).ttl(ms(2_000)).max_ttl(ms(2_000)).connect_timeout(REPLY).lazy()
+    clients::fixed_timeout::builder(nodes).ttl(ms(2_000)).max_ttl(ms(2_000)).connect_timeout(REPLY).lazy()
 }
 
 /// The same with more patience, for a client that is to succeed on a busy machine.
@@ -336,6 +336,8 @@ async fn liars_everywhere_are_survived() {
     while !everything(&redlock, "k").await {
         assert!(Instant::now() < until, "never well again: {:?}", redlock.nodes());
     }
+    // So far only a quorum is back, and `close` does not wait for a node that has been unusable for a TTL.
+    eventually(2 * SOON, "every node has settled its cleanups", || redlock.pending_cleanups() == 0).await;
     assert!(redlock.close(SOON).await, "debts are open");
     eventually(SOON, "nothing left", || clients::keys_left(&cluster) == 0).await;
     assert_eq!(panics(), 0);
