@@ -423,7 +423,7 @@ mod tests {
             format!("| `retry_delay` | random, up to {least} at first, doubling to {most} |"),
             format!("| `connect_timeout` | {} |", seconds(DEFAULT_CONNECT_TIMEOUT)),
             "| `restart_delay`, `without_restart_delay` | the longest TTL of a request".to_owned(),
-            format!("its marker | | every {}", seconds(crate::protocol::restart::LOOK_EVERY)),
+            format!("its marker | | every {}", seconds(crate::protocol::restart::PROBE_INTERVAL)),
             format!("from 1 byte to {MAX_KEY_LENGTH} bytes |"),
             format!("{BACKLOG} sets at most, {} with releases", 2 * BACKLOG),
             format!(

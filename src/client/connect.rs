@@ -91,7 +91,7 @@ pub(super) async fn refuse_if_behind(shared: &Shared) -> Result<(), BuildError> 
                 "a client with a different list of nodes was active a moment ago: waiting to see whether it still is"
             );
         }
-        shared.node_table.ask_for_looks();
+        shared.node_table.request_probes();
         clock.pause(READ_RECORDS_EVERY).await;
     }
     if let Some(last) = lists.gone_on(clock.now()) {

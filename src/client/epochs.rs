@@ -18,7 +18,7 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::node::Node;
 use crate::node::redis::LINGER;
-use crate::protocol::restart::{LOOK_EVERY, RestartDelay};
+use crate::protocol::restart::{PROBE_INTERVAL, RestartDelay};
 use crate::protocol::time::Instant;
 use crate::registry::NodeTable;
 use crate::runtime::renewal::Renewal;
@@ -250,7 +250,7 @@ impl Epochs {
     async fn until_it_votes(&self, present: &Epoch, next: &Shared) -> Result<(), ChangeError> {
         let Settings { delay, clock, config, .. } = &self.settings;
         let delay = delay.map_or(Duration::ZERO, |delay| delay.least());
-        let longest = delay.saturating_add(LOOK_EVERY).saturating_add(config.connect_timeout());
+        let longest = delay.saturating_add(PROBE_INTERVAL).saturating_add(config.connect_timeout());
         let until = clock.now().after(longest);
         let mut pauses = Pauses::new();
         loop {

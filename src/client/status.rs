@@ -9,7 +9,7 @@ use crate::node::{Node, State};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{self, Standing};
 use crate::protocol::time::Instant;
-use crate::registry::{Facts, ScriptUse};
+use crate::registry::{ScriptUse, ServerInfo};
 use crate::runtime::shared::Shared;
 
 /// The state of one node. A field is `None` if the node did not tell it: it was never connected, or the user lacks the
@@ -189,8 +189,8 @@ pub(crate) fn of(shared: &Shared) -> Vec<NodeStatus> {
 }
 
 fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
-    let Facts { version, run_id, role, uptime, append_only, fsync, eviction, scripts, .. } =
-        shared.node_table.facts(id);
+    let ServerInfo { version, run_id, role, uptime, append_only, fsync, eviction, scripts, .. } =
+        shared.node_table.server_info(id);
     NodeStatus {
         address: node.address().clone(),
         health: match &*node.state().borrow() {

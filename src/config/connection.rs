@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::credentials::CredentialsProvider;
-use crate::protocol::restart::LOOK_EVERY;
+use crate::protocol::restart::PROBE_INTERVAL;
 
 /// Shared by the connections to all nodes.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ impl Default for ConnectionOptions {
     fn default() -> Self {
         Self {
             credentials: None,
-            probe_interval: LOOK_EVERY,
+            probe_interval: PROBE_INTERVAL,
             #[cfg(feature = "tls")]
             tls: super::tls::TlsOptions::default(),
         }

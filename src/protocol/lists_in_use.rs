@@ -11,7 +11,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
-use super::restart::LOOK_EVERY;
+use super::restart::PROBE_INTERVAL;
 use super::wait_queue::rank::NodeName;
 
 /// Most entries of a record that are read: the newest ones.
@@ -24,7 +24,7 @@ const LONGEST: usize = 4_096;
 const SHARED: u64 = 1_000_000;
 
 /// An entry that was not renewed for this time belongs to no client that runs.
-pub const LIVES: Duration = LOOK_EVERY.saturating_add(Duration::from_secs(3));
+pub const LIVES: Duration = PROBE_INTERVAL.saturating_add(Duration::from_secs(3));
 
 /// After this time, in microseconds, such an entry is removed.
 const KEPT: u64 = 60_000_000;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::protocol::lists_in_use::{Change, NodeLists, Record, Sign};
 use crate::protocol::quorum::{NodeId, Quorum};
-use crate::protocol::restart::LOOKS_LAST;
+use crate::protocol::restart::PROBE_VALIDITY;
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::rank::NodeName;
 
@@ -145,7 +145,7 @@ impl ListsInUse {
     fn mine(&self, seen: &[Seen], now: Instant) -> NodeLists {
         NodeLists::of(self.quorum, |node| {
             let name = seen.get(node.index()).and_then(|seen| seen.name);
-            let name = name.filter(|(_, read)| now.since(*read) <= LOOKS_LAST).map(|(name, _)| name);
+            let name = name.filter(|(_, read)| now.since(*read) <= PROBE_VALIDITY).map(|(name, _)| name);
             (name, self.addresses.get(node.index()).map(ToString::to_string).unwrap_or_default())
         })
     }

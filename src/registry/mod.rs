@@ -23,7 +23,7 @@ pub(crate) use contended_keys::ContendedKeys;
 pub(crate) use debts::{Debts, Notice};
 pub(crate) use lists_in_use::ListsInUse;
 pub(crate) use mailbox::{Mailbox, News};
-pub(crate) use node_table::{Facts, NodeTable, Remembered, ScriptUse};
+pub(crate) use node_table::{NodeTable, Remembered, ScriptUse, ServerInfo};
 pub(crate) use wakeups::{Listening, Seat, Wakeups};
 
 #[cfg(test)]

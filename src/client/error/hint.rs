@@ -39,8 +39,8 @@ fn restart_delay(failed: &Failed, shared: &Shared) -> Option<String> {
         .quorum
         .all()
         .filter(|node| table.last_standing(*node).objection(failed.round.started()).is_some());
-    young.map(|node| table.facts(node)).find_map(|facts| match (facts.delayed_by?, facts.eviction) {
-        _ if facts.uptime.is_none() => Some(
+    young.map(|node| table.server_info(node)).find_map(|server_info| match (server_info.delayed_by?, server_info.eviction) {
+        _ if server_info.uptime.is_none() => Some(
             "the nodes report no uptime, so every new connection waits out the delay: allow INFO (ACL +info), or, if the \
              service has no uptime to report, keep one client connected or wait longer than the delay"
                 .to_owned(),

@@ -25,7 +25,7 @@ pub(super) fn counter(key: &[u8], prefix: &[u8]) -> SmallVec<[u8; 96]> {
 }
 
 /// Calls `with` the names of the line for a key and of the hash that belongs to it. One buffer serves for both.
-pub(super) fn with_line(key: &[u8], prefix: &[u8], with: impl FnOnce(&[u8], &[u8])) {
+pub(super) fn with_queue(key: &[u8], prefix: &[u8], with: impl FnOnce(&[u8], &[u8])) {
     let mut names = SmallVec::<[u8; 128]>::new();
     push(&mut names, key, prefix, LINE);
     let middle = names.len();
@@ -60,7 +60,7 @@ pub(super) fn none(prefix: &[u8]) -> Vec<u8> {
 }
 
 /// The hash of counts, one for each run of the server, that looks raise.
-pub(super) fn beats(prefix: &[u8]) -> Vec<u8> {
+pub(super) fn probe_counters(prefix: &[u8]) -> Vec<u8> {
     [prefix, b"redquorum:beat"].concat()
 }
 
@@ -70,7 +70,7 @@ mod tests {
 
     fn line(key: &str, prefix: &str) -> (String, String) {
         let mut names = None;
-        with_line(key.as_bytes(), prefix.as_bytes(), |line, lives| {
+        with_queue(key.as_bytes(), prefix.as_bytes(), |line, lives| {
             let text = |name: &[u8]| String::from_utf8(name.to_vec()).unwrap();
             names = Some((text(line), text(lives)));
         });

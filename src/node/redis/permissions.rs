@@ -5,7 +5,7 @@
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
 
-use super::command::{Abilities, Form, NativeDelete, RUN_SCRIPTS, delete_if, script_probes};
+use super::command::{Capabilities, Form, NativeDelete, RUN_SCRIPTS, delete_if, script_probes};
 use super::names;
 use super::query::{Response, command, is_forbidden, is_withheld, query_all, query_some};
 use super::server_error::ServerError;
@@ -71,7 +71,7 @@ impl Permissions {
         &mut self,
         connection: &MultiplexedConnection,
         prefix: &[u8],
-        by_version: Abilities,
+        by_version: Capabilities,
     ) -> RedisResult<()> {
         let none = names::none(prefix);
         let delete = |native| delete_if(&none, b"", Form::Delete(native));
@@ -95,8 +95,8 @@ impl Permissions {
     }
 
     /// What the server can do for this user; `by_version` is what its version can do.
-    pub(super) fn abilities(&self, by_version: Abilities) -> Abilities {
-        Abilities {
+    pub(super) fn capabilities(&self, by_version: Capabilities) -> Capabilities {
+        Capabilities {
             no_scripts: self.no_scripts,
             no_time: self.no_time,
             set_ifeq: self.set_ifeq.unwrap_or(by_version.set_ifeq),
@@ -112,8 +112,8 @@ impl Permissions {
 }
 
 /// Whether scripts may be used, and what replaces them.
-pub(super) fn script_use(abilities: Abilities) -> ScriptUse {
-    match (abilities.no_scripts.is_some(), abilities.keeps_locks()) {
+pub(super) fn script_use(capabilities: Capabilities) -> ScriptUse {
+    match (capabilities.no_scripts.is_some(), capabilities.keeps_locks()) {
         (false, _) => ScriptUse::Allowed,
         (true, true) => ScriptUse::Replaced,
         (true, false) => ScriptUse::Missing,
@@ -240,20 +240,20 @@ mod tests {
     #[test]
     fn what_was_asked_counts() {
         let by_version =
-            Abilities { set_ifeq: true, delete: Some(NativeDelete::Delifeq), ..Abilities::default() };
-        assert_eq!(Permissions::default().abilities(by_version), by_version);
+            Capabilities { set_ifeq: true, delete: Some(NativeDelete::Delifeq), ..Capabilities::default() };
+        assert_eq!(Permissions::default().capabilities(by_version), by_version);
         let permissions =
             Permissions { no_scripts: Some(RUN_SCRIPTS), delete: Some(None), ..Permissions::default() };
-        let abilities = permissions.abilities(by_version);
+        let capabilities = permissions.capabilities(by_version);
         assert_eq!(
-            (abilities.no_scripts, abilities.set_ifeq, abilities.delete),
+            (capabilities.no_scripts, capabilities.set_ifeq, capabilities.delete),
             (Some(RUN_SCRIPTS), true, None)
         );
-        assert_eq!(script_use(abilities), ScriptUse::Replaced, "a life of a millisecond is as good");
+        assert_eq!(script_use(capabilities), ScriptUse::Replaced, "a life of a millisecond is as good");
         assert_eq!(
-            script_use(Abilities { no_scripts: Some("GET"), ..Abilities::default() }),
+            script_use(Capabilities { no_scripts: Some("GET"), ..Capabilities::default() }),
             ScriptUse::Missing
         );
-        assert_eq!(script_use(Abilities::default()), ScriptUse::Allowed);
+        assert_eq!(script_use(Capabilities::default()), ScriptUse::Allowed);
     }
 }

@@ -7,7 +7,7 @@ use super::sanitize::shown;
 use crate::protocol::message::ServerMessage;
 
 /// What an error of a connection or of a server says, fit to be shown.
-pub(super) fn told(error: &RedisError, address: &Address) -> ServerMessage {
+pub(super) fn describe(error: &RedisError, address: &Address) -> ServerMessage {
     // Redacted first: shortening may cut through a long token.
     shown(&address.redact(&ServerError::of(error).map_or_else(|| error.to_string(), |error| error.text())))
 }
@@ -23,7 +23,7 @@ pub(super) fn read(answer: RedisResult<Value>) -> Result<Result<Value, ServerErr
 
 /// An error that a server answered with.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct ServerError {
+pub(crate) struct ServerError {
     pub(super) code: String,
     pub(super) detail: String,
     /// What may be shown of it, if that is not all.

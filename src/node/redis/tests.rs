@@ -6,7 +6,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, RedisConnectionInfo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
-use super::command::{Abilities, NativeDelete};
+use super::command::{Capabilities, NativeDelete};
 use super::permissions::Permissions;
 use super::probe::marker;
 use super::probe::reading::{self, MarkerValue, Plan, Probe};
@@ -120,11 +120,11 @@ async fn what_replaces_scripts_is_asked() {
     .await;
 
     let mut permissions = Permissions::check(&connection, b"", false).await.unwrap();
-    permissions.check_native(&connection, b"", Abilities::default()).await.unwrap();
+    permissions.check_native(&connection, b"", Capabilities::default()).await.unwrap();
 
-    let abilities = permissions.abilities(Abilities::default());
-    assert!(abilities.no_scripts.is_some() && abilities.set_ifeq);
-    assert_eq!(abilities.delete, Some(NativeDelete::Delifeq));
+    let capabilities = permissions.capabilities(Capabilities::default());
+    assert!(capabilities.no_scripts.is_some() && capabilities.set_ifeq);
+    assert_eq!(capabilities.delete, Some(NativeDelete::Delifeq));
 }
 
 /// A lock needs no answer to what a probe asks beside the marker. So a server or proxy may refuse these questions in its own

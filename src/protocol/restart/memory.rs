@@ -100,7 +100,7 @@ impl Memory {
 
     /// The count of the present run, raised after a look. The node has what was written with it for as long as that count
     /// stays or rises. Returns why its grants count later than before, if they do.
-    pub fn handle_beat(&mut self, count: u64, now: Instant) -> Option<Evidence> {
+    pub fn handle_count(&mut self, count: u64, now: Instant) -> Option<Evidence> {
         let mut doubts = Doubts { least: None, cause: Evidence::WentBack, hidden: true };
         if self.beat.handle_raised(self.run.and_then(|run| run.id), count) {
             doubts.add(Duration::ZERO, Evidence::WentBack);
@@ -110,7 +110,7 @@ impl Memory {
     }
 
     /// The node refused to raise the count. So the remembered one does not show what was written since.
-    pub fn handle_no_beat(&mut self) {
+    pub fn handle_refused_count(&mut self) {
         self.beat = Beat::default();
     }
 

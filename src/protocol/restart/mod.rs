@@ -34,7 +34,7 @@ pub use self::episode::Episode;
 pub use self::identity::{Double, Identity, double};
 pub use self::marker_policy::{MarkerPolicy, marker_date};
 pub use self::memory::{CLOCK_SETTLES, Memory};
-pub use self::standing::{LOOK_EVERY, LOOKS_LAST, Standing};
+pub use self::standing::{PROBE_INTERVAL, PROBE_VALIDITY, Standing};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 
@@ -120,7 +120,7 @@ pub struct Reading {
     pub run: Option<Run>,
     /// The replication history that its present one follows on, as told by a promoted replica.
     pub former: Option<Id>,
-    /// The count of the last known run, as the node has it now: see [`Memory::handle_beat`].
+    /// The count of the last known run, as the node has it now: see [`Memory::handle_count`].
     pub kept: Option<u64>,
     /// Whether this run of the server has served clients with this marker, as far as it shows.
     pub has_served: Option<bool>,

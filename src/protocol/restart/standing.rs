@@ -7,10 +7,10 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
 
 /// A client looks at each of its nodes this often.
-pub const LOOK_EVERY: Duration = Duration::from_secs(5);
+pub const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a look is valid, on a clock that counts time in suspend. Two intervals, so that one late look costs nothing.
-pub const LOOKS_LAST: Duration = Duration::from_secs(10);
+pub const PROBE_VALIDITY: Duration = Duration::from_secs(10);
 
 /// What a node's grants are worth in acquire rounds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

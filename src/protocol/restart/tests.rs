@@ -42,7 +42,7 @@ fn connect(millis: u64, run: &[u8], uptime: Duration, durable: bool) -> Reading 
 fn known(durable: bool) -> Memory {
     let mut memory = Memory::new(Some(delay()));
     assert_eq!(memory.handle_reading(&connect(0, b"run", LONG, durable)), None);
-    assert_eq!(memory.handle_beat(BEAT, at(0)), None);
+    assert_eq!(memory.handle_count(BEAT, at(0)), None);
     assert_eq!(memory.standing().objection(at(0)), None);
     memory
 }
@@ -216,11 +216,11 @@ fn an_older_state_is_no_memory() {
     let mut memory = known(false);
     let older = Reading { kept: Some(BEAT - 1), ..look(5_000) };
     assert_eq!(memory.handle_reading(&older), Some(Evidence::WentBack));
-    assert_eq!(known(false).handle_beat(BEAT, at(5_000)), Some(Evidence::WentBack));
-    assert_eq!(known(false).handle_beat(BEAT + 1, at(5_000)), None);
+    assert_eq!(known(false).handle_count(BEAT, at(5_000)), Some(Evidence::WentBack));
+    assert_eq!(known(false).handle_count(BEAT + 1, at(5_000)), None);
 
     let mut memory = known(false);
-    memory.handle_no_beat();
+    memory.handle_refused_count();
     assert_eq!(memory.handle_reading(&older), None, "the node did not count since");
 }
 
@@ -478,9 +478,9 @@ fn the_same_evidence_is_no_news() {
 #[test]
 fn a_look_goes_out_of_date() {
     let late = at(10_000).after(Duration::from_nanos(1));
-    assert_eq!(Standing::COUNTS.as_seen(at(0), LOOKS_LAST, at(10_000)), Standing::COUNTS);
-    assert_eq!(Standing::COUNTS.as_seen(at(0), LOOKS_LAST, late), Standing::UNSEEN);
-    assert_eq!(Standing::Replica.as_seen(at(0), LOOKS_LAST, late), Standing::Replica);
+    assert_eq!(Standing::COUNTS.as_seen(at(0), PROBE_VALIDITY, at(10_000)), Standing::COUNTS);
+    assert_eq!(Standing::COUNTS.as_seen(at(0), PROBE_VALIDITY, late), Standing::UNSEEN);
+    assert_eq!(Standing::Replica.as_seen(at(0), PROBE_VALIDITY, late), Standing::Replica);
     assert_eq!(Standing::UNSEEN.objection(late), young(Instant::FAR_FUTURE));
 }
 
@@ -512,7 +512,7 @@ fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
     }
 
     let mut memory = known(true);
-    memory.handle_beat(BEAT, at(1));
+    memory.handle_count(BEAT, at(1));
     assert!(memory.is_marker_outdated(), "a count that did not rise");
 }
 
@@ -528,7 +528,7 @@ fn each_loss_outdates_one_marker() {
         let new = marker(&[millis as u8], LONG + Duration::from_millis(millis + 1_000));
         memory.handle_reading(&Reading { marker: new, kept: None, ..look(millis) });
         assert!(!memory.is_marker_outdated(), "{millis}: renewed");
-        memory.handle_beat(kept + 1, at(millis));
+        memory.handle_count(kept + 1, at(millis));
         assert!(!memory.is_marker_outdated(), "{millis}: the count goes on from the older state");
         memory.handle_reading(&Reading { marker: new, ..older(millis + 1, kept - 1) });
         assert!(memory.is_marker_outdated(), "{millis}: another loss");

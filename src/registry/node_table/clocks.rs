@@ -89,7 +89,7 @@ impl NodeTable {
             self.clocks.standstills.count.fetch_add(1, Ordering::AcqRel);
         }
         drop((last, client));
-        self.ask_for_looks();
+        self.request_probes();
     }
 
     /// Changes when the client's clock was found to have stood still.

@@ -7,7 +7,7 @@ use futures::task::AtomicWaker;
 
 use super::NodeTable;
 use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::{Double, LOOKS_LAST, Standing};
+use crate::protocol::restart::{Double, PROBE_VALIDITY, Standing};
 use crate::protocol::time::Instant;
 
 /// No other node is the same server.
@@ -75,7 +75,7 @@ impl NodeTable {
             NONE => {
                 let probed = Instant::from_nanos(cell.probed.load(Ordering::Acquire));
                 let from = Instant::from_nanos(cell.from.load(Ordering::Acquire));
-                Standing::CountsFrom(from).as_seen(probed, LOOKS_LAST, now)
+                Standing::CountsFrom(from).as_seen(probed, PROBE_VALIDITY, now)
             }
             earlier => Standing::SameAs(NodeId::new(usize::from(earlier))),
         }
@@ -123,20 +123,20 @@ impl NodeTable {
     }
 
     /// Who is woken when the node is to be probed.
-    pub(crate) fn wake_for_looks(&self, node: NodeId, task: &Waker) {
+    pub(crate) fn wake_for_probes(&self, node: NodeId, task: &Waker) {
         if let Some(cell) = self.cells.get(node.index()) {
             cell.task.register(task);
         }
     }
 
     /// Makes every node's task probe its node as soon as possible.
-    pub(crate) fn ask_for_looks(&self) {
+    pub(crate) fn request_probes(&self) {
         self.probes.fetch_add(1, Ordering::AcqRel);
         self.cells.iter().for_each(|cell| cell.task.wake());
     }
 
     /// Changes when every node is to be probed.
-    pub(crate) fn looks_asked(&self) -> u64 {
+    pub(crate) fn probe_generation(&self) -> u64 {
         self.probes.load(Ordering::Acquire)
     }
 

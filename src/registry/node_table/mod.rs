@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use self::clocks::Clocks;
 use self::eligibility::Cell;
 use self::server_info::NodeRecord;
-pub(crate) use self::server_info::{Facts, Remembered, ScriptUse};
+pub(crate) use self::server_info::{Remembered, ScriptUse, ServerInfo};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::restart::FirstUse;
 use crate::protocol::timeout::RoundTrip;

@@ -10,7 +10,7 @@ use crate::protocol::time::Instant;
 
 /// What a server told of itself, as far as it told.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct ServerInfo {
     pub(crate) version: Option<Arc<str>>,
     pub(crate) run_id: Option<Arc<str>>,
     pub(crate) role: Option<Role>,
@@ -52,7 +52,7 @@ pub(crate) struct Remembered {
 /// One node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeRecord {
-    facts: Facts,
+    server_info: ServerInfo,
     /// The marker that it had when it was last seen as a replica.
     followed_with: Option<Id>,
     remembered: Option<Remembered>,
@@ -61,13 +61,13 @@ pub(super) struct NodeRecord {
 impl NodeRecord {
     fn identity(&self) -> Identity {
         let id = |text: &Option<Arc<str>>| text.as_ref().map(|text| Id::of(text.as_bytes()));
-        let facts = &self.facts;
+        let server_info = &self.server_info;
         Identity {
-            run: id(&facts.run_id),
-            role: facts.role,
-            marker: facts.marker.as_deref().map(Id::of),
-            replication: id(&facts.replication),
-            former: id(&facts.former),
+            run: id(&server_info.run_id),
+            role: server_info.role,
+            marker: server_info.marker.as_deref().map(Id::of),
+            replication: id(&server_info.replication),
+            former: id(&server_info.former),
             followed_with: self.followed_with,
         }
     }
@@ -75,18 +75,18 @@ impl NodeRecord {
 
 impl NodeTable {
     /// What the node told of itself last.
-    pub(crate) fn facts(&self, node: NodeId) -> Facts {
-        lock(&self.records).get(node.index()).map(|record| record.facts.clone()).unwrap_or_default()
+    pub(crate) fn server_info(&self, node: NodeId) -> ServerInfo {
+        lock(&self.records).get(node.index()).map(|record| record.server_info.clone()).unwrap_or_default()
     }
 
     /// What the node tells of itself now. What follows for the votes of all nodes is said once.
-    pub(crate) fn note(&self, node: NodeId, facts: Facts) {
+    pub(crate) fn note(&self, node: NodeId, server_info: ServerInfo) {
         let mut records = lock(&self.records);
         let Some(record) = records.get_mut(node.index()) else { return };
-        if facts.role == Some(Role::Replica) && facts.marker.is_some() {
-            record.followed_with = facts.marker.as_deref().map(Id::of);
+        if server_info.role == Some(Role::Replica) && server_info.marker.is_some() {
+            record.followed_with = server_info.marker.as_deref().map(Id::of);
         }
-        record.facts = facts;
+        record.server_info = server_info;
         let identities: Vec<_> = records.iter().map(NodeRecord::identity).collect();
         for (index, cell) in self.cells.iter().enumerate() {
             let found = double(&identities, index);

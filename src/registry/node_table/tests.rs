@@ -16,8 +16,8 @@ fn node_table() -> Arc<NodeTable> {
     NodeTable::new(Quorum::of(3).unwrap())
 }
 
-fn facts(run: &str, marker: &str) -> Facts {
-    Facts { run_id: Some(run.into()), marker: Some(marker.as_bytes().into()), ..Facts::default() }
+fn server_info(run: &str, marker: &str) -> ServerInfo {
+    ServerInfo { run_id: Some(run.into()), marker: Some(marker.as_bytes().into()), ..ServerInfo::default() }
 }
 
 fn at(millis: u64) -> Instant {
@@ -28,10 +28,10 @@ fn at(millis: u64) -> Instant {
 #[test]
 fn the_later_of_two_does_not_vote() {
     let node_table = node_table();
-    node_table.note(node(2), facts("a", "x"));
-    node_table.note(node(1), facts("b", "y"));
+    node_table.note(node(2), server_info("a", "x"));
+    node_table.note(node(1), server_info("b", "y"));
     assert_eq!([0, 1, 2].map(|index| node_table.double_of(node(index))), [None; 3]);
-    node_table.note(node(0), facts("a", "z"));
+    node_table.note(node(0), server_info("a", "z"));
     assert_eq!(node_table.double_of(node(2)), Some(node(0)), "found with the earlier one's connection");
     assert_eq!(node_table.standing(node(2), at(0)), Standing::SameAs(node(0)));
     assert_eq!([0, 1, 2].map(|index| node_table.shares_server(node(index))), [true, false, true]);
@@ -40,10 +40,10 @@ fn the_later_of_two_does_not_vote() {
         (Standing::COUNTS, Standing::COUNTS)
     );
 
-    node_table.note(node(2), facts("c", "y"));
+    node_table.note(node(2), server_info("c", "y"));
     assert_eq!(node_table.double_of(node(2)), Some(node(1)), "a copied marker");
     assert!(!node_table.has_copied_marker(node(2)), "nothing shows which of the two is the copy");
-    node_table.note(node(2), facts("c", "w"));
+    node_table.note(node(2), server_info("c", "w"));
     assert_eq!(node_table.standing(node(2), at(0)), Standing::COUNTS);
 }
 
@@ -52,13 +52,13 @@ fn the_later_of_two_does_not_vote() {
 #[test]
 fn a_promoted_replica_leaves_its_primary_the_vote() {
     let node_table = node_table();
-    node_table.note(node(1), facts("b", "x"));
-    node_table.note(node(0), Facts { role: Some(Role::Replica), ..facts("a", "x") });
+    node_table.note(node(1), server_info("b", "x"));
+    node_table.note(node(0), ServerInfo { role: Some(Role::Replica), ..server_info("a", "x") });
     assert_eq!(node_table.double_of(node(1)), None);
-    node_table.note(node(0), Facts { role: Some(Role::Primary), ..facts("a", "x") });
+    node_table.note(node(0), ServerInfo { role: Some(Role::Primary), ..server_info("a", "x") });
     assert_eq!((node_table.double_of(node(0)), node_table.double_of(node(1))), (Some(node(1)), None));
     assert!(node_table.has_copied_marker(node(0)) && !node_table.has_copied_marker(node(1)));
-    node_table.note(node(0), facts("a", "new"));
+    node_table.note(node(0), server_info("a", "new"));
     assert_eq!((node_table.double_of(node(0)), node_table.has_copied_marker(node(0))), (None, false));
 }
 
@@ -91,12 +91,12 @@ fn a_jump_wakes_every_task() {
     let jump = Jump { by: Duration::from_secs(60), after: at(1), before: at(2), ..Jump::default() };
     let mut stood = Vec::new();
     for index in 0..3 {
-        (0..3).for_each(|index| node_table.wake_for_looks(node(index), &woken.clone().into()));
+        (0..3).for_each(|index| node_table.wake_for_probes(node(index), &woken.clone().into()));
         node_table.jumped(node(index), jump, |by| stood.push(by));
         assert_eq!(woken.0.swap(0, Ordering::Relaxed), 3, "by node {index}");
         assert_eq!(node_table.standstills(), u64::from(index > 0), "a quorum shows it");
     }
-    assert_eq!((stood.as_slice(), node_table.looks_asked()), (&[jump.by][..], 3));
+    assert_eq!((stood.as_slice(), node_table.probe_generation()), (&[jump.by][..], 3));
 }
 
 /// While a client has locks on its earlier nodes, it has two tables. Both see the pause of its clock in the probes that

@@ -77,7 +77,7 @@ impl Known {
             kept: Some(if remembers { connection.0 - 1 } else { 0 }),
             ..Reading::nothing(now, now)
         });
-        self.memory.handle_beat(connection.0, now);
+        self.memory.handle_count(connection.0, now);
         self.seen = node;
     }
 

@@ -231,7 +231,7 @@ impl World {
     /// A client raised a node's count of looks.
     pub fn take_beat(&mut self, link: usize, raised: u64, now: Instant) {
         let run = self.nodes[link % self.nodes.len()].run();
-        if self.links[link].memory.handle_beat(raised, now).is_some() {
+        if self.links[link].memory.handle_count(raised, now).is_some() {
             self.counters.add(Seen::TooYoung);
         }
         self.links[link].looked.beat = Some((run, raised));

@@ -6,7 +6,9 @@ use std::sync::LazyLock;
 
 use redis::{Cmd, Value};
 
-use super::{Source, holder, names, remaining};
+use super::scripts::{Source, script};
+use super::values::{holder, remaining};
+use crate::node::redis::names;
 use crate::protocol::message::{
     Auxiliary, Data, Found, Key, MAX_READERS, MAX_RECORD, OwnerHex, ReaderAction, Reply, Scanned,
     auxiliary_key,

@@ -1,7 +1,12 @@
 //! What is sent, and what answers and errors mean: one law each.
 
+use redis::{Cmd, Pipeline, Value};
+
+use super::encode::question;
 use super::*;
-use crate::protocol::message::{Extensions, Key, Owner};
+use crate::node::redis::server_error::ServerError;
+use crate::protocol::fencing::*;
+use crate::protocol::message::*;
 use crate::protocol::validity::{Drift, Ttl};
 
 const OWNER: Owner = Owner::from_bytes([7; 16]);
@@ -41,7 +46,8 @@ fn set_is_the_commands_of_the_field() {
         packed(&release, Form::Delete(NativeDelete::Delifeq)),
         format!("*3 $7 DELIFEQ $1 k $32 {owner} ")
     );
-    let asks = form(&release, Abilities { delete: Some(NativeDelete::Delifeq), ..Abilities::default() });
+    let asks =
+        form(&release, Capabilities { delete: Some(NativeDelete::Delifeq), ..Capabilities::default() });
     assert_eq!((asks, asks.commands()), (Form::DeleteAndAsk(NativeDelete::Delifeq), 2));
     assert_eq!(packed(&release, asks), packed(&release, Form::Delete(NativeDelete::Delifeq)));
     let question = question(&release, b"app:").get_packed_command();
@@ -57,17 +63,18 @@ fn set_is_the_commands_of_the_field() {
 #[test]
 fn without_scripts_commands_serve() {
     let [set, claim, extend, release] = operations();
-    let no_scripts = Abilities { set_get: true, no_scripts: Some(RUN_SCRIPTS), ..Abilities::default() };
-    let able = Abilities { set_ifeq: true, delete: Some(NativeDelete::Delifeq), ..no_scripts };
-    let forms = |abilities| [&set, &claim, &extend, &release].map(|operation| form(operation, abilities));
+    let no_scripts = Capabilities { set_get: true, no_scripts: Some(RUN_SCRIPTS), ..Capabilities::default() };
+    let able = Capabilities { set_ifeq: true, delete: Some(NativeDelete::Delifeq), ..no_scripts };
+    let forms =
+        |capabilities| [&set, &claim, &extend, &release].map(|operation| form(operation, capabilities));
     let delete = Form::Delete(NativeDelete::Delifeq);
     assert_eq!(forms(able), [Form::SetGet, Form::SetGet, Form::SetIfEq, delete]);
-    assert_eq!(forms(Abilities { delete: None, ..able })[3], Form::SetIfEq);
+    assert_eq!(forms(Capabilities { delete: None, ..able })[3], Form::SetIfEq);
     for operation in [&set, &claim, &extend, &release] {
         assert_eq!(able.refuses(operation), None);
         let why = no_scripts.refuses(operation).expect("nothing stands in their place");
         assert!(why.contains("EVALSHA"), "{why}");
-        assert_eq!(Abilities { no_scripts: None, ..no_scripts }.refuses(operation), None);
+        assert_eq!(Capabilities { no_scripts: None, ..no_scripts }.refuses(operation), None);
     }
     let owner = "07070707070707070707070707070707";
     let ifeq = |life: &str| format!("*8 $3 SET $1 k $32 {owner} $4 IFEQ $32 {owner} $3 GET $2 PX {life} ");
@@ -90,11 +97,11 @@ fn without_scripts_commands_serve() {
 /// many is taken apart first.
 #[test]
 fn without_scripts_there_is_no_queue() {
-    let able = Abilities { set_ifeq: true, no_scripts: Some(RUN_SCRIPTS), ..Abilities::default() };
+    let able = Capabilities { set_ifeq: true, no_scripts: Some(RUN_SCRIPTS), ..Capabilities::default() };
     let refused = |operation: &Operation| able.refuses(operation).unwrap_or_else(|| "nothing".into());
     assert!(refused(&look()).contains("the wait queue needs scripts"), "{}", refused(&look()));
     let inspect = Operation::Inspect { key: Key::new(*b"k") };
-    assert_eq!(Abilities { set_ifeq: false, ..able }.refuses(&inspect), None);
+    assert_eq!(Capabilities { set_ifeq: false, ..able }.refuses(&inspect), None);
 }
 
 fn look() -> Operation {
@@ -155,15 +162,15 @@ fn two_answers_are_read_as_one() {
 #[test]
 fn a_release_needs_no_queue() {
     let [.., release] = operations();
-    let (crossed, abilities) = (error("CROSSSLOT Keys in request"), Abilities::default());
-    let native = Abilities { delete: Some(NativeDelete::Delex), ..abilities };
-    let next = |form, abilities| release_alone(&release, form, &crossed, &abilities);
+    let (crossed, capabilities) = (error("CROSSSLOT Keys in request"), Capabilities::default());
+    let native = Capabilities { delete: Some(NativeDelete::Delex), ..capabilities };
+    let next = |form, capabilities| release_alone(&release, form, &crossed, &capabilities);
     for form in [Form::Digest, Form::Text] {
-        assert_eq!(next(form, abilities), Some(Form::ReleaseAlone));
+        assert_eq!(next(form, capabilities), Some(Form::ReleaseAlone));
         assert_eq!(next(form, native), Some(Form::Delete(NativeDelete::Delex)));
     }
     assert_eq!(
-        [next(Form::ReleaseAlone, abilities), next(Form::Delete(NativeDelete::Delex), native)],
+        [next(Form::ReleaseAlone, capabilities), next(Form::Delete(NativeDelete::Delex), native)],
         [None; 2]
     );
     let mut command = Cmd::new();
@@ -182,7 +189,7 @@ fn a_fenced_set_has_its_candidate_or_claims() {
     let (key, owner, ttl) = (Key::new(*b"k"), OWNER, Ttl::unchecked(std::time::Duration::from_secs(1)));
     let retention = Retention::new(std::time::Duration::from_secs(60));
     let set = Operation::SetFenced { key, owner, ttl, candidate: 4711, retention };
-    let get = form(&set, Abilities { set_get: true, ..Abilities::default() });
+    let get = form(&set, Capabilities { set_get: true, ..Capabilities::default() });
     assert_eq!((get, get.commands()), (Form::SetAndCount { get: true }, 3));
     let mut pipeline = Pipeline::new();
     add_rest(&mut pipeline, &set, get, b"app:");
@@ -200,11 +207,11 @@ fn a_fenced_set_has_its_candidate_or_claims() {
         (joined(get, Value::Nil, &[Value::Nil, Value::Int(61_000)]), &Reply::Granted, Some(Form::Digest)),
     ] {
         assert_eq!(decode(&set, get, &value), *reply, "{value:?}");
-        assert_eq!(next_form(&set, get, &value, Abilities::default()), follows, "{value:?}");
+        assert_eq!(next_form(&set, get, &value, Capabilities::default()), follows, "{value:?}");
     }
     let held = answer(Value::BulkString(b"theirs".to_vec()), 1, -1);
     assert!(matches!(decode(&set, get, &held), Reply::Held(_)));
-    assert_eq!(next_form(&set, get, &held, Abilities::default()), None);
+    assert_eq!(next_form(&set, get, &held, Capabilities::default()), None);
     let end = end_of_counter(&set, &held, b"app:").expect("the counter is new").get_packed_command();
     assert!(end.starts_with(b"*3\r\n$7\r\nPEXPIRE\r\n$23\r\napp:{k}:redquorum:fence\r\n"));
     assert!(end_of_counter(&set, &answer(Value::Nil, 1, 7), b"app:").is_none());
@@ -219,13 +226,13 @@ fn a_fenced_set_has_its_candidate_or_claims() {
 fn refused_scripts_are_done_without() {
     let [_, _, extend, _] = operations();
     let forbidden = error("NOPERM User app has no permissions to run the 'eval' command");
-    let mut abilities = Abilities { set_ifeq: true, ..Abilities::default() };
-    assert_eq!(without_scripts(&extend, Form::Digest, &forbidden, &mut abilities), None);
-    assert_eq!(without_scripts(&extend, Form::Text, &error("NOPERM no key"), &mut abilities), None);
-    assert_eq!(abilities.no_scripts, None);
-    assert_eq!(without_scripts(&extend, Form::Text, &forbidden, &mut abilities), Some(Form::SetIfEq));
-    assert!(abilities.no_scripts.is_some());
-    let mut unable = Abilities::default();
+    let mut capabilities = Capabilities { set_ifeq: true, ..Capabilities::default() };
+    assert_eq!(without_scripts(&extend, Form::Digest, &forbidden, &mut capabilities), None);
+    assert_eq!(without_scripts(&extend, Form::Text, &error("NOPERM no key"), &mut capabilities), None);
+    assert_eq!(capabilities.no_scripts, None);
+    assert_eq!(without_scripts(&extend, Form::Text, &forbidden, &mut capabilities), Some(Form::SetIfEq));
+    assert!(capabilities.no_scripts.is_some());
+    let mut unable = Capabilities::default();
     assert_eq!(without_scripts(&extend, Form::Text, &forbidden, &mut unable), None);
     assert!(unable.no_scripts.is_some(), "and nothing is set from then on");
 }
@@ -329,37 +336,41 @@ fn each_lease_of_many_is_answered_for_itself() {
     assert!(!error("LOADING").is_about_keys());
 }
 
-/// Abilities are taken back when the server refuses them, and each form has at most one after it.
+/// Capabilities are taken back when the server refuses them, and each form has at most one after it.
 #[test]
 fn refused_forms_fall_back_once() {
     let delete = Some(NativeDelete::Delifeq);
-    let mut abilities = Abilities { set_get: true, delete, ..Abilities::default() };
-    let fallen = other_form(Form::SetGet, &error("ERR syntax error"), &mut abilities);
-    assert_eq!((fallen, abilities.set_get), (Some(Form::Set), false));
-    assert_eq!(other_form(Form::Set, &error("ERR syntax error"), &mut abilities), None);
-    assert_eq!(other_form(Form::SetGet, &error("OOM no memory"), &mut abilities), None);
-    assert_eq!(other_form(Form::SetGet, &error("NOPERM no"), &mut abilities), Some(Form::Set));
+    let mut capabilities = Capabilities { set_get: true, delete, ..Capabilities::default() };
+    let fallen = other_form(Form::SetGet, &error("ERR syntax error"), &mut capabilities);
+    assert_eq!((fallen, capabilities.set_get), (Some(Form::Set), false));
+    assert_eq!(other_form(Form::Set, &error("ERR syntax error"), &mut capabilities), None);
+    assert_eq!(other_form(Form::SetGet, &error("OOM no memory"), &mut capabilities), None);
+    assert_eq!(other_form(Form::SetGet, &error("NOPERM no"), &mut capabilities), Some(Form::Set));
 
     let unreadable = error("NOPERM No permissions to access a key");
-    let fallen = other_form(Form::Delete(NativeDelete::Delifeq), &unreadable, &mut abilities);
-    assert_eq!((fallen, abilities.delete), (None, Some(NativeDelete::Delifeq)), "says nothing of other keys");
-    let forbidden = error("NOPERM User me has no permissions to run the 'delifeq' command");
-    let fallen = other_form(Form::Delete(NativeDelete::Delifeq), &forbidden, &mut abilities);
-    assert_eq!((fallen, abilities.delete), (Some(Form::Digest), None));
+    let fallen = other_form(Form::Delete(NativeDelete::Delifeq), &unreadable, &mut capabilities);
     assert_eq!(
-        other_form(Form::Digest, &error("NOSCRIPT No matching script."), &mut abilities),
+        (fallen, capabilities.delete),
+        (None, Some(NativeDelete::Delifeq)),
+        "says nothing of other keys"
+    );
+    let forbidden = error("NOPERM User me has no permissions to run the 'delifeq' command");
+    let fallen = other_form(Form::Delete(NativeDelete::Delifeq), &forbidden, &mut capabilities);
+    assert_eq!((fallen, capabilities.delete), (Some(Form::Digest), None));
+    assert_eq!(
+        other_form(Form::Digest, &error("NOSCRIPT No matching script."), &mut capabilities),
         Some(Form::Text)
     );
     assert_eq!(
-        other_form(Form::Text, &error("NOPERM no"), &mut abilities),
+        other_form(Form::Text, &error("NOPERM no"), &mut capabilities),
         None,
         "the second error is reported"
     );
-    assert_eq!(other_form(Form::Digest, &error("OOM no"), &mut abilities), None);
+    assert_eq!(other_form(Form::Digest, &error("OOM no"), &mut capabilities), None);
     let only_eval = error("NOPERM this user has no permissions to run the 'evalsha' command");
-    assert_eq!(other_form(Form::Digest, &only_eval, &mut abilities), Some(Form::Text));
+    assert_eq!(other_form(Form::Digest, &only_eval, &mut capabilities), Some(Form::Text));
     let no_key = error("NOPERM this user has no permissions to access one of the keys used as arguments");
-    assert_eq!(other_form(Form::Digest, &no_key, &mut abilities), None);
+    assert_eq!(other_form(Form::Digest, &no_key, &mut capabilities), None);
 }
 
 /// Rule 10: an answer of any other shape is unknown, and named without being repeated.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use redis::{PushInfo, PushKind, Value, parse_redis_value};
 
 use super::address::Address;
-use super::command::{Abilities, Form, NativeDelete, decode, decode_error, form, other_form};
+use super::command::{Capabilities, Form, NativeDelete, decode, decode_error, form, other_form};
 use super::connect::bounds::Bound;
 use super::handshake::pushes::wake_up;
 use super::probe::counter::Count;
@@ -48,20 +48,20 @@ pub fn reply(bytes: &[u8]) {
 /// Returns what the value was decoded to.
 fn check_value(value: Value) -> Vec<Reply> {
     check_push(&value);
-    let newest = Abilities {
+    let newest = Capabilities {
         set_get: true,
         set_ifeq: true,
         delete: Some(NativeDelete::Delex),
-        ..Abilities::default()
+        ..Capabilities::default()
     };
     let servers =
-        [Abilities::default(), newest, Abilities { no_scripts: Some("EVAL"), delete: None, ..newest }];
+        [Capabilities::default(), newest, Capabilities { no_scripts: Some("EVAL"), delete: None, ..newest }];
     let Ok(response) = read(Ok(value)) else { return Vec::new() };
-    let check = |operation: &Operation, mut abilities| {
-        let form = form(operation, abilities);
+    let check = |operation: &Operation, mut capabilities| {
+        let form = form(operation, capabilities);
         let value = match &response {
             Ok(value) => value,
-            Err(error) => return check_error(form, error, &mut abilities),
+            Err(error) => return check_error(form, error, &mut capabilities),
         };
         let reply = decode(operation, form, value);
         assert_eq!(said(&reply), says(operation, form, value), "{operation:?} as {form:?}: {value:?}");
@@ -101,7 +101,7 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
             !info.is_durable() || (said.contains("aof_enabled:") && format!("{config:?}").contains("always"))
         );
         assert!(info.version().is_none() || said.contains("_version:"), "{said:?}");
-        assert!(info.abilities().delete.is_none() || info.version().is_some());
+        assert!(info.capabilities().delete.is_none() || info.version().is_some());
         received = sent.after(Duration::from_millis(number % 10_000));
         let (time, marker, lists) =
             (micros(&time), read_marker(Ok(marker)).unwrap_or_default(), Some(read_lists(&config, number)));
@@ -366,7 +366,7 @@ fn text_of(value: &Value) -> String {
 }
 
 /// An error never grants anything, leads to another form once at most, and is fit to be shown.
-fn check_error(form: Form, error: &ServerError, abilities: &mut Abilities) -> Reply {
+fn check_error(form: Form, error: &ServerError, capabilities: &mut Capabilities) -> Reply {
     let reply = decode_error(form, error);
     match &reply {
         Reply::Refused(message) | Reply::Forbidden(message) | Reply::Unknown(Unknown::Error(message)) => {
@@ -378,7 +378,7 @@ fn check_error(form: Form, error: &ServerError, abilities: &mut Abilities) -> Re
     }
     let mut next = form;
     for tried in 0.. {
-        let Some(other) = other_form(next, error, abilities) else { break };
+        let Some(other) = other_form(next, error, capabilities) else { break };
         assert!(tried < 2 && other != next, "{form:?} again and again: {error:?}");
         next = other;
     }

@@ -11,7 +11,7 @@ use redis::{RedisResult, Value};
 
 use super::pushes::{Pushes, Subscription};
 use crate::node::redis::address::Address;
-use crate::node::redis::command::{Abilities, sources};
+use crate::node::redis::command::{Capabilities, sources};
 use crate::node::redis::names;
 use crate::node::redis::permissions::Permissions;
 use crate::node::redis::probe::canary::Canary;
@@ -30,7 +30,7 @@ const ADOPTED_BY_OTHERS: Duration = Duration::from_millis(200);
 /// What the handshake found out about a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Negotiated {
-    pub(crate) abilities: Abilities,
+    pub(crate) capabilities: Capabilities,
     pub(crate) subscription: Subscription,
     /// Whether the server announces the loss of the marker.
     pub(crate) tracked: bool,
@@ -59,7 +59,7 @@ pub(super) async fn run(
         mark(connection, settings, health, tracked).await?;
     }
 
-    let (by_version, sent) = (probe.info.abilities(), settings.clock.now());
+    let (by_version, sent) = (probe.info.capabilities(), settings.clock.now());
     let lacks_canary = !needs_marker && health.may_leave_canary() && probe.has_canary == Some(false);
     let (_, count, set_get, checked, subscription) = join5(
         query_some(connection, [lacks_canary.then(|| Canary::of(settings).load())]),
@@ -90,10 +90,16 @@ pub(super) async fn run(
     if let Some(count) = count.transpose()? {
         health.handle_count(&count);
     }
-    let abilities =
-        Abilities { set_get: set_get.transpose()? == Some(true), ..permissions.abilities(by_version) };
-    health.handle_abilities(abilities);
-    Ok(Negotiated { abilities, subscription: subscription?, tracked, run_id: probe.info.run_id, client_id })
+    let capabilities =
+        Capabilities { set_get: set_get.transpose()? == Some(true), ..permissions.capabilities(by_version) };
+    health.handle_capabilities(capabilities);
+    Ok(Negotiated {
+        capabilities,
+        subscription: subscription?,
+        tracked,
+        run_id: probe.info.run_id,
+        client_id,
+    })
 }
 
 /// Names the client, loads the scripts, probes the server and checks permissions, in one round trip.

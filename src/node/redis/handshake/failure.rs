@@ -32,7 +32,7 @@ impl Failed {
         has_connected: bool,
         is_unresolved: bool,
     ) -> Self {
-        let (text, nobody_listens) = (server_error::told(error, address), error.is_connection_refusal());
+        let (text, nobody_listens) = (server_error::describe(error, address), error.is_connection_refusal());
         // A TLS server replies to a plain greeting with an alert, or hangs up. So does one that goes away.
         let confused = error.kind() == ErrorKind::Parse || (error.is_connection_dropped() && !has_connected);
         let is_rejected = error.kind() == ErrorKind::AuthenticationFailed

@@ -82,8 +82,8 @@ impl Pushes {
         let publish = query(connection, command!("PUBLISH", &channel[..], ""));
         let arrives = async || tokio::time::timeout(DELIVERY, self.test_message.notified()).await.is_ok();
         Ok(match try_join(subscribe, publish).await? {
-            (Err(error), _) => Subscription::Absent(server_error::told(&error, address)),
-            (_, Err(error)) => Subscription::Unproven(server_error::told(&error, address)),
+            (Err(error), _) => Subscription::Absent(server_error::describe(&error, address)),
+            (_, Err(error)) => Subscription::Unproven(server_error::describe(&error, address)),
             (_, Ok(Value::Int(1..))) if arrives().await => Subscription::Ready,
             _ => Subscription::Unproven("the server does not deliver messages as RESP3 pushes".into()),
         })

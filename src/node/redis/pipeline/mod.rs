@@ -19,7 +19,7 @@ use self::late_extensions::LateExtensions;
 use self::split::{PartId, SplitCalls};
 use self::wire::Wire;
 use super::address::Address;
-use super::command::{self, Abilities, Form};
+use super::command::{self, Capabilities, Form};
 use super::query::command;
 use super::sanitize;
 use super::server_error::{self, ServerError};
@@ -77,7 +77,7 @@ enum Next {
 /// The requests on one connection. See the module.
 pub(super) struct Pipeline<'a> {
     settings: &'a Settings,
-    pub(super) abilities: Abilities,
+    pub(super) capabilities: Capabilities,
     pub(super) late: &'a mut LateExtensions,
     /// A reply suggests that the server's role has changed.
     pub(super) wants_probe: bool,
@@ -90,11 +90,11 @@ impl<'a> Pipeline<'a> {
     pub(super) fn new(
         settings: &'a Settings,
         connection: MultiplexedConnection,
-        abilities: Abilities,
+        capabilities: Capabilities,
         late: &'a mut LateExtensions,
     ) -> Self {
         let (wire, pending, split) = (Wire::new(connection), VecDeque::new(), SplitCalls::default());
-        Self { settings, abilities, late, wants_probe: false, wire, pending, split }
+        Self { settings, capabilities, late, wants_probe: false, wire, pending, split }
     }
 
     /// Adds a call to the next batch.
@@ -106,7 +106,7 @@ impl<'a> Pipeline<'a> {
         }
         // A batch of its own, because it takes the server longer.
         self.flush();
-        if self.abilities.one_by_one() {
+        if self.capabilities.one_by_one() {
             self.send_split(call)
         } else {
             self.send(Request::Whole(call))
@@ -132,7 +132,7 @@ impl<'a> Pipeline<'a> {
 
     fn send(&mut self, request: Request) {
         let Some(operation) = request.operation() else { return };
-        match (self.abilities.refuses(operation), command::form(operation, self.abilities)) {
+        match (self.capabilities.refuses(operation), command::form(operation, self.capabilities)) {
             (Some(why), _) => self.finish(request, Reply::Forbidden(why), self.settings.clock.now()),
             (None, form) => self.send_as(request, form),
         }
@@ -226,7 +226,7 @@ impl<'a> Pipeline<'a> {
             }
         };
         if let Some(form) =
-            command::next_form(operation, form, &value, self.abilities).filter(|_| request.may_repeat())
+            command::next_form(operation, form, &value, self.capabilities).filter(|_| request.may_repeat())
         {
             return Some(Next::Resend(form));
         }
@@ -244,17 +244,17 @@ impl<'a> Pipeline<'a> {
         error: &ServerError,
         may_repeat: bool,
     ) -> Next {
-        let abilities = &mut self.abilities;
-        let other = command::other_form(form, error, abilities)
-            .or_else(|| command::without_scripts(operation, form, error, abilities))
-            .or_else(|| command::release_alone(operation, form, error, abilities));
+        let capabilities = &mut self.capabilities;
+        let other = command::other_form(form, error, capabilities)
+            .or_else(|| command::without_scripts(operation, form, error, capabilities))
+            .or_else(|| command::release_alone(operation, form, error, capabilities));
         if let Some(form) = other.filter(|_| may_repeat) {
             return Next::Resend(form);
         }
         if matches!(operation, Operation::ExtendAll { .. })
-            && (abilities.no_scripts.is_some() || error.is_about_keys())
+            && (capabilities.no_scripts.is_some() || error.is_about_keys())
         {
-            abilities.one_slot |= error.code == "CROSSSLOT";
+            capabilities.one_slot |= error.code == "CROSSSLOT";
             return Next::Split;
         }
         self.wants_probe |= matches!(error.code.as_str(), "READONLY" | "MASTERDOWN");

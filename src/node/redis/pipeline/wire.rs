@@ -1,6 +1,6 @@
 //! The commands in flight on one connection, in batches. No command waits for others.
 //!
-//! Facts about the `redis` crate that shape this:
+//! ServerInfo about the `redis` crate that shape this:
 //!
 //! - A request is queued at its first poll if the connection's buffer has room. So the buffer holds more than the node admits,
 //!   and each batch is polled at once.

@@ -46,7 +46,7 @@ impl Canary {
 }
 
 /// Whether the server has the script; `None` if it does not tell.
-pub(crate) fn is_left(answer: &RedisResult<Value>) -> Option<bool> {
+pub(crate) fn is_loaded(answer: &RedisResult<Value>) -> Option<bool> {
     match answer {
         Ok(_) => Some(true),
         Err(error) => (error.code() == Some("NOSCRIPT")).then_some(false),

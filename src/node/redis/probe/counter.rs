@@ -29,7 +29,7 @@ pub(crate) async fn increment(
     run: Arc<str>,
     prune: bool,
 ) -> RedisResult<Count> {
-    let name = names::beats(&settings.prefix);
+    let name = names::probe_counters(&settings.prefix);
     let commands = [Some(command!("HINCRBY", &name, &*run, 1)), prune.then(|| command!("HKEYS", &name))];
     let [count, runs] = query_some(connection, commands).await?;
     let (received, mut forbidden) = (settings.clock.now(), Vec::new());

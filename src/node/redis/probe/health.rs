@@ -10,7 +10,7 @@ use super::log::Log;
 use super::marker::{self, SET_MARKER};
 use super::reading::{MarkerValue, Plan, Probe};
 use crate::clock::Clock;
-use crate::node::redis::command::Abilities;
+use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::script_use;
 use crate::node::redis::settings::Settings;
 use crate::protocol::quorum::NodeId;
@@ -20,7 +20,7 @@ use crate::protocol::restart::{
 };
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::rank::NodeName;
-use crate::registry::{Facts, ListsInUse, NodeTable, Remembered, ScriptUse};
+use crate::registry::{ListsInUse, NodeTable, Remembered, ScriptUse, ServerInfo};
 
 /// One address, as its probes show it.
 pub(crate) struct Health {
@@ -31,7 +31,7 @@ pub(crate) struct Health {
     delays: bool,
     memory: Memory,
     markers: MarkerPolicy,
-    facts: Facts,
+    server_info: ServerInfo,
     /// How many pauses of the client's clock `memory` knows of.
     standstills: u64,
     /// The node's clock jumped ahead. That is logged at the next probe, unless the client's clock turns out to have paused.
@@ -59,7 +59,7 @@ impl Health {
             delays: delay.is_some(),
             memory,
             markers: MarkerPolicy::default(),
-            facts: Facts { run_id, ..Facts::default() },
+            server_info: ServerInfo { run_id, ..ServerInfo::default() },
             standstills: 0,
             unlogged_jump: false,
             demotion: Demotion::default(),
@@ -74,9 +74,9 @@ impl Health {
             prefix: settings.marker_prefix().cloned(),
             whole,
             tracked: tracked && self.delays,
-            run: self.facts.run_id.clone().filter(|_| self.delays),
+            run: self.server_info.run_id.clone().filter(|_| self.delays),
             doubts: self.node_table.doubts(self.node),
-            replaces: self.facts.marker.clone().filter(|_| self.needs_marker()),
+            replaces: self.server_info.marker.clone().filter(|_| self.needs_marker()),
             canary: Canary::of(settings),
             // An administrator may have flushed the scripts.
             checks_canary: whole || (self.delays && self.may_leave_canary()),
@@ -103,7 +103,7 @@ impl Health {
         }
         self.node_table.set_standing(self.node, self.memory.standing());
         self.sync_clock();
-        self.keep_facts(probe);
+        self.keep_server_info(probe);
         self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
         self.publish(cause);
         let began = if self.delays { probe.sent } else { Instant::FAR_FUTURE };
@@ -113,7 +113,7 @@ impl Health {
         let earlier = std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
         self.log.note_missing(&probe.forbidden);
         self.log.state(
-            &self.facts,
+            &self.server_info,
             self.memory.standing(),
             cause.filter(|_| !has_jumped).or(earlier),
             probe.received,
@@ -121,18 +121,18 @@ impl Health {
     }
 
     pub(crate) fn handle_count(&mut self, count: &Count) {
-        let cause = count.count.and_then(|number| self.memory.handle_beat(number, count.received));
+        let cause = count.count.and_then(|number| self.memory.handle_count(number, count.received));
         if count.count.is_none() {
-            self.memory.handle_no_beat();
+            self.memory.handle_refused_count();
         }
         self.publish(cause);
         self.log.note_missing(&count.forbidden);
-        self.log.state(&self.facts, self.memory.standing(), cause, count.received);
+        self.log.state(&self.server_info, self.memory.standing(), cause, count.received);
     }
 
-    pub(crate) fn handle_abilities(&mut self, abilities: Abilities) {
-        let scripts = script_use(abilities);
-        self.facts.scripts = Some(scripts);
+    pub(crate) fn handle_capabilities(&mut self, capabilities: Capabilities) {
+        let scripts = script_use(capabilities);
+        self.server_info.scripts = Some(scripts);
         self.publish(None);
         self.log.note_missing(match scripts {
             ScriptUse::Allowed => &[],
@@ -142,16 +142,16 @@ impl Health {
     }
 
     fn publish(&mut self, cause: Option<Evidence>) {
-        self.facts.delayed_by = cause.or(self.facts.delayed_by);
+        self.server_info.delayed_by = cause.or(self.server_info.delayed_by);
         self.node_table.set_standing(self.node, self.memory.standing());
-        self.node_table.note(self.node, self.facts.clone());
+        self.node_table.note(self.node, self.server_info.clone());
         self.node_table
-            .remember(self.node, Remembered { memory: self.memory, run_id: self.facts.run_id.clone() });
+            .remember(self.node, Remembered { memory: self.memory, run_id: self.server_info.run_id.clone() });
     }
 
     /// Passes on which node lists clients use here, and the name by which they all know this node.
     pub(crate) fn share_lists(&self, probe: &mut Probe, lists_in_use: &ListsInUse) {
-        let name = self.facts.marker.as_deref().map(NodeName::of);
+        let name = self.server_info.marker.as_deref().map(NodeName::of);
         lists_in_use.saw(self.node, name, probe.lists.take(), probe.received);
     }
 
@@ -181,21 +181,21 @@ impl Health {
 
     /// How long the server had been running when it was last asked.
     pub(crate) fn uptime(&self) -> Duration {
-        self.facts.uptime.map(|(uptime, _)| uptime).unwrap_or_default()
+        self.server_info.uptime.map(|(uptime, _)| uptime).unwrap_or_default()
     }
 
     /// The run whose probe counter is to be incremented.
     pub(crate) fn run_to_count(&self) -> Option<Arc<str>> {
-        self.facts.run_id.clone().filter(|_| self.delays && !self.is_replica())
+        self.server_info.run_id.clone().filter(|_| self.delays && !self.is_replica())
     }
 
     fn is_replica(&self) -> bool {
-        self.facts.role == Some(Role::Replica)
+        self.server_info.role == Some(Role::Replica)
     }
 
     /// Whether the node has a marker, usable or not.
     pub(crate) fn has_marker(&self) -> bool {
-        self.facts.marker.is_some()
+        self.server_info.marker.is_some()
     }
 
     pub(crate) fn needs_marker(&self) -> bool {
@@ -208,38 +208,43 @@ impl Health {
 
     /// The marker, if it is a copy of another node's and must be renewed.
     pub(crate) fn copied_marker(&self) -> Option<Arc<[u8]>> {
-        self.facts.marker.clone().filter(|_| self.node_table.has_copied_marker(self.node))
+        self.server_info.marker.clone().filter(|_| self.node_table.has_copied_marker(self.node))
     }
 
     /// What names the node for all clients alike, as far as it is known.
     pub(crate) fn name(&self) -> Option<NodeName> {
-        self.facts.marker.as_deref().or(self.facts.run_id.as_deref().map(str::as_bytes)).map(NodeName::of)
+        self.server_info
+            .marker
+            .as_deref()
+            .or(self.server_info.run_id.as_deref().map(str::as_bytes))
+            .map(NodeName::of)
     }
 
-    fn keep_facts(&mut self, probe: &Probe) {
+    fn keep_server_info(&mut self, probe: &Probe) {
         let info = &probe.info;
         if !probe.whole && self.is_another_run(info) {
-            self.facts.run_id = info.run_id.clone();
+            self.server_info.run_id = info.run_id.clone();
         }
         if !probe.whole {
-            self.facts.uptime = info.uptime.map(|uptime| (uptime, probe.received)).or(self.facts.uptime);
+            self.server_info.uptime =
+                info.uptime.map(|uptime| (uptime, probe.received)).or(self.server_info.uptime);
         } else {
-            self.facts = Facts {
+            self.server_info = ServerInfo {
                 version: info.version(),
                 run_id: info.run_id.clone(),
                 uptime: info.uptime.map(|uptime| (uptime, probe.received)),
                 append_only: info.append_only,
                 fsync: info.fsync.clone(),
                 eviction: info.eviction.clone(),
-                scripts: self.facts.scripts,
-                delayed_by: self.facts.delayed_by,
-                ..Facts::default()
+                scripts: self.server_info.scripts,
+                delayed_by: self.server_info.delayed_by,
+                ..ServerInfo::default()
             };
         }
-        self.facts.role = info.role.or(self.facts.role);
-        self.facts.replication = info.replication.clone().or(self.facts.replication.take());
-        self.facts.former = info.former.clone();
-        self.facts.marker = match &probe.marker {
+        self.server_info.role = info.role.or(self.server_info.role);
+        self.server_info.replication = info.replication.clone().or(self.server_info.replication.take());
+        self.server_info.former = info.former.clone();
+        self.server_info.marker = match &probe.marker {
             MarkerValue::Found(marker) => Some(marker.clone()),
             MarkerValue::Unread | MarkerValue::Absent => None,
         };
@@ -247,7 +252,7 @@ impl Health {
 
     /// Whether an old connection leads to another run than the one that is known.
     fn is_another_run(&self, info: &Info) -> bool {
-        self.facts.run_id.is_some() && info.run_id.is_some() && self.facts.run_id != info.run_id
+        self.server_info.run_id.is_some() && info.run_id.is_some() && self.server_info.run_id != info.run_id
     }
 
     fn reading(&self, probe: &Probe) -> Reading {

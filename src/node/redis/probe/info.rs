@@ -6,7 +6,7 @@ use std::time::Duration;
 use redis::Value;
 
 use crate::node::redis::address::Address;
-use crate::node::redis::command::{Abilities, NativeDelete};
+use crate::node::redis::command::{Capabilities, NativeDelete};
 use crate::node::redis::sanitize::word;
 use crate::protocol::restart::Role;
 
@@ -98,7 +98,7 @@ impl Info {
         self.append_only == Some(true) && self.fsync.as_deref() == Some("always") && self.syncs_in_rewrite
     }
 
-    pub(crate) fn abilities(&self) -> Abilities {
+    pub(crate) fn capabilities(&self) -> Capabilities {
         let at_least =
             |version: Option<Version>, (major, minor): (u16, u16)| version >= Some((major, minor, 0));
         let delete = if self.valkey.is_some() {
@@ -109,12 +109,12 @@ impl Info {
         // Every Valkey reports a Redis version of 7.2 or newer here.
         let set_ifeq =
             if self.valkey.is_some() { at_least(self.valkey, (8, 1)) } else { at_least(self.redis, (8, 4)) };
-        Abilities {
+        Capabilities {
             set_get: at_least(self.redis, (7, 0)),
             delete,
             one_slot: self.cluster,
             set_ifeq,
-            ..Abilities::default()
+            ..Capabilities::default()
         }
     }
 
@@ -193,11 +193,11 @@ mod tests {
             ("redis_version:nonsense\r\n", false, None, false),
         ];
         for (text, set_get, delete, set_ifeq) in cases {
-            let expected = Abilities { set_get, delete, set_ifeq, ..Abilities::default() };
-            assert_eq!(info(text).abilities(), expected, "{text}");
+            let expected = Capabilities { set_get, delete, set_ifeq, ..Capabilities::default() };
+            assert_eq!(info(text).capabilities(), expected, "{text}");
         }
-        assert!(info("redis_version:7.0.15\r\nredis_mode:cluster\r\n").abilities().one_slot);
-        assert!(!info("redis_version:7.0.15\r\nredis_mode:standalone\r\n").abilities().one_slot);
+        assert!(info("redis_version:7.0.15\r\nredis_mode:cluster\r\n").capabilities().one_slot);
+        assert!(!info("redis_version:7.0.15\r\nredis_mode:standalone\r\n").capabilities().one_slot);
         let mut nothing = Info::default();
         nothing.read(&Value::Int(3));
         assert_eq!((nothing.clone(), nothing.version()), (Info::default(), None));

@@ -8,7 +8,7 @@ use crate::protocol::message::ServerMessage;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{Episode, Evidence, Standing};
 use crate::protocol::time::Instant;
-use crate::registry::Facts;
+use crate::registry::ServerInfo;
 
 /// What has been logged about one node.
 pub(crate) struct Log {
@@ -60,9 +60,15 @@ impl Log {
     }
 
     /// The node's state after a probe. `cause` is why it votes later than before.
-    pub(super) fn state(&mut self, facts: &Facts, standing: Standing, cause: Option<Evidence>, now: Instant) {
+    pub(super) fn state(
+        &mut self,
+        server_info: &ServerInfo,
+        standing: Standing,
+        cause: Option<Evidence>,
+        now: Instant,
+    ) {
         let (node, address) = (self.node, &self.address);
-        let evicts = facts.eviction.clone().filter(|policy| &**policy != "noeviction");
+        let evicts = server_info.eviction.clone().filter(|policy| &**policy != "noeviction");
         if let (true, Some(policy)) = (evicts != self.evicts, &evicts) {
             tracing::warn!(safety = true, %node, %address, %policy, "this node may evict held locks: set maxmemory-policy noeviction");
         }

@@ -82,7 +82,9 @@ pub(crate) async fn read(
     let commands = [
         // Before the marker, since a client that is marking a new node writes them in the opposite order.
         prefix.filter(|_| plan.checks_canary).map(|prefix| plan.canary.run(prefix)),
-        prefix.zip(plan.run.as_deref()).map(|(prefix, run)| command!("HGET", names::beats(prefix), run)),
+        prefix
+            .zip(plan.run.as_deref())
+            .map(|(prefix, run)| command!("HGET", names::probe_counters(prefix), run)),
         prefix.and_then(|_| plan.track_next()),
         // Before the time. So if the marker is missing, it was missing before the time that was read.
         prefix.map(|prefix| command!("GET", names::marker(prefix))),
@@ -100,7 +102,7 @@ pub(crate) async fn read(
     let [canary, kept, tracked, marker, record, replication, time, server, persistence, memory, config] =
         query_some(connection, commands).await?;
     let mut probe = Probe::received(plan, sent, clock);
-    probe.has_canary = canary.as_ref().and_then(canary::is_left);
+    probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
     probe.kept =
         kept.and_then(|kept| counter::parse(kept, "HGET of the probe counter", &mut probe.forbidden));
     probe.take_marker(tracked, marker)?;

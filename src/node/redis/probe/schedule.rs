@@ -16,12 +16,12 @@ use super::old_connections::{self, OldConnections};
 use super::reading::{self, Probe};
 use super::{lists, marker};
 use crate::node::redis::address::Address;
-use crate::node::redis::command::Abilities;
+use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::Permissions;
 use crate::node::redis::query::{query, query_all};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
-use crate::protocol::restart::{CLOCK_SETTLES, LOOK_EVERY, LOOKS_LAST};
+use crate::protocol::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::rank::NodeName;
 
@@ -110,7 +110,7 @@ impl<'a> Prober<'a> {
             },
             last: (now, clock.now()),
             is_idle: true,
-            generation: settings.node_table.looks_asked(),
+            generation: settings.node_table.probe_generation(),
             clocks: (clock.now(), clock.wall_micros()),
         }
     }
@@ -124,22 +124,22 @@ impl<'a> Prober<'a> {
     pub(crate) fn before_requests(&mut self) {
         if self.health.is_out_of_date() {
             // A probe that began before this client was paused does not help.
-            if self.settings.clock.now().since(self.last.1) > LOOKS_LAST {
+            if self.settings.clock.now().since(self.last.1) > PROBE_VALIDITY {
                 self.job = None;
             }
             if self.job.is_none() {
                 self.probe_by(TokioInstant::now());
             }
         } else if std::mem::take(&mut self.is_idle) {
-            self.probe_by(self.last.0 + LOOK_EVERY);
+            self.probe_by(self.last.0 + PROBE_INTERVAL);
         }
     }
 
     /// Probes if another node's task, or an invalidation from this node, has asked for it.
     pub(crate) fn poll_triggers(&mut self, cx: &Context<'_>) {
         let (node, node_table) = (self.settings.node, &self.settings.node_table);
-        node_table.wake_for_looks(node, cx.waker());
-        let generation = node_table.looks_asked();
+        node_table.wake_for_probes(node, cx.waker());
+        let generation = node_table.probe_generation();
         if std::mem::replace(&mut self.generation, generation) != generation {
             self.health.sync_clock();
             self.probe_soon();
@@ -149,7 +149,7 @@ impl<'a> Prober<'a> {
     }
 
     /// Begins the most urgent job that is due.
-    pub(crate) fn tick(&mut self, now: TokioInstant, abilities: Abilities) {
+    pub(crate) fn tick(&mut self, now: TokioInstant, capabilities: Capabilities) {
         let settings = self.settings;
         // The wall clock is no evidence, but it may show at once that the client's clock was paused. Then the nodes prove it.
         let clocks = (settings.clock.now(), settings.clock.wall_micros());
@@ -164,18 +164,18 @@ impl<'a> Prober<'a> {
         if let Some(copy) = self.health.copied_marker().filter(|_| self.due.marker <= now) {
             self.due.marker = now + MARK_EVERY;
             self.begin(|connection| async move {
-                marker::delete(&connection, &settings.prefix, &copy, abilities.delete)
+                marker::delete(&connection, &settings.prefix, &copy, capabilities.delete)
                     .await
                     .map(Done::CopiedMarkerDeleted)
             });
         } else if let Some(id) = self.old_connections.next().filter(|_| self.due.old_connections.0 <= now) {
             let pause = self.due.old_connections.1;
-            self.due.old_connections = (now + pause, (2 * pause).min(LOOK_EVERY));
+            self.due.old_connections = (now + pause, (2 * pause).min(PROBE_INTERVAL));
             self.begin(|connection| async move {
                 let response = query(&connection, old_connections::is_known(id)).await?;
                 Ok(Done::OldConnection(id, old_connections::is_forgotten(&response)))
             });
-        } else if abilities.no_scripts.is_some() && self.due.permissions <= now {
+        } else if capabilities.no_scripts.is_some() && self.due.permissions <= now {
             self.due.permissions = now + settings.connection.probe_interval;
             self.begin(|connection| async move {
                 Ok(Done::ScriptsAllowed(
@@ -191,7 +191,7 @@ impl<'a> Prober<'a> {
             self.job = None;
             let finding = result.map(|done| self.handle(done, address)).unwrap_or_else(|error| {
                 // Not ready, or gone: what is known stays, and the requests will show it.
-                let why = server_error::told(&error, address);
+                let why = server_error::describe(&error, address);
                 tracing::debug!(node = %self.settings.node, %why, "probe failed");
                 None
             });

@@ -99,7 +99,7 @@ impl<'a> Session<'a> {
         let (now, negotiated, connection) =
             (TokioInstant::now(), &link.negotiated, &link.connected.connection);
         let polls = if let Subscription::Absent(why) = &negotiated.subscription { Some(why) } else { None };
-        health.log.connected(settings.node_table.facts(settings.node).version.as_deref(), polls);
+        health.log.connected(settings.node_table.server_info(settings.node).version.as_deref(), polls);
         let name = health.name().unwrap_or_else(|| NodeName::of(settings.address.name().as_bytes()));
         let id = inbox.open(name, polls.is_some());
         link.unread.serve();
@@ -111,7 +111,7 @@ impl<'a> Session<'a> {
             settings,
             inbox,
             id: Some(id),
-            pipeline: Pipeline::new(settings, connection.clone(), negotiated.abilities, late),
+            pipeline: Pipeline::new(settings, connection.clone(), negotiated.capabilities, late),
             prober: Prober::new(settings, health, old_connections, connection.clone(), negotiated.tracked),
             liveness: Liveness::new(settings.connection.probe_interval, now),
             changes: refresh::changes(settings, &link),
@@ -157,7 +157,7 @@ impl<'a> Session<'a> {
     fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Ended> {
         // Fetching such a value takes the server and the network long. A refusal without it is enough.
         self.long_values.are_present |= self.link.unread.has_cut();
-        self.pipeline.abilities.set_get &= !self.long_values.are_present;
+        self.pipeline.capabilities.set_get &= !self.long_values.are_present;
         let (mut taken, mut locks) = (0, false);
         let callers_gone = loop {
             let call = match self.inbox.poll_call(cx) {
@@ -196,7 +196,7 @@ impl<'a> Session<'a> {
         let waker = if self.link.connected.io.is_inline() { Waker::noop() } else { cx.waker() };
         while let Poll::Ready(batch) = self.pipeline.poll_replies(&mut Context::from_waker(waker)) {
             let (replies, sent) =
-                batch.map_err(|error| Ended::Closed(server_error::told(&error, &self.link.address)))?;
+                batch.map_err(|error| Ended::Closed(server_error::describe(&error, &self.link.address)))?;
             // An earlier probe was answered before, and says what these replies are worth.
             self.poll_prober(cx)?;
             let now = TokioInstant::now();
@@ -259,7 +259,7 @@ impl<'a> Session<'a> {
             self.pipeline.flush();
             self.deliver_replies(cx)?;
         }
-        self.prober.tick(now, self.pipeline.abilities);
+        self.prober.tick(now, self.pipeline.capabilities);
         match self.changes.poll_next_unpin(cx) {
             Poll::Ready(Some(Change::NameMoved)) => {
                 return Err(Ended::to_reconnect("the name leads to another address"));

@@ -10,7 +10,7 @@ use redis::{AsyncConnectionConfig, RedisConnectionInfo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::super::address::Address;
-use super::super::command::Abilities;
+use super::super::command::Capabilities;
 use super::super::connect::Connected;
 use super::super::connect::bounds::Bound;
 use super::super::connect::dns::Peer;
@@ -28,7 +28,7 @@ use crate::protocol::message::{Operation, Reply};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::reconnect::Failure;
 use crate::protocol::reconnect::NAME_EVERY;
-use crate::protocol::restart::LOOK_EVERY;
+use crate::protocol::restart::PROBE_INTERVAL;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::Timeouts;
 use crate::protocol::validity::Ttl;
@@ -204,7 +204,7 @@ async fn first_probe(reply_timeout: Duration, busy: Option<Duration>) -> Duratio
 #[tokio::test(start_paused = true)]
 async fn connections_are_probed() {
     let ms = Duration::from_millis;
-    assert_eq!(first_probe(ms(400), None).await, LOOK_EVERY);
+    assert_eq!(first_probe(ms(400), None).await, PROBE_INTERVAL);
     assert_eq!(first_probe(ms(400), Some(ms(60))).await, PING_EVERY);
     assert_eq!(first_probe(ms(100), Some(ms(200))).await, Timeouts::fixed(ms(100)).suspect_after());
 }
@@ -225,8 +225,8 @@ async fn a_session_reads_what_there_is() {
 }
 
 /// A server without scripts, on which every key is the test's owner's.
-fn without_scripts() -> Abilities {
-    Abilities { no_scripts: Some("EVAL"), set_ifeq: true, set_get: true, ..Abilities::default() }
+fn without_scripts() -> Capabilities {
+    Capabilities { no_scripts: Some("EVAL"), set_ifeq: true, set_get: true, ..Capabilities::default() }
 }
 
 fn answer_without_scripts(command: &str) -> String {
@@ -256,7 +256,7 @@ async fn an_unanswered_extension_counts_against_longer_ones() {
     let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
     let (first, mut server) = link().await;
     let first =
-        Link { negotiated: Negotiated { abilities: without_scripts(), ..Negotiated::default() }, ..first };
+        Link { negotiated: Negotiated { capabilities: without_scripts(), ..Negotiated::default() }, ..first };
     let session = Session::new(inbox, first, history, settings);
     extend(&node, &mailbox, vec![extension(b"k", 10)]);
     let ends = async {
@@ -268,8 +268,10 @@ async fn an_unanswered_extension_counts_against_longer_ones() {
     assert!(matches!(mailbox.take()[0].reply, Reply::Unknown(_)));
 
     let (second, server) = link().await;
-    let second =
-        Link { negotiated: Negotiated { abilities: without_scripts(), ..Negotiated::default() }, ..second };
+    let second = Link {
+        negotiated: Negotiated { capabilities: without_scripts(), ..Negotiated::default() },
+        ..second
+    };
     tokio::spawn(serve(server, answer_without_scripts));
     let session = Session::new(inbox, second, history, settings);
     let mut running = pin!(session.run(shutdown));
@@ -316,11 +318,11 @@ async fn a_node_is_asked_about_itself() {
     let session = Session::new(inbox, link, history, settings);
     tokio::select! {
         _ = session.run(shutdown) => panic!("the connection was given up"),
-        () = tokio::time::sleep(LOOK_EVERY + Duration::from_millis(3_500)) => {}
+        () = tokio::time::sleep(PROBE_INTERVAL + Duration::from_millis(3_500)) => {}
     }
 
-    let facts = settings.node_table.facts(NodeId::new(0));
-    assert_eq!(facts.replication.as_deref(), Some("***"));
+    let server_info = settings.node_table.server_info(NodeId::new(0));
+    assert_eq!(server_info.replication.as_deref(), Some("***"));
     assert_eq!(marks.load(Ordering::Relaxed), 4);
 }
 
@@ -338,7 +340,7 @@ async fn a_password_of_digits_ends_no_connection() {
     }));
     let link = Link {
         negotiated: Negotiated {
-            abilities: Abilities { set_get: true, ..Abilities::default() },
+            capabilities: Capabilities { set_get: true, ..Capabilities::default() },
             ..Negotiated::default()
         },
         ..link

@@ -1,0 +1,283 @@
+//! What a reply or an error means.
+
+use redis::Value;
+
+use super::capabilities::Capabilities;
+use super::form::Form;
+use super::primitives;
+use super::values::holder;
+use crate::node::redis::sanitize::shown;
+use crate::node::redis::server_error::ServerError;
+use crate::protocol::fencing::{END, FencingToken, Retention};
+use crate::protocol::message::{
+    Extension, Found, Holder, HolderValue, Operation, Place, ReaderAction, Reply, Unknown,
+};
+
+/// The meaning of an answer to an operation in this form.
+pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply {
+    match (form, value) {
+        (Form::Set, Value::Okay)
+        | (Form::SetGet, Value::Nil)
+        | (Form::Delete(_) | Form::DeleteAndAsk(_), Value::Int(1)) => Reply::Granted,
+        (Form::DeleteAndAsk(_), Value::Int(2)) => Reply::Awaited,
+        (Form::SetAndCount { get }, Value::Array(parts)) => {
+            let set = if get { Form::SetGet } else { Form::Set };
+            match (operation, parts.as_slice()) {
+                (
+                    Operation::SetFenced { candidate, retention, .. },
+                    [answer, Value::Int(raised), Value::Int(left)],
+                ) => match decode(operation, set, answer) {
+                    // A counter without an end was made just now.
+                    Reply::Granted if *raised == 1 && (*left == -1 || lives(*left, *retention)) => {
+                        Reply::Fenced(FencingToken::new(*candidate))
+                    }
+                    reply => reply,
+                },
+                _ => garbled(value),
+            }
+        }
+        (Form::Set, Value::Nil) => Reply::Held(Holder::UNNAMED),
+        (Form::SetGet | Form::SetIfEq, Value::BulkString(found)) => match HolderValue::read(found) {
+            // The client's own value. In a plain set, this owner is sent in one set per node only, so that set made the key.
+            // (Two addresses of one server would make this untrue: the later of them has no vote.)
+            HolderValue::Owner(found) if Some(found) == operation.owner() => Reply::Granted,
+            value => Reply::Held(Holder { value, remaining: None }),
+        },
+        (Form::Delete(_) | Form::DeleteAndAsk(_), Value::Int(0)) => Reply::NotOurs,
+        (Form::SetIfEq, Value::Nil) if operation.creates() => Reply::Held(Holder::UNNAMED),
+        (Form::SetIfEq, Value::Nil) => Reply::Absent,
+        (Form::Get, Value::Nil) => Reply::Found(Found { holder: None, waiting: 0 }),
+        (Form::Get, Value::BulkString(found)) => {
+            let holder = Holder { value: HolderValue::read(found), remaining: None };
+            Reply::Found(Found { holder: Some(holder), waiting: 0 })
+        }
+        (Form::Digest | Form::Text | Form::ReleaseAlone | Form::Record, value) => {
+            decode_script(operation, value)
+        }
+        _ => garbled(value),
+    }
+}
+
+fn decode_script(operation: &Operation, value: &Value) -> Reply {
+    match (operation, value) {
+        (Operation::Auxiliary { request, .. }, _) => {
+            primitives::decode(request, value).unwrap_or_else(|| garbled(value))
+        }
+        (Operation::Reader { action: ReaderAction::Release { asks: true }, .. }, Value::Int(2)) => {
+            Reply::Awaited
+        }
+        (Operation::ExtendAll { extensions }, Value::Array(answers)) => {
+            let each = extensions.as_slice();
+            if answers.len() != each.len() {
+                return garbled(value);
+            }
+            let read = |(answer, extension): (&Value, &Extension)| match answer {
+                Value::BulkString(error) => {
+                    Reply::Unknown(Unknown::Error(shown(&String::from_utf8_lossy(error))))
+                }
+                answer => decode_script(&extension.clone().into(), answer),
+            };
+            Reply::Each(answers.iter().zip(each).map(read).collect())
+        }
+        (Operation::ExtendAll { .. }, _) => garbled(value),
+        (Operation::Queue { .. }, Value::Int(1)) => Reply::Voted,
+        (Operation::Queue { .. }, Value::Int(2)) => Reply::QueueFull,
+        (Operation::Queue { .. }, Value::Array(parts)) => {
+            let place = |before: &i64, score: &[u8], entered: &i64, time: &i64, rest: &[Value]| {
+                let score = std::str::from_utf8(score).ok()?.parse().ok()?;
+                let (before, time) = (u32::try_from(*before).ok()?, u64::try_from(*time).ok()?);
+                let (unfinished, rest) = match rest {
+                    [Value::Int(1)] => (true, &[][..]),
+                    _ => (false, rest),
+                };
+                Some(Place { before, score, entered: *entered == 1, time, holder: holder(rest)?, unfinished })
+            };
+            let place = match parts.as_slice() {
+                [
+                    Value::Int(before),
+                    Value::BulkString(score),
+                    Value::Int(entered),
+                    Value::Int(time),
+                    rest @ ..,
+                ] => place(before, score, entered, time, rest),
+                _ => None,
+            };
+            place.map_or_else(|| garbled(value), Reply::Queued)
+        }
+        (Operation::Inspect { .. }, Value::Array(parts)) => match parts.as_slice() {
+            [Value::Int(waiting), rest @ ..] => match (u32::try_from(*waiting), holder(rest)) {
+                (Ok(waiting), Some(holder)) => Reply::Found(Found { holder, waiting }),
+                _ => garbled(value),
+            },
+            _ => garbled(value),
+        },
+        (Operation::Queue { .. } | Operation::Inspect { .. }, _) => garbled(value),
+        (Operation::Release { asks: true, .. }, Value::Int(2)) => Reply::Awaited,
+        (Operation::HandOver { .. }, Value::Int(2)) => Reply::HandedOver,
+        (Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. }, Value::Int(0)) => {
+            Reply::CounterExhausted
+        }
+        (Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. }, Value::Int(number)) => {
+            match u64::try_from(*number) {
+                Ok(number) if number < END => Reply::Fenced(FencingToken::new(number)),
+                _ => garbled(value),
+            }
+        }
+        (_, Value::Int(1)) => Reply::Granted,
+        // A claim has no such answer: if there is no key, it makes one.
+        (_, Value::Int(0)) if !operation.creates() => Reply::Absent,
+        (_, Value::Array(parts)) => match holder(parts) {
+            Some(Some(holder)) => Reply::Held(holder),
+            _ => garbled(value),
+        },
+        _ => garbled(value),
+    }
+}
+
+/// The answers to the commands of one form, in one.
+///
+/// Those to a deletion and to the question behind it become what the script answers. A user that may not ask has no queue.
+/// Those to a set and to what raises the counter become a list. What is an error behind the set counts as "not raised", and
+/// the script that follows finds out why.
+pub(crate) fn joined(form: Form, first: Value, rest: &[Value]) -> Value {
+    match (form, rest) {
+        (Form::SetAndCount { .. }, [Value::Int(raised), Value::Int(left)]) => {
+            Value::Array(vec![first, Value::Int(*raised), Value::Int(*left)])
+        }
+        (Form::SetAndCount { .. }, _) => Value::Array(vec![first, Value::Int(0), Value::Int(0)]),
+        (_, [Value::Int(1)]) if first == Value::Int(1) => Value::Int(2),
+        _ => first,
+    }
+}
+
+/// The form that follows an answer. A claim without a script finds that the key is already this owner's, and then lengthens
+/// its life. A fenced set that has the key, but no number, becomes a claim by script.
+pub(crate) fn next_form(
+    operation: &Operation,
+    form: Form,
+    answer: &Value,
+    capabilities: Capabilities,
+) -> Option<Form> {
+    if matches!(form, Form::SetAndCount { .. }) {
+        return matches!(decode(operation, form, answer), Reply::Granted).then_some(Form::Digest);
+    }
+    let Value::BulkString(found) = answer else { return None };
+    let claims =
+        matches!(operation, Operation::Claim { .. }) && form == Form::SetGet && capabilities.set_ifeq;
+    let owns = operation.owner().is_some_and(|owner| found[..] == owner.to_hex()[..]);
+    (claims && owns).then_some(Form::SetIfEq)
+}
+
+/// Codes with which servers refuse before executing anything.
+const REFUSALS: [&str; 17] = [
+    "ASK",
+    "BUSY",
+    "CLUSTERDOWN",
+    "CROSSSLOT",
+    "DENIED",
+    "LOADING",
+    "MASTERDOWN",
+    "MISCONF",
+    "MOVED",
+    "NOAUTH",
+    "NOPERM",
+    "NOREPLICAS",
+    "NOSCRIPT",
+    "OOM",
+    "READONLY",
+    "TRYAGAIN",
+    "UNKILLABLE",
+];
+
+/// The meaning of an error, if no other form is left to try (rule 5).
+pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
+    match form {
+        Form::Set
+        | Form::SetGet
+        | Form::SetAndCount { .. }
+        | Form::SetIfEq
+        | Form::Delete(_)
+        | Form::DeleteAndAsk(_)
+            if error.is_of_wrong_type() =>
+        {
+            Reply::Held(Holder { value: HolderValue::NotALock, remaining: None })
+        }
+        Form::Get if error.is_of_wrong_type() => {
+            let holder = Holder { value: HolderValue::NotALock, remaining: None };
+            Reply::Found(Found { holder: Some(holder), waiting: 0 })
+        }
+        // A server executes a plain command or refuses it, never both. But a proxy in between may answer with an error of
+        // its own after it sent the command on: so only errors of the server's own are refusals.
+        Form::Set
+        | Form::SetGet
+        | Form::SetAndCount { .. }
+        | Form::SetIfEq
+        | Form::Get
+        | Form::Record
+        | Form::Delete(_)
+        | Form::DeleteAndAsk(_) => {
+            let known = ["unknown command", "syntax error", "wrong number of arguments", "invalid expire"];
+            let faulty = error.code == "ERR" && known.iter().any(|text| error.detail.contains(text));
+            refused(error, faulty, false)
+        }
+        Form::Digest | Form::Text | Form::ReleaseAlone => {
+            // A script may have written before it failed; servers mark such errors with the script's name. If the lock's key
+            // is of another type, scripts answer so. As an error, it is about another key, a counter or a queue.
+            let unknown_command = error.code == "ERR" && error.detail.starts_with("unknown command");
+            refused(error, unknown_command, error.is_from_inside())
+        }
+    }
+}
+
+/// The answer to a call whose last form was this one. A fenced set comes to a script only after it set the key. So if the
+/// script is refused, the key is there all the same.
+pub(crate) fn with_earlier_form(operation: &Operation, form: Form, reply: Reply) -> Reply {
+    match (operation, reply) {
+        (Operation::SetFenced { .. }, Reply::Refused(message) | Reply::Forbidden(message))
+            if form.is_script() =>
+        {
+            Reply::Unknown(Unknown::Error(message))
+        }
+        (Operation::Auxiliary { .. }, Reply::Unknown(Unknown::Error(message)))
+            if primitives::is_denial(&message) =>
+        {
+            Reply::Forbidden(message)
+        }
+        (_, reply) => reply,
+    }
+}
+
+/// An error as a refusal, if it says that nothing was executed. `missing`: there is no such command. `inside`: it comes from
+/// inside a script, which may have written before.
+fn refused(error: &ServerError, missing: bool, inside: bool) -> Reply {
+    let message = error.message();
+    if inside || !(missing || REFUSALS.contains(&error.code.as_str())) {
+        Reply::Unknown(Unknown::Error(message))
+    } else if missing || error.is_about_keys() {
+        Reply::Forbidden(message)
+    } else {
+        Reply::Refused(message)
+    }
+}
+
+/// Whether a counter with this rest of its life lives for its retention.
+fn lives(left: i64, retention: Retention) -> bool {
+    u64::try_from(left).is_ok_and(|left| left >= retention.least_millis())
+}
+
+/// Names only the shape: the data of a confused server may be large, and may be anything.
+fn garbled(value: &Value) -> Reply {
+    let shape = match value {
+        Value::Nil => "nil".to_owned(),
+        Value::Int(number) => format!("the number {number}"),
+        Value::BulkString(bytes) => format!("a string of {} bytes", bytes.len()),
+        Value::Array(items) => format!("an array of {}", items.len()),
+        Value::SimpleString(_) | Value::Okay => "a status".to_owned(),
+        Value::Map(_) => "a map".to_owned(),
+        Value::Set(_) => "a set".to_owned(),
+        Value::Double(_) => "a fraction".to_owned(),
+        Value::Boolean(_) => "a truth value".to_owned(),
+        _ => "something else".to_owned(),
+    };
+    Reply::Unknown(Unknown::Garbled(format!("the server answered with {shape}").into()))
+}

@@ -1,0 +1,233 @@
+//! An operation as commands.
+
+use redis::{Cmd, Pipeline, Value};
+
+use super::capabilities::NativeDelete;
+use super::form::Form;
+use super::primitives;
+use super::scripts::{CLAIM, EXTEND, FENCED_CLAIM, HAND_OVER, INSPECT, QUEUE, RAISE, RELEASE, Source};
+use crate::node::redis::names;
+use crate::protocol::fencing::{Carry, Fence};
+use crate::protocol::message::{Extension, Operation, Owner, OwnerHex};
+use crate::protocol::wait_queue::rank::{MOST_PASSED, MOST_QUEUED};
+
+/// Commands on keys up to this length need no second allocation.
+const SHORT_KEY: usize = 64;
+
+/// Room for a usual command.
+pub(crate) fn of_usual_length() -> Cmd {
+    Cmd::with_capacity(7, 3 * SHORT_KEY)
+}
+
+/// Makes this command, which may have been another before, the operation in this form. `prefix` is the client's.
+pub(crate) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &[u8]) {
+    let key = operation.key().as_bytes();
+    let owner = operation.owner().map(Owner::to_hex).unwrap_or_default();
+    cmd.clear();
+    match form {
+        Form::Set | Form::SetGet | Form::SetAndCount { .. } => {
+            cmd.arg("SET").arg(key).arg(&owner[..]).arg("NX");
+            if form.asks_for_holder() {
+                cmd.arg("GET");
+            }
+            cmd.arg("PX").arg(ttl(operation));
+        }
+        Form::Delete(native) | Form::DeleteAndAsk(native) => encode_delete(cmd, native, key, &owner),
+        Form::SetIfEq => {
+            cmd.arg("SET").arg(key).arg(&owner[..]).arg("IFEQ").arg(&owner[..]).arg("GET");
+            cmd.arg("PX").arg(ttl(operation).unwrap_or(1));
+        }
+        Form::Get => drop(cmd.arg("GET").arg(key)),
+        Form::ReleaseAlone => encode_script_delete(cmd, key, &owner[..]),
+        Form::Digest | Form::Text | Form::Record => {
+            if let Some(source) = source(operation) {
+                match form {
+                    Form::Digest => cmd.arg("EVALSHA").arg(source.digest.as_str()),
+                    _ => cmd.arg("EVAL").arg(source.code),
+                };
+            }
+            script_arguments(cmd, operation, &owner, prefix);
+        }
+    }
+}
+
+/// Adds the commands that follow the first one in this form.
+pub(crate) fn add_rest(pipeline: &mut Pipeline, operation: &Operation, form: Form, prefix: &[u8]) {
+    match operation {
+        Operation::SetFenced { key, candidate, .. } if !form.is_script() => {
+            let counter = names::counter(key.as_bytes(), prefix);
+            let (mut raise, mut life) = (Cmd::with_capacity(6, SHORT_KEY), Cmd::with_capacity(2, SHORT_KEY));
+            raise.arg("ZADD").arg(&counter[..]).arg("GT").arg("CH").arg(candidate).arg(NUMBER);
+            life.arg("PTTL").arg(&counter[..]);
+            pipeline.add_command(raise).add_command(life);
+        }
+        _ if form.commands() > 1 => drop(pipeline.add_command(question(operation, prefix))),
+        _ => {}
+    }
+}
+
+/// The member of a counter's sorted set whose score is the number. The scripts have it, too.
+const NUMBER: &str = "n";
+
+/// Whether a client waits for an operation's key: as long as one does, the hash of last looks is there.
+pub(super) fn question(operation: &Operation, prefix: &[u8]) -> Cmd {
+    let mut cmd = Cmd::new();
+    names::with_queue(operation.key().as_bytes(), prefix, |_, lives| {
+        cmd.arg("EXISTS").arg(lives);
+    });
+    cmd
+}
+
+/// If a fenced set has made a counter, it has no end yet, even if the set was an error. The command that gives it one.
+pub(crate) fn end_of_counter(operation: &Operation, answer: &Value, prefix: &[u8]) -> Option<Cmd> {
+    let (Operation::SetFenced { key, retention, .. }, Value::Array(parts)) = (operation, answer) else {
+        return None;
+    };
+    let has_no_end = matches!(parts.as_slice(), [_, Value::Int(_), Value::Int(-1)]);
+    has_no_end.then(|| {
+        let mut cmd = Cmd::new();
+        cmd.arg("PEXPIRE").arg(&names::counter(key.as_bytes(), prefix)[..]).arg(retention.given_millis());
+        cmd
+    })
+}
+
+fn encode_delete(cmd: &mut Cmd, native: NativeDelete, key: &[u8], value: &[u8]) {
+    match native {
+        NativeDelete::Delex => cmd.arg("DELEX").arg(key).arg("IFEQ").arg(value),
+        NativeDelete::Delifeq => cmd.arg("DELIFEQ").arg(key).arg(value),
+    };
+}
+
+/// The same by the text of a script.
+fn encode_script_delete(cmd: &mut Cmd, key: &[u8], value: &[u8]) {
+    cmd.arg("EVAL").arg(RELEASE.code).arg(1).arg(key).arg(value);
+}
+
+/// Deletes a key if it carries this value: natively, or by the text of the script.
+pub(crate) fn delete_if(key: &[u8], value: &[u8], form: Form) -> Cmd {
+    let mut cmd = Cmd::new();
+    match form {
+        Form::Delete(native) => encode_delete(&mut cmd, native, key, value),
+        _ => encode_script_delete(&mut cmd, key, value),
+    }
+    cmd
+}
+
+fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, prefix: &[u8]) {
+    match operation {
+        Operation::Set { key, .. }
+        | Operation::Claim { key, fence: None, .. }
+        | Operation::Extend { key, carry: None, .. }
+        | Operation::Release { key, asks: false, .. } => {
+            cmd.arg(1).arg(key.as_bytes()).arg(&owner[..]).arg(ttl(operation));
+        }
+        Operation::Release { key, asks: true, .. } => {
+            names::with_queue(key.as_bytes(), prefix, |_, lives| {
+                cmd.arg(2).arg(key.as_bytes()).arg(lives).arg(&owner[..]);
+            });
+        }
+        Operation::Claim { key, fence: Some(Fence::Advance { candidate, retention }), .. }
+        | Operation::SetFenced { key, candidate, retention, .. } => {
+            cmd.arg(2).arg(key.as_bytes()).arg(&names::counter(key.as_bytes(), prefix)[..]);
+            cmd.arg(&owner[..]).arg(ttl(operation)).arg(retention.given_millis()).arg(candidate);
+        }
+        Operation::Claim { key, fence: Some(Fence::Carry(Carry { token, retention })), .. } => {
+            cmd.arg(2).arg(key.as_bytes()).arg(&names::counter(key.as_bytes(), prefix)[..]);
+            cmd.arg(&owner[..]).arg(ttl(operation)).arg(retention.given_millis()).arg("").arg(token.as_u64());
+        }
+        Operation::Raise { key, carry: Carry { token, retention }, .. } => {
+            cmd.arg(2).arg(key.as_bytes()).arg(&names::counter(key.as_bytes(), prefix)[..]);
+            cmd.arg(&owner[..]).arg(token.as_u64()).arg(retention.given_millis());
+        }
+        Operation::Extend { key, ttl, carry: Some(Carry { token, retention }), .. } => {
+            cmd.arg(2).arg(key.as_bytes()).arg(&names::counter(key.as_bytes(), prefix)[..]);
+            cmd.arg(&owner[..]).arg(ttl.as_millis()).arg(1).arg(token.as_u64()).arg(retention.given_millis());
+        }
+        Operation::ExtendAll { extensions } => {
+            let each = extensions.as_slice();
+            let carried = || {
+                let each = each.iter().enumerate();
+                each.filter_map(|(index, extension)| Some((index, &extension.key, extension.carry?)))
+            };
+            cmd.arg(each.len() + carried().count());
+            for Extension { key, .. } in each {
+                cmd.arg(key.as_bytes());
+            }
+            for (_, key, _) in carried() {
+                cmd.arg(&names::counter(key.as_bytes(), prefix)[..]);
+            }
+            for Extension { owner, ttl, .. } in each {
+                cmd.arg(&owner.to_hex()[..]).arg(ttl.as_millis());
+            }
+            for (index, _, Carry { token, retention }) in carried() {
+                cmd.arg(index + 1).arg(token.as_u64()).arg(retention.given_millis());
+            }
+        }
+        Operation::HandOver { key, client, hand_over, .. } => {
+            names::with_queue(key.as_bytes(), prefix, |line, lives| {
+                cmd.arg(3).arg(key.as_bytes()).arg(line).arg(lives);
+            });
+            cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(hand_over.as_millis());
+            cmd.arg(&names::channels(prefix)[..]).arg(MOST_PASSED);
+        }
+        Operation::Queue { key, client, polls, rename_from, score, hand_over, .. } => {
+            names::with_queue(key.as_bytes(), prefix, |line, lives| {
+                cmd.arg(3).arg(key.as_bytes()).arg(line).arg(lives);
+            });
+            cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(u8::from(*polls));
+            match rename_from {
+                Some(earlier) => cmd.arg(&earlier.to_hex()[..]),
+                None => cmd.arg(""),
+            };
+            match score {
+                Some(score) => cmd.arg(score),
+                None => cmd.arg(""),
+            };
+            cmd.arg(hand_over.as_millis())
+                .arg(MOST_QUEUED)
+                .arg(&names::channels(prefix)[..])
+                .arg(MOST_PASSED);
+        }
+        Operation::Reader { key, action, .. } => primitives::encode_reader(cmd, key, owner, action, prefix),
+        Operation::Auxiliary { key, request } => primitives::encode(cmd, key, request, prefix),
+        Operation::Inspect { key } => names::with_queue(key.as_bytes(), prefix, |line, _| {
+            cmd.arg(2).arg(key.as_bytes()).arg(line);
+        }),
+    }
+}
+
+fn ttl(operation: &Operation) -> Option<u64> {
+    match operation {
+        Operation::Set { ttl, .. }
+        | Operation::SetFenced { ttl, .. }
+        | Operation::Claim { ttl, .. }
+        | Operation::Extend { ttl, .. } => Some(ttl.as_millis()),
+        _ => None,
+    }
+}
+
+fn source(operation: &Operation) -> Option<&'static Source> {
+    Some(match operation {
+        Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. } => &FENCED_CLAIM,
+        Operation::Set { .. } | Operation::Claim { .. } => &CLAIM,
+        Operation::Raise { .. } => &RAISE,
+        Operation::Extend { .. } | Operation::ExtendAll { .. } => &EXTEND,
+        Operation::Release { .. } => &RELEASE,
+        Operation::HandOver { .. } => &HAND_OVER,
+        Operation::Queue { .. } => &QUEUE,
+        Operation::Inspect { .. } => &INSPECT,
+        Operation::Reader { .. } => &primitives::READER,
+        Operation::Auxiliary { request, .. } => return primitives::source(request),
+    })
+}
+
+/// Commands that show whether scripts may be run, by digest and by text. They find no key, and do nothing.
+pub(crate) fn script_probes(key: &[u8]) -> [Cmd; 2] {
+    let (mut digest, mut text) = (Cmd::new(), Cmd::new());
+    digest.arg("EVALSHA").arg(EXTEND.digest.as_str());
+    text.arg("EVAL").arg(EXTEND.code);
+    [digest, text].map(|mut probe| {
+        probe.arg(1).arg(key).arg("").arg(1);
+        probe
+    })
+}

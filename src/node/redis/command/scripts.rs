@@ -1,0 +1,42 @@
+//! The Lua scripts, joined from their parts.
+
+use std::sync::LazyLock;
+
+use redis::Script;
+
+/// A script from its parts, in their order.
+macro_rules! script {
+    ($($part:literal),+) => {
+        LazyLock::new(|| {
+            Source::new(concat!($(include_str!(concat!("../../scripts/", $part, ".lua"))),+))
+        })
+    };
+}
+
+pub(super) use script;
+
+pub(super) static CLAIM: LazyLock<Source> = script!("found", "lengthen", "claim");
+pub(super) static FENCED_CLAIM: LazyLock<Source> = script!("found", "lengthen", "keep", "fenced_claim");
+pub(super) static RAISE: LazyLock<Source> = script!("found", "ours", "keep", "lift", "raise");
+pub(super) static EXTEND: LazyLock<Source> = script!("found", "ours", "keep", "lift", "lengthen", "extend");
+pub(super) static RELEASE: LazyLock<Source> = script!("release", "found", "ours", "refused");
+pub(super) static HAND_OVER: LazyLock<Source> = script!("nobody_waits", "found", "leave", "hand_over");
+pub(super) static QUEUE: LazyLock<Source> = script!("found", "lengthen", "leave", "queue");
+pub(super) static INSPECT: LazyLock<Source> = script!("found", "inspect");
+
+/// A script and its digest.
+pub(super) struct Source {
+    pub(super) code: &'static str,
+    pub(super) digest: String,
+}
+
+impl Source {
+    pub(super) fn new(code: &'static str) -> Self {
+        Self { code, digest: Script::new(code).get_hash().to_owned() }
+    }
+}
+
+/// The scripts, for loading them on a new connection.
+pub(crate) fn sources() -> [&'static str; 8] {
+    [&CLAIM, &FENCED_CLAIM, &RAISE, &EXTEND, &RELEASE, &HAND_OVER, &QUEUE, &INSPECT].map(|source| source.code)
+}
