@@ -1,6 +1,7 @@
 //! The public face on real servers, with faults that are made between or in them.
 
 mod access;
+mod batching;
 mod blocking;
 mod changing;
 mod compatible;

@@ -18,6 +18,7 @@ pub(super) struct Permissions {
     /// Scripts cannot be used, because this permission is missing.
     no_scripts: Option<&'static str>,
     no_time: bool,
+    batches: bool,
     /// The native commands; `None` where the server's version decides.
     set_ifeq: Option<bool>,
     delete: Option<Option<NativeDelete>>,
@@ -40,9 +41,10 @@ impl Permissions {
             &none
         ));
         commands.push(command!("PEXPIRE", &none, 1000, "GT"));
+        commands.push(command!("MGET", &none));
         commands.extend(called.iter().map(|(name, arguments)| command!(name, &none, *arguments)));
         let responses = query_all(connection, commands).await?;
-        let [digest, text, time, compare, responses @ ..] = &responses[..] else {
+        let [digest, text, time, compare, mget, responses @ ..] = &responses[..] else {
             return Ok(Self::default());
         };
         let error = |response: &Response| response.as_ref().err().and_then(ServerError::of);
@@ -60,9 +62,10 @@ impl Permissions {
         // Before Redis 7.0 `PEXPIRE` has no condition, so scripts must read the TTL.
         let mut needed = NEEDED.into_iter().chain(compare.is_err().then_some("PTTL"));
         let no_scripts = needed.find(|name| missing.contains(name));
+        let batches = mget.is_ok() && missing.is_empty();
         let no_time =
             matches!(time, Ok(Value::Int(0))) || (text.is_ok() && time.as_ref().is_err_and(is_withheld));
-        Ok(Self { missing, no_scripts, no_time, ..Self::default() })
+        Ok(Self { missing, no_scripts, no_time, batches, ..Self::default() })
     }
 
     /// Checks the native commands, in one round trip. With scripts, only the delete that the version has: if the first release
@@ -99,6 +102,7 @@ impl Permissions {
         Capabilities {
             no_scripts: self.no_scripts,
             no_time: self.no_time,
+            batches: self.batches,
             set_ifeq: self.set_ifeq.unwrap_or(by_version.set_ifeq),
             delete: self.delete.unwrap_or(by_version.delete),
             ..by_version

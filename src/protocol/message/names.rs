@@ -11,6 +11,15 @@ use std::sync::Arc;
 pub struct Key(Arc<[u8]>);
 
 impl Key {
+    /// A cheap hash for hints within one process.
+    #[doc(hidden)]
+    pub fn quick_hash(&self) -> u64 {
+        let (words, rest) = self.as_bytes().as_chunks();
+        let last = rest.iter().fold(0, |word, byte| (word << 8) | u64::from(*byte));
+        let mix = |hash: u64, word: u64| (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17);
+        mix(words.iter().copied().map(u64::from_le_bytes).fold(0, mix), last)
+    }
+
     /// A key of these bytes. Length and content are checked by the face, not here.
     pub fn new(bytes: impl Into<Arc<[u8]>>) -> Self {
         Self(bytes.into())

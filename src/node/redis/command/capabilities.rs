@@ -19,6 +19,8 @@ pub(crate) struct Capabilities {
     pub(crate) set_ifeq: bool,
     /// Scripts may not call `TIME`.
     pub(crate) no_time: bool,
+    /// This user may run the scripts that serve many keys at once.
+    pub(crate) batches: bool,
 }
 
 impl Capabilities {

@@ -3,6 +3,7 @@
 //! One operation may have several forms: newer servers do in a plain command what older ones need a script for. A reply is
 //! decoded by the form that was *sent*, never by what the server can do now: with `GET`, nil means granted; without it, held.
 
+pub(super) mod batch;
 mod capabilities;
 mod decode;
 mod encode;

@@ -23,6 +23,8 @@ pub(super) static RELEASE: LazyLock<Source> = script!("release", "found", "ours"
 pub(super) static HAND_OVER: LazyLock<Source> = script!("nobody_waits", "found", "leave", "hand_over");
 pub(super) static QUEUE: LazyLock<Source> = script!("found", "lengthen", "leave", "queue");
 pub(super) static INSPECT: LazyLock<Source> = script!("found", "inspect");
+pub(super) static RELEASE_MANY: LazyLock<Source> = script!("found", "ours", "batch/release");
+pub(super) static COUNT_MANY: LazyLock<Source> = script!("batch/count");
 
 /// A script and its digest.
 pub(super) struct Source {

@@ -2,6 +2,7 @@
 //!
 //! It owns every call until it is answered, so a caller may be gone long before.
 
+mod batching;
 pub(super) mod late_extensions;
 pub(super) mod long_values;
 mod split;
@@ -15,10 +16,12 @@ use redis::{Cmd, RedisResult, Value};
 use smallvec::SmallVec;
 use tokio::time::Instant as TokioInstant;
 
+use self::batching::Batches;
 use self::late_extensions::LateExtensions;
 use self::split::{PartId, SplitCalls};
 use self::wire::Wire;
 use super::address::Address;
+use super::command::batch::Batch;
 use super::command::{self, Capabilities, Form};
 use super::query::command;
 use super::sanitize;
@@ -29,8 +32,8 @@ use crate::protocol::message::{Operation, Reply, ServerMessage, Unknown};
 use crate::protocol::restart::Standing;
 use crate::protocol::time::Instant;
 
-/// Most commands in a batch. Larger batches save no more CPU time, and delay the first reply.
-const BATCH: usize = 64;
+/// Most commands in one write. Larger ones save no more CPU time, and delay the first reply.
+const MOST_PER_WRITE: usize = 64;
 
 /// A reply cannot belong to its request, so no later reply on this connection can be trusted.
 pub(super) struct OutOfSync;
@@ -61,6 +64,8 @@ impl Request {
 #[expect(clippy::large_enum_variant, reason = "nearly all are requests")]
 enum Pending {
     Request(Request, Form),
+    /// A script for this many of the requests that follow.
+    Batch(Batch, usize),
     /// A `PING` with the number that its reply must have.
     Ping(u64),
     /// A write whose integer reply changes nothing.
@@ -84,6 +89,7 @@ pub(super) struct Pipeline<'a> {
     wire: Wire,
     pending: VecDeque<Pending>,
     split: SplitCalls,
+    batches: Batches,
 }
 
 impl<'a> Pipeline<'a> {
@@ -94,17 +100,29 @@ impl<'a> Pipeline<'a> {
         late: &'a mut LateExtensions,
     ) -> Self {
         let (wire, pending, split) = (Wire::new(connection), VecDeque::new(), SplitCalls::default());
-        Self { settings, capabilities, late, wants_probe: false, wire, pending, split }
+        Self {
+            settings,
+            capabilities,
+            late,
+            wants_probe: false,
+            wire,
+            pending,
+            split,
+            batches: Batches::default(),
+        }
     }
 
-    /// Adds a call to the next batch.
+    /// Adds a call to the next write.
     pub(super) fn push(&mut self, call: Call) {
         let Some(operation) = call.request().map(|request| &request.operation) else { return };
         self.late.sends(operation);
+        if let Some(batch) = self.batch_for(&call) {
+            return self.collect(batch, call);
+        }
         if !matches!(operation, Operation::ExtendAll { .. }) {
             return self.send(Request::Whole(call));
         }
-        // A batch of its own, because it takes the server longer.
+        // A write of its own, because it takes the server longer.
         self.flush();
         if self.capabilities.one_by_one() {
             self.send_split(call)
@@ -125,15 +143,16 @@ impl<'a> Pipeline<'a> {
         self.pending.push_back(Pending::Upkeep);
     }
 
-    /// Hands the batch to the connection.
+    /// Hands the next write to the connection.
     pub(super) fn flush(&mut self) {
+        self.send_batches();
         self.wire.flush();
     }
 
-    fn send(&mut self, request: Request) {
+    fn send(&mut self, mut request: Request) {
         let Some(operation) = request.operation() else { return };
         match (self.capabilities.refuses(operation), command::form(operation, self.capabilities)) {
-            (Some(why), _) => self.finish(request, Reply::Forbidden(why), self.settings.clock.now()),
+            (Some(why), _) => self.finish(&mut request, Reply::Forbidden(why), self.settings.clock.now()),
             (None, form) => self.send_as(request, form),
         }
     }
@@ -144,7 +163,7 @@ impl<'a> Pipeline<'a> {
         command::encode(&mut first, operation, form, &self.settings.prefix);
         command::add_rest(self.wire.next.add_command(first), operation, form, &self.settings.prefix);
         self.pending.push_back(Pending::Request(request, form));
-        if self.wire.next.len() >= BATCH {
+        if self.wire.next.len() >= MOST_PER_WRITE {
             self.wire.flush();
         }
     }
@@ -166,7 +185,7 @@ impl<'a> Pipeline<'a> {
         self.wire.waiting_since()
     }
 
-    /// The replies to the oldest batch, for [`Pipeline::handle_replies`], and when it was sent.
+    /// The replies to the oldest write, for [`Pipeline::handle_replies`], and when it was sent.
     pub(super) fn poll_replies(
         &mut self,
         cx: &mut Context<'_>,
@@ -178,32 +197,55 @@ impl<'a> Pipeline<'a> {
     pub(super) fn handle_replies(&mut self, replies: Vec<Value>, address: &Address) -> Result<(), OutOfSync> {
         let (mut replies, at) = (replies.into_iter(), self.settings.clock.now());
         let is_count = |reply: &Value| matches!(reply, Value::Int(_) | Value::ServerError(_));
-        while let Some(mut reply) = replies.next() {
-            let (request, form) = match self.pending.pop_front() {
-                Some(Pending::Request(request, form)) => (request, form),
-                Some(Pending::Ping(token)) if is_echo(&reply, token) => continue,
-                Some(Pending::Upkeep) if is_count(&reply) => continue,
-                _ => return Err(OutOfSync),
-            };
-            let mut is_in_sync = true;
-            if form.commands() > 1 {
-                let rest: SmallVec<[Value; 2]> = replies.by_ref().take(form.commands() - 1).collect();
-                is_in_sync = rest.iter().all(is_count);
-                reply = command::joined(form, reply, &rest);
-            }
-            match (is_in_sync.then(|| self.interpret(&request, form, reply, address)).flatten(), request) {
-                (Some(Next::Finish(reply)), request) => self.finish(request, reply, at),
-                (Some(Next::Resend(form)), request) => self.send_as(request, form),
-                (Some(Next::Split), Request::Whole(call)) => self.send_split(call),
-                (_, request) => {
-                    self.pending.push_front(Pending::Request(request, form));
-                    return Err(OutOfSync);
+        while let Some(reply) = replies.next() {
+            match self.pending.front() {
+                Some(&Pending::Request(_, form)) if form.commands() > 1 => {
+                    let rest: SmallVec<[Value; 2]> = replies.by_ref().take(form.commands() - 1).collect();
+                    if !rest.iter().all(is_count) {
+                        return Err(OutOfSync);
+                    }
+                    self.handle_reply(command::joined(form, reply, &rest), address, at)?;
                 }
+                Some(Pending::Request(..)) => self.handle_reply(reply, address, at)?,
+                _ => match self.pending.pop_front() {
+                    Some(Pending::Batch(batch, count)) => {
+                        self.handle_batch(
+                            (batch, count),
+                            std::iter::once(reply).chain(&mut replies),
+                            address,
+                            at,
+                        )?;
+                    }
+                    Some(Pending::Ping(token)) if is_echo(&reply, token) => {}
+                    Some(Pending::Upkeep) if is_count(&reply) => {}
+                    _ => return Err(OutOfSync),
+                },
             }
         }
         self.flush();
         if self.pending.is_empty() {
-            self.pending.shrink_to(4 * BATCH);
+            self.pending.shrink_to(4 * MOST_PER_WRITE);
+        }
+        Ok(())
+    }
+
+    /// The reply to the oldest request.
+    fn handle_reply(&mut self, reply: Value, address: &Address, at: Instant) -> Result<(), OutOfSync> {
+        let Some(Pending::Request(mut request, form)) = self.pending.pop_front() else {
+            return Err(OutOfSync);
+        };
+        match self.interpret(&request, form, reply, address) {
+            Some(Next::Finish(reply)) => self.finish(&mut request, reply, at),
+            Some(Next::Resend(form)) => self.send_as(request, form),
+            Some(Next::Split) => {
+                if let Request::Whole(call) = request {
+                    self.send_split(call);
+                }
+            }
+            None => {
+                self.pending.push_front(Pending::Request(request, form));
+                return Err(OutOfSync);
+            }
         }
         Ok(())
     }
@@ -261,7 +303,7 @@ impl<'a> Pipeline<'a> {
         Next::Finish(command::with_earlier_form(operation, form, command::decode_error(form, error)))
     }
 
-    fn finish(&mut self, request: Request, reply: Reply, at: Instant) {
+    fn finish(&mut self, request: &mut Request, reply: Reply, at: Instant) {
         let Settings { node, node_table, .. } = self.settings;
         if let Some(operation) = request.operation() {
             // A replica takes no writes, so this one may have been promoted.
@@ -271,8 +313,8 @@ impl<'a> Pipeline<'a> {
             tracing::trace!(%node, operation = operation.name(), %reply, "answered");
         }
         match request {
-            Request::Part(part, _) => self.split.finish(part, reply, at),
-            Request::Whole(mut call) => {
+            Request::Part(part, _) => self.split.finish(*part, reply, at),
+            Request::Whole(call) => {
                 let hand_over = call.next(&reply, at);
                 call.answer(reply, at);
                 if let Some(call) = hand_over {
@@ -293,11 +335,11 @@ impl<'a> Pipeline<'a> {
     pub(super) fn abort(&mut self, reason: &ServerMessage) -> bool {
         let (mut any, at) = (false, self.settings.clock.now());
         for pending in std::mem::take(&mut self.pending) {
-            let Pending::Request(request, form) = pending else { continue };
+            let Pending::Request(mut request, form) = pending else { continue };
             if let (Form::SetIfEq, Some(operation)) = (form, request.operation()) {
                 self.late.left(operation);
             }
-            self.finish(request, Reply::Unknown(Unknown::ConnectionLost(reason.clone())), at);
+            self.finish(&mut request, Reply::Unknown(Unknown::ConnectionLost(reason.clone())), at);
             any = true;
         }
         any

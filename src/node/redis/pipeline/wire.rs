@@ -1,9 +1,9 @@
-//! The commands in flight on one connection, in batches. No command waits for others.
+//! The commands in flight on one connection, grouped into writes. No command waits for others.
 //!
 //! ServerInfo about the `redis` crate that shape this:
 //!
 //! - A request is queued at its first poll if the connection's buffer has room. So the buffer holds more than the node admits,
-//!   and each batch is polled at once.
+//!   and each write is polled at once.
 //! - A request whose future is dropped before the connection took it is never sent. So none is dropped.
 //! - Without tokio's cooperation budget a first poll queues nothing. So the session is
 //!   [unconstrained](tokio::task::unconstrained).
@@ -17,7 +17,7 @@ use redis::{Pipeline, RedisResult, Value};
 use tokio::time::Instant as TokioInstant;
 
 /// Commands that were sent together. Their replies are read when the last one has arrived.
-struct Batch {
+struct Write {
     replies: BoxFuture<'static, RedisResult<Vec<Value>>>,
     sent: TokioInstant,
 }
@@ -25,17 +25,17 @@ struct Batch {
 /// The sending side of a connection.
 pub(super) struct Wire {
     connection: MultiplexedConnection,
-    /// The next batch.
+    /// The next write.
     pub(super) next: Pipeline,
-    batches: VecDeque<Batch>,
+    writes: VecDeque<Write>,
 }
 
 impl Wire {
     pub(super) fn new(connection: MultiplexedConnection) -> Self {
-        Self { connection, next: Pipeline::new(), batches: VecDeque::new() }
+        Self { connection, next: Pipeline::new(), writes: VecDeque::new() }
     }
 
-    /// Hands the next batch to the connection.
+    /// Hands the next write to the connection.
     pub(super) fn flush(&mut self) {
         if self.next.is_empty() {
             return;
@@ -47,22 +47,22 @@ impl Wire {
         if let Poll::Ready(result) = replies.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             replies = Box::pin(std::future::ready(result));
         }
-        self.batches.push_back(Batch { replies, sent: TokioInstant::now() });
+        self.writes.push_back(Write { replies, sent: TokioInstant::now() });
     }
 
-    /// When the oldest batch in flight was sent.
+    /// When the oldest write in flight was sent.
     pub(super) fn waiting_since(&self) -> Option<TokioInstant> {
-        self.batches.front().map(|batch| batch.sent)
+        self.writes.front().map(|write| write.sent)
     }
 
-    /// The replies to the oldest batch, and when it was sent.
+    /// The replies to the oldest write, and when it was sent.
     pub(super) fn poll_replies(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<RedisResult<(Vec<Value>, TokioInstant)>> {
-        let Some(Batch { replies, sent }) = self.batches.front_mut() else { return Poll::Pending };
+        let Some(Write { replies, sent }) = self.writes.front_mut() else { return Poll::Pending };
         let result = ready!(replies.as_mut().poll(cx)).map(|replies| (replies, *sent));
-        self.batches.pop_front();
+        self.writes.pop_front();
         Poll::Ready(result)
     }
 }

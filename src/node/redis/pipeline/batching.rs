@@ -1,0 +1,149 @@
+//! Serves releases, and the counters of fenced sets, with one script if several are ready together.
+//!
+//! A batch goes out behind the other calls that were ready with it. So it is sent early if a later call has one of its keys:
+//! the commands for one key keep their order.
+
+use redis::Value;
+use smallvec::SmallVec;
+
+use super::{OutOfSync, Pending, Pipeline, Request};
+use crate::node::Call;
+use crate::node::redis::address::Address;
+use crate::node::redis::command::batch::{self, Batch};
+use crate::node::redis::command::{self, Form};
+use crate::node::redis::connect::bounds::KEPT;
+use crate::protocol::message::Operation;
+use crate::protocol::time::Instant;
+
+/// The fewest operations for which the script is cheaper than their own commands.
+const FEWEST: usize = 3;
+
+/// The most, which keeps the server busy for some 100 µs.
+const MOST: usize = 64;
+
+/// The calls that are collected for the next batches.
+#[derive(Default)]
+pub(super) struct Batches {
+    /// By [`Batch`].
+    calls: [Vec<Call>; 2],
+    /// The hashes of their keys.
+    keys: Vec<u64>,
+    /// Whether the server has been sent the script's text.
+    is_loaded: [bool; 2],
+}
+
+impl Pipeline<'_> {
+    /// The batch that a call may join. Sends those that it must not overtake.
+    pub(super) fn batch_for(&mut self, call: &Call) -> Option<Batch> {
+        let request =
+            call.request().filter(|_| self.capabilities.batches && !self.capabilities.one_by_one())?;
+        let batch = match request.operation {
+            // Without a debt the key is known to be another's, and its value may be long.
+            Operation::Release { .. } => request.debt.as_ref().map(|_| Batch::Releases),
+            Operation::SetFenced { .. } if !self.capabilities.no_time => Some(Batch::Counters),
+            Operation::Set { .. } => None,
+            _ => {
+                self.send_batches();
+                return None;
+            }
+        };
+        if batch.is_some() || !self.batches.keys.is_empty() {
+            let key = request.operation.key().quick_hash();
+            if self.batches.keys.len() >= MOST || self.batches.keys.contains(&key) {
+                self.send_batches();
+            }
+            self.batches.keys.extend(batch.map(|_| key));
+        }
+        batch
+    }
+
+    pub(super) fn collect(&mut self, batch: Batch, call: Call) {
+        self.batches.calls[batch as usize].push(call);
+    }
+
+    pub(super) fn send_batches(&mut self) {
+        if self.batches.keys.is_empty() {
+            return;
+        }
+        self.batches.keys.clear();
+        for batch in [Batch::Releases, Batch::Counters] {
+            let mut calls = std::mem::take(&mut self.batches.calls[batch as usize]);
+            if calls.len() < FEWEST {
+                calls.drain(..).for_each(|call| self.send(Request::Whole(call)));
+            } else {
+                self.send_batch(batch, &mut calls);
+            }
+            self.batches.calls[batch as usize] = calls;
+        }
+    }
+
+    fn send_batch(&mut self, batch: Batch, calls: &mut Vec<Call>) {
+        let mut asking = 0;
+        for index in 0..calls.len() {
+            if let Some(Operation::Release { asks: true, .. }) =
+                calls[index].request().map(|it| &it.operation)
+            {
+                calls.swap(asking, index);
+                asking += 1;
+            }
+        }
+        let (prefix, mut form) = (&self.settings.prefix, Form::Digest);
+        let operations: SmallVec<[_; MOST]> =
+            calls.iter().filter_map(|call| Some(&call.request()?.operation)).collect();
+        for operation in operations.iter().filter(|_| batch == Batch::Counters) {
+            let mut set = command::of_usual_length();
+            form = command::form(operation, self.capabilities);
+            command::encode(&mut set, operation, form, prefix);
+            self.wire.next.add_command(set);
+        }
+        let is_loaded = std::mem::replace(&mut self.batches.is_loaded[batch as usize], true);
+        self.wire.next.add_command(batch.encode(&operations, is_loaded, prefix));
+        drop(operations);
+        self.pending.push_back(Pending::Batch(batch, calls.len()));
+        self.pending.extend(calls.drain(..).map(|call| Pending::Request(Request::Whole(call), form)));
+    }
+
+    /// Takes the replies to a batch, and gives each of its requests an outcome of its own.
+    pub(super) fn handle_batch(
+        &mut self,
+        (batch, count): (Batch, usize),
+        mut replies: impl Iterator<Item = Value>,
+        address: &Address,
+        at: Instant,
+    ) -> Result<(), OutOfSync> {
+        let sets: Vec<_> = replies.by_ref().take(if batch == Batch::Counters { count } else { 0 }).collect();
+        let each = match replies.next().ok_or(OutOfSync)? {
+            Value::ServerError(error) => {
+                self.batches.is_loaded[batch as usize] = false;
+                self.capabilities.batches &= !matches!(error.code(), "ERR" | "NOPERM" | "CROSSSLOT");
+                Vec::new()
+            }
+            reply => batch::expand(reply, count).ok_or(OutOfSync)?,
+        };
+        let (mut sets, mut each) = (sets.into_iter(), each.into_iter());
+        for _ in 0..count {
+            match (sets.next(), each.next()) {
+                // The script has checked the counter's TTL. If it failed, the fenced claim follows.
+                (Some(set), raised) => {
+                    let parts = vec![set, raised.unwrap_or(Value::Int(0)), Value::Int(i64::MAX)];
+                    self.handle_reply(Value::Array(parts), address, at)?;
+                }
+                (None, Some(reply)) => {
+                    // MGET reads whole values, so it stays away from keys that may hold long ones.
+                    self.capabilities.batches &= !is_cut_value(&reply);
+                    self.handle_reply(reply, address, at)?;
+                }
+                // A compare-and-delete may be repeated.
+                (None, None) => match self.pending.pop_front() {
+                    Some(Pending::Request(request, _)) => self.send(request),
+                    _ => return Err(OutOfSync),
+                },
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_cut_value(reply: &Value) -> bool {
+    matches!(reply.as_sequence(), Some([Value::BulkString(value), ..]) if value.len() >= KEPT)
+}

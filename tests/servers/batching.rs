@@ -1,0 +1,120 @@
+//! Releases and fencing counters that are ready together share a script, and each keeps its own outcome.
+
+use clients::{SOON, all_vote, builder, keys_left, ms, scripts};
+use futures::future::{join_all, try_join_all};
+use harness::{Cluster, Mode, Server, eventually};
+use redquorum::{LockGuard, Redlock, ReleaseError};
+
+const LOCKS: usize = 20;
+
+async fn connect(url: String) -> Redlock {
+    let redlock = builder([url]).reply_timeout(SOON).build().await.expect("a node");
+    all_vote(&redlock).await;
+    redlock
+}
+
+async fn lock_many(redlock: &Redlock, fenced: bool) -> Vec<LockGuard> {
+    let requests = (0..LOCKS).map(|key| redlock.lock(format!("k{key}")).without_waiting());
+    try_join_all(requests.map(|it| if fenced { it.fenced() } else { it }.into_future()))
+        .await
+        .expect("granted")
+}
+
+async fn release_all(guards: Vec<LockGuard>) -> Vec<Result<(), ReleaseError>> {
+    join_all(guards.into_iter().map(LockGuard::release)).await
+}
+
+#[tokio::test]
+async fn each_release_has_its_own_outcome() {
+    let server = Server::start();
+    let redlock = connect(server.url()).await;
+    let guards = lock_many(&redlock, false).await;
+    server.command(&["DEL", "k0", "k2"]);
+    server.command(&["SET", "k1", "another's"]);
+    server.command(&["LPUSH", "k2", "no lock"]);
+    // As while a client waits for k3.
+    server.command(&["HSET", "{k3}:redquorum:lives", "client", "w0"]);
+    let before = scripts(&server);
+
+    let results = release_all(guards).await;
+
+    assert!(
+        matches!(
+            results[..3],
+            [Err(ReleaseError::Expired { .. }), Err(ReleaseError::TakenOver { .. }), Err(_)]
+        ),
+        "{results:?}"
+    );
+    assert!(results[3..].iter().all(Result::is_ok), "{results:?}");
+    eventually(SOON, "one batch and one hand-over", || scripts(&server) == before + 2).await;
+    assert_eq!(clients::lock_keys(&server), ["k1", "k2"]);
+}
+
+/// A set is not sent ahead of the batched release of its key.
+#[tokio::test]
+async fn commands_for_a_key_keep_their_order() {
+    let server = Server::start();
+    let redlock = connect(server.url()).await;
+    for fenced in [false, false, true, true, false] {
+        drop(lock_many(&redlock, fenced).await);
+    }
+    assert!(server.commandstats("mget") > 4, "the releases were batched");
+}
+
+#[tokio::test]
+async fn each_counter_has_its_own_outcome() {
+    let (server, counter) = (Server::start(), |key: usize| format!("{{k{key}}}:redquorum:fence"));
+    let redlock = connect(server.url()).await;
+    let token = |guard: &LockGuard| guard.fencing_token().expect("a token").as_u64();
+    let before = scripts(&server);
+    let guards = lock_many(&redlock, true).await;
+    assert_eq!(scripts(&server), before + 1);
+    let mut last: Vec<_> = guards.iter().map(token).collect();
+    release_all(guards).await;
+    last[..2].iter_mut().for_each(|number| *number += 600_000_000);
+    server.set_fencing_counter(counter(0), last[0]);
+    server.command(&["SET", &counter(1), &format!("{} {}", last[1], "A".repeat(32))]);
+    server.command(&["PEXPIRE", &counter(2), "60000"]);
+    server.command(&["DEL", &counter(3)]);
+
+    for (key, guard) in lock_many(&redlock, true).await.iter().enumerate() {
+        assert!(token(guard) > last[key], "k{key}");
+        assert_eq!(server.fencing_counter(counter(key)), Some(token(guard)));
+        let days = server.pttl(counter(key)).expect("a counter").as_secs() / 86_400;
+        assert_eq!(days, 7, "k{key}");
+    }
+}
+
+/// Without the scripts or `MGET`, from the start or from some moment on, single commands serve.
+#[tokio::test]
+async fn a_refused_batch_falls_back() {
+    for fault in [&["SCRIPT", "FLUSH"][..], &["ACL", "SETUSER", "default", "-mget"]] {
+        let cluster = Cluster::start(1);
+        let earlier = connect(cluster[0].url()).await;
+        let guards = lock_many(&earlier, true).await;
+        release_all(guards).await;
+        cluster[0].command(fault);
+
+        for redlock in [&earlier, &earlier, &connect(cluster[0].url()).await] {
+            let results = release_all(lock_many(redlock, true).await).await;
+            assert!(results.iter().all(Result::is_ok) && keys_left(&cluster) == 0, "{fault:?}: {results:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lost_batch_is_cleaned_up() {
+    let cluster = Cluster::start(1);
+    let proxies = cluster.proxies();
+    let redlock = connect(proxies[0].url()).await;
+    let guards = lock_many(&redlock, false).await;
+    proxies[0].requests(Mode::Drop);
+    drop(guards);
+    tokio::time::sleep(ms(50)).await;
+    assert_eq!(keys_left(&cluster), LOCKS);
+
+    proxies[0].reset();
+    proxies[0].pass();
+
+    eventually(SOON, "no key stays", || keys_left(&cluster) == 0).await;
+}
