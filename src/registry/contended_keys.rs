@@ -1,6 +1,6 @@
 //! The contended keys of one client, behind a lock that a client without contention never takes.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::protocol::message::{Key, Reply};
@@ -12,10 +12,37 @@ use crate::protocol::wait_queue::contended_keys;
 pub(crate) struct ContendedKeys {
     /// How many there are.
     count: AtomicUsize,
+    /// The attempts in flight, by the hash of their key.
+    attempts: [[AtomicU32; 32]; 32],
     keys: Mutex<contended_keys::ContendedKeys>,
 }
 
+/// An attempt that counts as in flight until this is dropped.
+pub(crate) struct Attempt<'a>(&'a AtomicU32);
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl ContendedKeys {
+    pub(crate) fn attempt(&self, key: &Key) -> Attempt<'_> {
+        let attempts = self.attempts(key);
+        attempts.fetch_add(1, Ordering::Relaxed);
+        Attempt(attempts)
+    }
+
+    /// Whether a crowd of this client's tasks is attempting the key, although no reply has shown contention yet.
+    pub(crate) fn is_crowded(&self, key: &Key) -> bool {
+        self.attempts(key).load(Ordering::Relaxed) >= contended_keys::CROWD
+    }
+
+    fn attempts(&self, key: &Key) -> &AtomicU32 {
+        let buckets = self.attempts.as_flattened();
+        &buckets[key.quick_hash() as usize % buckets.len()]
+    }
+
     /// As [`contended_keys::ContendedKeys::note`].
     pub(crate) fn note(&self, key: &Key, node: NodeId) {
         self.change(|keys| keys.note(key, node));

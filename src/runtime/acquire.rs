@@ -35,7 +35,7 @@ pub(crate) async fn acquire(
         backoff: Backoff::new(least, most),
         // A queue's vote is exclusive, so readers wait at the gate instead.
         queues: ranks.is_some() && !matches!(request.role, Role::Reader { .. }),
-        contended: request.is_contended(shared),
+        contended: request.is_contended(shared) || shared.contended_keys.is_crowded(&request.key),
     };
     let mut acquisition = Acquisition::new(rules, started);
     let mut retries = Retries::default();

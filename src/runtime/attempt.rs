@@ -122,6 +122,7 @@ pub(super) async fn attempt(
         lease.share(gate.clone());
     }
     let mut driver = Driver::start(lease, shared.clone(), request.metrics_kind);
+    let _in_flight = shared.contended_keys.attempt(&request.key);
     let event = driver.event().await;
     // A closing client gets no new lock. Without the client's tasks, which end with its runtime, waiting does not help.
     if shared.closes() {

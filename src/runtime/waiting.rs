@@ -164,6 +164,7 @@ impl<'a> Queued<'a> {
             self.waiter.rank_anew(ranks);
             self.queues = self.shared.queues(&ranks);
         }
+        self.waiter.set_reply_timeout(self.request.terms.timeouts.adapted(self.shared.slowest()).reply);
         self.waiter.set_polls(self.is_deaf());
     }
 

@@ -329,3 +329,31 @@ async fn endless_lock(at_the_queue: bool) {
     println!("held after {:?}", freed.elapsed());
     waiters.iter().for_each(JoinHandle::abort);
 }
+
+/// A crowd that starts at once costs a fixed number of requests for each waiter, also if its runtime keeps being blocked.
+#[tokio::test]
+async fn a_crowd_costs_linear_requests_even_when_starved() {
+    const WAITERS: u64 = 3_000;
+    for stall in [ms(0), ms(300)] {
+        let cluster = Cluster::start(1);
+        let redlock = Redlock::builder().nodes(cluster.urls()).without_restart_delay().wait_forever();
+        let redlock = redlock.build().await.expect("a node");
+        let waiters: tokio::task::JoinSet<_> = (0..WAITERS)
+            .map(|number| {
+                let request = redlock.lock("k").into_future();
+                async move {
+                    let guard = request.await.expect("its turn");
+                    if number % 200 == 0 {
+                        std::thread::sleep(stall);
+                    }
+                    guard.release().await.expect("released");
+                }
+            })
+            .collect();
+        waiters.join_all().await;
+
+        // Each enters the queue, claims and hands over.
+        let scripts = clients::scripts(&cluster[0]);
+        assert!(scripts < WAITERS * 33 / 10, "{scripts} scripts with stalls of {stall:?}");
+    }
+}

@@ -11,6 +11,10 @@ use crate::protocol::quorum::NodeId;
 /// Most keys remembered. At some 100 bytes each they cost half a megabyte. If there are more, any other key is forgotten.
 const MOST: usize = 4_096;
 
+/// With this many attempts of one client in flight for a key, further acquisitions enter the queue at once. Otherwise a crowd
+/// that starts together would overrun the nodes' backlog, and retry instead of waiting.
+pub const CROWD: u32 = 16;
+
 /// The contended keys of one client, each with the node of its queue.
 #[derive(Debug, Default)]
 pub struct ContendedKeys(HashMap<Key, NodeId>);

@@ -237,7 +237,11 @@ impl Groups {
         if now.since(*since) >= Duration::from_secs(1) {
             (*since, *count) = (now, 0);
         }
-        if *count >= MOST_HEARD {
+        // The first wake-up of a leader is a normal hand-over, however many of them a second has.
+        let leads =
+            |(name, _): &(GroupName, u64)| self.groups.get(name).and_then(Group::leader) == Some(owner);
+        let is_due = |place: &Place| place.woken.is_none() && place.group.as_ref().is_some_and(leads);
+        if *count >= MOST_HEARD && !self.owners.get(&owner).is_some_and(is_due) {
             self.dropped += 1;
             return None;
         }

@@ -50,9 +50,6 @@ const GRACE: Duration = Duration::from_millis(400);
 /// few lost answers, and nothing tells that the node answers again.
 const RETURN_AFTER: Duration = Duration::from_secs(2);
 
-/// After this time a waiter enters without waiting longer for its turn.
-const TURN: Duration = Duration::from_secs(10);
-
 /// Interval between claims of the first waiter while the lock's key has no end, at its node or at others.
 const ENDLESS: Duration = Duration::from_secs(1);
 
@@ -114,10 +111,8 @@ pub enum Event {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum State {
-    /// About to enter: when it is its turn, or at this moment.
-    Entering {
-        until: Instant,
-    },
+    /// About to enter: when it is its turn. A time limit would let a slow crowd enter all at once.
+    Entering,
     /// A look has no answer yet.
     Asking {
         since: Instant,
@@ -281,6 +276,11 @@ impl Waiter {
         self.polls = polls;
     }
 
+    /// The reply timeout for its next requests, since round trips may have changed during a long wait.
+    pub fn set_reply_timeout(&mut self, reply_timeout: Duration) {
+        self.habits.reply_timeout = reply_timeout;
+    }
+
     /// Whether it has been at a worse node long enough to try a better one that takes work.
     pub fn wants_back(&self, now: Instant) -> bool {
         self.rank > 0 && now.since(self.since) >= RETURN_AFTER
@@ -333,7 +333,7 @@ impl Waiter {
             self.turn = false;
             self.ask(renaming, now);
         } else {
-            self.state = State::Entering { until: now.after(TURN) };
+            self.state = State::Entering;
         }
     }
 
@@ -444,7 +444,7 @@ impl Waiter {
             State::Asking { renaming, .. } => {
                 self.missed(renaming, Reply::Unknown(Unknown::Timeout(self.habits.reply_timeout)), now);
             }
-            State::Standing { .. } | State::Entering { .. } => self.ask(None, now),
+            State::Standing { .. } => self.ask(None, now),
             State::KeepAlive { .. } => self.claim(false),
             State::Aside { .. } => {
                 // If a better node answers, the waiter returns its vote and goes there.
@@ -452,7 +452,7 @@ impl Waiter {
                 self.leave_at_last();
                 self.state = State::Wanting(Want::Enter(rank));
             }
-            State::Claiming | State::Wanting(_) | State::Out => {}
+            State::Entering | State::Claiming | State::Wanting(_) | State::Out => {}
         }
     }
 
@@ -461,11 +461,8 @@ impl Waiter {
         match self.state {
             State::Standing { look } if look == Instant::FAR_FUTURE => None,
             State::Standing { look } => Some(look),
-            State::KeepAlive { until }
-            | State::Aside { until }
-            | State::Entering { until }
-            | State::Asking { until, .. } => Some(until),
-            State::Claiming | State::Wanting(_) | State::Out => None,
+            State::KeepAlive { until } | State::Aside { until } | State::Asking { until, .. } => Some(until),
+            State::Entering | State::Claiming | State::Wanting(_) | State::Out => None,
         }
     }
 

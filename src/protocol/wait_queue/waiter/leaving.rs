@@ -12,7 +12,7 @@ impl Waiter {
                 self.leave();
             }
             State::Standing { .. }
-            | State::Entering { .. }
+            | State::Entering
             | State::KeepAlive { .. }
             | State::Wanting(Want::Rename) => self.leave(),
             State::Aside { .. } => self.leave_at_last(),

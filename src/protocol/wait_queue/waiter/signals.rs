@@ -68,8 +68,8 @@ impl Waiter {
     fn handle_turn(&mut self, node: NodeId, now: Instant) {
         let Some(rank) = self.ranks.as_slice().iter().position(|ranked| *ranked == node) else { return };
         match self.state {
-            State::Entering { .. } if rank == self.rank => self.ask(None, now),
-            State::Entering { .. } | State::Standing { .. } | State::Asking { renaming: None, .. }
+            State::Entering if rank == self.rank => self.ask(None, now),
+            State::Entering | State::Standing { .. } | State::Asking { renaming: None, .. }
                 if rank != self.rank =>
             {
                 self.go_to(rank);

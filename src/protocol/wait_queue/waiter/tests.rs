@@ -649,9 +649,9 @@ fn who_waits_for_its_turn_asks_nothing() {
     assert!(asks(&mut waiter), "its turn has come already");
 
     let mut waiter = entering();
-    assert_eq!(waiter.poll_timeout(), Some(at(900).after(TURN)));
-    waiter.handle_timeout(at(900).after(TURN));
-    assert!(asks(&mut waiter));
+    assert_eq!(waiter.poll_timeout(), None);
+    waiter.handle_timeout(at(60_000));
+    assert!(!asks(&mut waiter), "it waits for its turn, however slow the crowd is");
 
     let mut waiter = entering();
     waiter.give_up();
