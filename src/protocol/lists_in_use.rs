@@ -302,6 +302,16 @@ impl Record {
         (!mine.exclude(&next) && !self.entries.iter().any(is_recent)).then_some(last)
     }
 
+    /// Whether clients have moved on to the second of these two lists: the last client with a single list had that one.
+    pub fn is_next_in_use(&self, mine: &NodeLists) -> bool {
+        let single = self.entries.iter().filter(|entry| entry.kind == Kind::Use && entry.lists.0.len() == 1);
+        let theirs = single.max_by_key(|entry| entry.at).and_then(|entry| entry.lists.0.first());
+        theirs.zip(mine.0.get(1)).is_some_and(|(theirs, next)| {
+            theirs.len() == next.len()
+                && next.iter().all(|node| theirs.iter().any(|other| node.is_same(other)))
+        })
+    }
+
     fn last_start(&self) -> Option<&Entry> {
         self.entries.iter().filter(|entry| entry.kind == Kind::Start).max_by_key(|entry| entry.at)
     }

@@ -158,6 +158,12 @@ pub struct Quorum {
 }
 
 impl Quorum {
+    /// The same quorum with its two lists in the opposite order.
+    #[must_use]
+    pub fn reversed(self) -> Self {
+        Self::joint(self.next, self.present).unwrap_or(self)
+    }
+
     /// The quorum of one list, the first `nodes` nodes. `None` for no node, or for more than [`MAX_NODES`].
     pub fn of(nodes: usize) -> Option<Self> {
         let list = (1..=MAX_NODES).contains(&nodes).then(|| NodeSet::first(nodes))?;

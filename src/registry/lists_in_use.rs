@@ -22,6 +22,8 @@ pub(crate) struct ListsInUse {
     takes_locks: AtomicBool,
     /// The log says that other lists are in use.
     told: AtomicBool,
+    /// Clients with only the next list take locks.
+    next_in_use: AtomicBool,
     seen: Mutex<Box<[Seen]>>,
 }
 
@@ -50,8 +52,15 @@ impl ListsInUse {
             announces,
             takes_locks,
             told,
+            next_in_use: AtomicBool::new(false),
             seen: Mutex::new(seen),
         })
+    }
+
+    /// The lists in the order in which their queues are preferred. A client with two lists waits where the clients with one
+    /// list do, because their releases hand over only there.
+    pub(crate) fn for_queues(&self) -> Quorum {
+        if self.next_in_use.load(Ordering::Relaxed) { self.quorum.reversed() } else { self.quorum }
     }
 
     /// A command that may take a lock goes out.
@@ -69,7 +78,13 @@ impl ListsInUse {
         // Not every look asks for it.
         let Some(record) = record.map(Arc::new) else { return };
         place.reread = self.takes_locks.load(Ordering::Relaxed);
-        let Some(before) = place.record.replace(record.clone()) else { return };
+        let before = place.record.replace(record.clone());
+        if self.quorum.is_joint() {
+            let mine = self.mine(&seen, now);
+            let in_use = seen.iter().flat_map(|seen| &seen.record).any(|record| record.is_next_in_use(&mine));
+            self.next_in_use.store(in_use, Ordering::Relaxed);
+        }
+        let Some(before) = before else { return };
         if self.told.load(Ordering::Relaxed) {
             return;
         }

@@ -106,7 +106,7 @@ impl Shared {
     pub(crate) fn ranks(&self, key: &Key) -> Option<Ranks> {
         self.config.in_queue.then(|| {
             let names: SmallVec<[_; 8]> = self.nodes.iter().map(Node::name).collect();
-            rank::rank(key.as_bytes(), &names, self.quorum)
+            rank::rank(key.as_bytes(), &names, self.lists_in_use.for_queues())
         })
     }
 

@@ -203,3 +203,31 @@ async fn a_running_client_takes_each_step() {
     .await;
     redlock.try_acquire("held").await.expect("free").release().await.expect("released");
 }
+
+/// In both halves of a change, clients with two lists get their share beside clients with one.
+#[tokio::test]
+async fn clients_with_both_lists_get_their_turn() {
+    let cluster = Cluster::start(6);
+    let urls = cluster.urls();
+    let (old, new) = urls.split_at(3);
+    let builder = |nodes| redquorum::Redlock::builder().nodes(nodes).without_restart_delay();
+    for single in [old, new] {
+        let one = builder(single).build().await.expect("nodes");
+        clients::all_vote(&one).await;
+        let both = builder(old).next_nodes(new).build().await.expect("nodes");
+        let total = std::cell::Cell::new(0);
+        let shares = [&one, &one, &both, &both].map(async |redlock| {
+            let mut share = 0;
+            while total.get() < 120 {
+                let guard = redlock.acquire("k").await.expect("a turn");
+                tokio::time::sleep(ms(10)).await;
+                share += 1;
+                total.set(total.get() + 1);
+                guard.release().await.expect("released");
+            }
+            share
+        });
+        let shares = futures::future::join_all(shares).await;
+        assert!(shares.iter().all(|share| *share >= 20), "{shares:?}");
+    }
+}
