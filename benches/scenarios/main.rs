@@ -3,11 +3,13 @@
 //! To add a scenario, write a file with a `run` function and list it in [`SCENARIOS`].
 
 mod contention;
+mod crowd;
 mod faults;
 mod latency;
 mod options;
 mod primitives;
 mod scaling;
+mod wide_area;
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -20,10 +22,13 @@ type Outcome = Result<(), Box<dyn Error>>;
 type Scenario = fn(&Settings) -> Outcome;
 
 const SCENARIOS: &[(&str, Scenario)] = &[
+    // First, since it reads the peak memory of the process.
+    ("crowd", crowd::run),
     ("latency", latency::run),
     ("faults", faults::run),
     ("options", options::run),
     ("scaling", scaling::run),
+    ("wide-area", wide_area::run),
     ("contention", contention::run),
     ("multi-key", primitives::multi_key),
     ("semaphore", primitives::semaphore),

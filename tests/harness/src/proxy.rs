@@ -9,6 +9,7 @@
 
 use std::collections::VecDeque;
 use std::future::{pending, ready};
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::Relaxed};
@@ -38,6 +39,8 @@ pub enum Mode {
     /// They go on that much later. This is latency, not a narrow pipe: what arrives together leaves
     /// together. Bytes once under way reach the other side also when the sender closes meanwhile.
     Delay(Duration),
+    /// The same with up to 30 % more or less, at random.
+    Jitter(Duration),
     /// They are read and thrown away, for good: a connection that lost any is reset at the first byte
     /// that would have to follow. Closing still goes through.
     Drop,
@@ -513,6 +516,7 @@ impl<'a> Pump<'a> {
             }
             _ if self.lost => return Err(io::Error::other("bytes are missing before these")),
             Mode::Delay(delay) => delay,
+            Mode::Jitter(delay) => delay * (70 + RandomState::new().hash_one(()) as u32 % 61) / 100,
             Mode::Pass | Mode::Hold => Duration::ZERO,
         };
         self.queue.push_back((Instant::now() + delay, bytes.to_vec()));

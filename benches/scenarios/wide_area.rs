@@ -1,0 +1,91 @@
+//! Default timeouts on five nodes behind delaying proxies.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use harness::{Cluster, Mode, Proxy, eventually};
+use redquorum::{Health, Redlock};
+use redquorum_bench::settings::Settings;
+use redquorum_bench::table::Table;
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+#[tokio::main(flavor = "current_thread")]
+pub async fn run(settings: &Settings) -> crate::Outcome {
+    let (cluster, rounds) = (Cluster::start(5), if settings.quick { 2 } else { 20 });
+    let mut table =
+        Table::new(["round trip, 30 % jitter", "TTL", "free locks refused", "renewed locks lost"]);
+    for trip in [1, 10, 30, 70, 150, 300].map(ms) {
+        let ttl = (10 * trip).max(ms(100));
+        let (redlock, _proxies) = connect(&cluster, [Mode::Jitter(trip); 5], ttl).await?;
+        let renewed = (0..20).map(|key| redlock.lock(format!("{trip:?}:{key}")).keep_alive().into_future());
+        let renewed = futures::future::try_join_all(renewed).await?;
+        let attempts = 50 * rounds;
+        let refused = attempts - acquire_times(&redlock, 50, rounds).await.len();
+        tokio::time::sleep(2 * ttl).await;
+        let lost = renewed.iter().filter(|guard| !guard.is_valid()).count();
+        table.push([
+            format!("{trip:?}"),
+            format!("{ttl:?}"),
+            format!("{refused} of {attempts}"),
+            format!("{lost} of 20"),
+        ]);
+    }
+    println!("{table}");
+
+    let mut table =
+        Table::new(["nodes at 2, 30, 70, 110, 150 ms", "acquire p50 / 70 ms", "p99 / p99 with none hung"]);
+    let mut healthy = None;
+    for (name, hung) in [("none hung", None), ("farthest hung", Some(4)), ("nearest hung", Some(0))] {
+        let (redlock, proxies) =
+            connect(&cluster, [2, 30, 70, 110, 150].map(ms).map(Mode::Delay), ms(10_000)).await?;
+        hung.into_iter().for_each(|node| proxies[node].black_hole());
+        let times = acquire_times(&redlock, 5, 3 * rounds).await;
+        if times.len() < 15 * rounds {
+            return Err(format!("{name}: a free lock was refused").into());
+        }
+        let (p50, p99) = (times[times.len() / 2], times[times.len() * 99 / 100]);
+        let ratios = [p50.div_duration_f64(ms(70)), p99.div_duration_f64(*healthy.get_or_insert(p99))];
+        table.push([name.to_owned()].into_iter().chain(ratios.map(|ratio| format!("{ratio:.2}"))));
+    }
+    println!("{table}");
+    Ok(())
+}
+
+async fn connect(
+    cluster: &Cluster,
+    links: [Mode; 5],
+    ttl: Duration,
+) -> Result<(Redlock, Vec<Proxy>), redquorum::BuildError> {
+    let proxies = cluster.proxies();
+    proxies.iter().zip(links).for_each(|(proxy, link)| proxy.replies(link));
+    let redlock = Redlock::builder()
+        .nodes(proxies.iter().map(Proxy::url))
+        .ttl(ttl)
+        .without_restart_delay()
+        .build()
+        .await?;
+    eventually(ms(10_000), "all nodes connect", || {
+        redlock.nodes().iter().all(|node| node.health == Health::Up)
+    })
+    .await;
+    Ok((redlock, proxies))
+}
+
+/// The sorted times of the attempts on free keys that succeeded.
+async fn acquire_times(redlock: &Redlock, tasks: usize, rounds: usize) -> Vec<Duration> {
+    let task = async |_| {
+        let mut times = Vec::new();
+        for _ in 0..rounds {
+            let began = Instant::now();
+            let attempt = redlock.try_acquire(rand::random::<u64>().to_string()).await;
+            times.extend(attempt.map(|_| began.elapsed()));
+        }
+        times
+    };
+    let mut times = join_all((0..tasks).map(task)).await.concat();
+    times.sort();
+    times
+}
