@@ -350,7 +350,7 @@ async fn a_crowd_costs_linear_requests_even_when_starved() {
                 }
             })
             .collect();
-        waiters.join_all().await;
+        tokio::time::timeout(ms(150_000), waiters.join_all()).await.expect("all are served");
 
         // Each enters the queue, claims and hands over.
         let scripts = clients::scripts(&cluster[0]);

@@ -22,7 +22,7 @@ use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::entrance::{BURST, Entrance, Errand};
 use crate::protocol::wait_queue::rank::QUEUE_LIFE;
 use crate::protocol::wait_queue::signal::Signal;
-use crate::protocol::wait_queue::waiter::{BEAT, Waiter};
+use crate::protocol::wait_queue::waiter::Waiter;
 
 /// The length of a hand-over by a client that only passes a vote on.
 const PASSED_ON: Duration = Duration::from_millis(500);
@@ -453,8 +453,7 @@ impl Groups {
         group.members.remove(&member);
         let look = group.look;
         if led {
-            // As the next leader assumes: a look that is due has just been made.
-            group.look = if look <= now { now.after(BEAT) } else { look };
+            group.look = look.max(now);
             group.woken = None;
         }
         match group.members.first() {

@@ -355,13 +355,6 @@ impl Waiter {
         self.leads
     }
 
-    /// It leads from now on. The last leader was to look at `look`. If that moment has come, the look has just been made, or
-    /// can wait for one interval. Only a waiter that polls does not wait.
-    fn take_lead(&mut self, look: Instant, now: Instant) {
-        let next = if look <= now && !self.polls { now.after(BEAT) } else { look.max(now) };
-        self.set_leads(true, next);
-    }
-
     /// The next call to make. Report each with [`Waiter::handle_sent`] before the next.
     pub fn poll_send(&mut self) -> Option<ToSend> {
         self.sends.pop_front()

@@ -5,6 +5,7 @@ use crate::protocol::message::{ConnectionId, Holder, Operation, Place as QueuePl
 use crate::protocol::quorum::Quorum;
 use crate::protocol::wait_queue::rank::{NodeName, Ranks, rank};
 use crate::protocol::wait_queue::signal::Signals;
+use crate::protocol::wait_queue::waiter::BEAT;
 use crate::protocol::wait_queue::waiter::WaiterSettings;
 
 const C1: ConnectionId = ConnectionId(1);

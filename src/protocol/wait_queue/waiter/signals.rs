@@ -12,7 +12,9 @@ impl Waiter {
             self.handle_wake();
         }
         match signals.leads {
-            Some(Some(look)) => self.take_lead(look, now),
+            // A poll that is due is made at once. It is the heartbeat of the whole client, and with quick hand-overs no leader
+            // stays long enough for a later one.
+            Some(Some(look)) => self.set_leads(true, look.max(now)),
             Some(None) => self.set_leads(false, now),
             None => {}
         }
