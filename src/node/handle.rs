@@ -95,6 +95,8 @@ pub(crate) struct Inbox {
     admission: Arc<Admission>,
     queue: mpsc::UnboundedReceiver<Call>,
     connections: u64,
+    /// When the last sample of the round trip was taken.
+    sampled: Instant,
 }
 
 /// An admitted call. It is answered exactly once: a call that is dropped unanswered, because its node's task ends, is
@@ -136,7 +138,7 @@ pub(crate) fn node(
     });
     let (sender, queue) = mpsc::unbounded_channel();
     let node = Node { admission: admission.clone(), queue: sender };
-    (node, Inbox { admission, queue, connections: 0 })
+    (node, Inbox { admission, queue, connections: 0, sampled: Instant::default() })
 }
 
 impl Node {
@@ -283,8 +285,12 @@ impl Inbox {
     }
 
     /// A call was answered after so long.
-    pub(crate) fn note_round_trip(&mut self, round_trip: Duration) {
-        self.admission.node_table.note_round_trip(self.admission.id, round_trip);
+    pub(crate) fn note_round_trip(&mut self, round_trip: Duration, now: Instant) {
+        // One sample for each round trip, or a stall would count once for every request that it delayed.
+        if now.before(round_trip) >= self.sampled {
+            self.sampled = now;
+            self.admission.node_table.note_round_trip(self.admission.id, round_trip);
+        }
         meter::round_trip(&self.admission.address, round_trip);
     }
 

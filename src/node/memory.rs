@@ -354,7 +354,7 @@ impl Session<'_> {
             let Some(request) = waiting.call.request() else { continue };
             let reply = self.server.execute(&request.operation);
             if !faults.loses_replies {
-                self.inbox.note_round_trip(now.since(waiting.since));
+                self.inbox.note_round_trip(now.since(waiting.since), now);
                 next.extend(waiting.call.next(&reply, now));
                 waiting.call.answer(reply, now);
             }

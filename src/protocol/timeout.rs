@@ -4,6 +4,12 @@
 
 use std::time::Duration;
 
+/// The upper bound of all default timeouts.
+const LONGEST: Duration = Duration::from_secs(5);
+
+/// A sample up to this length always counts in full.
+const LEAST_OUTLIER: Duration = Duration::from_millis(150);
+
 /// The smoothed round trip of one node and its variation, with the gains of RFC 6298, section 2.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RoundTrip {
@@ -20,6 +26,9 @@ impl RoundTrip {
         if self.smoothed == 0 {
             return Self { smoothed: sample, variation: sample / 2 };
         }
+        // One stall must not make the next one go unnoticed. A link that stays slow is still learnt within a few samples.
+        let outlier = u32::try_from((2 * self.timeout()).max(LEAST_OUTLIER).as_micros()).unwrap_or(u32::MAX);
+        let sample = sample.min(outlier);
         Self {
             smoothed: self.smoothed - self.smoothed / 8 + sample / 8,
             variation: self.variation - self.variation / 4 + self.smoothed.abs_diff(sample) / 4,
@@ -69,7 +78,7 @@ impl Timeouts {
     pub fn for_ttl(ttl: Duration) -> Self {
         Self {
             reply: (ttl / 50).clamp(Duration::from_millis(10), Duration::from_millis(500)),
-            limit: Some((ttl / 5).clamp(Duration::from_secs(1), Duration::from_secs(5))),
+            limit: Some((ttl / 5).clamp(Duration::from_secs(1), LONGEST)),
         }
     }
 
@@ -77,7 +86,7 @@ impl Timeouts {
     #[must_use]
     pub fn adapted(self, round_trip: RoundTrip) -> Self {
         let Some(limit) = self.limit else { return self };
-        let reply = self.reply.max(round_trip.timeout());
+        let reply = self.reply.max(round_trip.timeout().min(LONGEST / 2));
         Self { reply, limit: Some(limit.max(reply.saturating_mul(2))) }
     }
 
@@ -95,12 +104,12 @@ impl Timeouts {
 
     /// A node that owes a reply for this long is suspect, and gets no new requests.
     pub fn suspect_after(self) -> Duration {
-        self.reply.saturating_mul(3).max(Duration::from_millis(100))
+        self.reply.saturating_mul(3).max(Duration::from_millis(100)).min(self.close_after() / 4 * 3)
     }
 
     /// A connection that owes a reply for this long is closed.
     pub fn close_after(self) -> Duration {
-        self.reply.saturating_mul(4).max(Duration::from_secs(1)).max(self.longest())
+        self.limit.unwrap_or(self.reply.saturating_mul(4)).max(Duration::from_secs(1))
     }
 }
 
@@ -144,6 +153,13 @@ mod tests {
         ] {
             assert_eq!((timeouts.suspect_after(), timeouts.close_after()), (ms(suspect), ms(close)));
         }
-        assert_eq!(Timeouts::fixed(Duration::MAX).suspect_after(), Duration::MAX);
+        assert_eq!(Timeouts::fixed(Duration::MAX).close_after(), Duration::MAX);
+    }
+
+    #[test]
+    fn a_stall_does_not_hide_the_next() {
+        let (default, unknown) = (Timeouts::for_ttl(ms(10_000)), RoundTrip::default());
+        assert_eq!(default.adapted(unknown.with_sample(ms(1)).with_sample(ms(1_900))), default);
+        assert_eq!(default.adapted(unknown.with_sample(ms(9_000))).close_after(), LONGEST);
     }
 }

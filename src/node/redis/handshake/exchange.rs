@@ -83,9 +83,10 @@ pub(super) async fn run(
     .await;
     // The first round trip includes compiling the scripts, so the second is the better sample, if it carried any command.
     let second = settings.clock.now().since(sent);
-    settings
-        .node_table
-        .note_round_trip(settings.node, if count.is_some() { round_trip.min(second) } else { round_trip });
+    settings.node_table.note_round_trip(
+        settings.node,
+        if count.is_some() || set_get.is_some() { round_trip.min(second) } else { round_trip },
+    );
     checked?;
     if let Some(count) = count.transpose()? {
         health.handle_count(&count);

@@ -201,7 +201,7 @@ impl<'a> Session<'a> {
             self.poll_prober(cx)?;
             let now = TokioInstant::now();
             self.liveness.handle_reply(now);
-            self.inbox.note_round_trip(now - sent);
+            self.inbox.note_round_trip(now - sent, self.settings.clock.now());
             self.inbox.set_suspect(false);
             self.pipeline.handle_replies(replies, &self.link.address).map_err(|OutOfSync| {
                 Ended::GivenUp("replies are out of sync with requests; reconnecting".into())
