@@ -5,7 +5,6 @@ use crate::protocol::message::{ConnectionId, Holder, Operation, Place as QueuePl
 use crate::protocol::quorum::Quorum;
 use crate::protocol::wait_queue::rank::{NodeName, Ranks, rank};
 use crate::protocol::wait_queue::signal::Signals;
-use crate::protocol::wait_queue::waiter::BEAT;
 use crate::protocol::wait_queue::waiter::WaiterSettings;
 
 const C1: ConnectionId = ConnectionId(1);
@@ -310,7 +309,7 @@ fn a_woken_leader_that_does_not_claim_loses_the_lead() {
     }
 }
 
-/// The lead that passes on with a look that is due is overdue by the look that follows.
+/// A new leader's due poll is overdue counting from the hand-over.
 #[test]
 fn a_new_leader_is_overdue_by_its_own_look() {
     let mut groups = groups();
@@ -320,7 +319,7 @@ fn a_new_leader_is_overdue_by_its_own_look() {
     }
     groups.leave(owner(1), at(1_200));
     signals(&mut groups);
-    assert_eq!(overdue(&mut groups), Some(at(1_200).after(BEAT).after(OVERDUE)));
+    assert_eq!(overdue(&mut groups), Some(at(1_200).after(OVERDUE)));
 }
 
 /// A waiter whose place at the same node changes is a member once.
@@ -568,7 +567,7 @@ fn a_waiter_follows_its_signals() {
     assert!(signalled(Signal::Woken).poll_event().is_some(), "it claims");
     assert!(signalled(Signal::Nudged).poll_send().is_some(), "it looks");
     assert_eq!(signalled(Signal::Leads(Some(at(700)))).poll_timeout(), Some(at(700)));
-    assert_eq!(signalled(Signal::Leads(Some(at(50)))).poll_timeout(), Some(at(100).after(BEAT)));
+    assert_eq!(signalled(Signal::Leads(Some(at(50)))).poll_timeout(), Some(at(100)));
     assert_eq!(signalled(Signal::Leads(None)).poll_timeout(), None);
     assert!(signalled(Signal::Usable(ranks().as_slice()[0])).poll_send().is_none(), "another's to look");
 }

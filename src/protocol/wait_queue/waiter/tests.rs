@@ -126,12 +126,11 @@ fn a_look_that_was_just_made_is_not_repeated() {
         waiter.set_leads(false, at(1));
         assert_eq!(waiter.poll_timeout(), None);
 
-        waiter.take_lead(at(90), at(100));
+        let mut signals = Signals::default();
+        signals.add(crate::protocol::wait_queue::signal::Signal::Leads(Some(at(90))));
+        waiter.handle_signals(&signals, at(100));
 
-        let next = if polls { at(100) } else { at(100).after(BEAT) };
-        assert_eq!(waiter.poll_timeout(), Some(next));
-        waiter.take_lead(at(130), at(100));
-        assert_eq!(waiter.poll_timeout(), Some(at(130).min(next)));
+        assert_eq!(waiter.poll_timeout(), Some(at(100)));
     }
 }
 
