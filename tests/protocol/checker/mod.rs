@@ -98,7 +98,10 @@ fn every_broken_rule_has_a_shortest_story() {
 /// there.
 #[test]
 fn names_make_no_difference() {
-    for (scope, _) in scopes(Size::Small).into_iter().filter(|(scope, _)| scope.steps < 2 && !scope.queue) {
+    // A queue or a second list tells the nodes apart, so those scopes are searched without renaming.
+    for (scope, _) in
+        scopes(Size::Small).into_iter().filter(|(scope, _)| scope.steps < 2 && !scope.queue && !scope.joint)
+    {
         let mut world = World::new(scope);
         search(&mut world, 2_000);
         assert!(world.check_names() > 200, "{}: next to nothing was compared", scope.name);

@@ -153,7 +153,7 @@ impl Plan {
     pub fn timeouts(&self) -> Timeouts {
         Timeouts {
             reply: self.reply_timeout,
-            limit: self.latency.is_multiple_of(2).then(|| 3 * self.reply_timeout),
+            limit: self.reply_timeout.subsec_nanos().is_multiple_of(2).then(|| 3 * self.reply_timeout),
         }
     }
 

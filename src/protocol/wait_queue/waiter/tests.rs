@@ -103,9 +103,9 @@ fn a_late_client_does_not_blame_the_node() {
     );
 }
 
-/// A new leader does not repeat a look that has just been made, unless it polls.
+/// A new leader sends a due poll at once, because it is the heartbeat of the whole client.
 #[test]
-fn a_look_that_was_just_made_is_not_repeated() {
+fn a_new_leader_sends_a_due_poll_at_once() {
     for polls in [false, true] {
         let mut waiter = asking();
         waiter.set_polls(polls);
