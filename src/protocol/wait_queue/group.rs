@@ -91,7 +91,7 @@ struct Place {
     listens: Option<Key>,
     /// When it was woken last.
     woken: Option<Instant>,
-    /// The group that it is in, and its score there.
+    /// The group that it is in, or led until it was overdue, and its score there.
     group: Option<(GroupName, u64)>,
 }
 
@@ -425,11 +425,11 @@ impl Groups {
     /// The waiter of `owner` goes on under another one at the node `to`. If it led, and leaves for a worse node, the others
     /// follow.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
-        let name = self.owners.get(&owner).and_then(|place| place.group.clone()).map(|(name, _)| name);
-        if let Some(name) = name
+        // A replaced leader counts too: waiting for a silent node makes every leader overdue before it moves.
+        if let Some((name, score)) = self.owners.get(&owner).and_then(|place| place.group.clone())
             && name.0 != to
             && let Some(group) = self.groups.get(&name)
-            && group.leader() == Some(owner)
+            && group.members.first().is_some_and(|first| *first >= (score, owner))
             && !group.better.contains(to)
         {
             self.follow(&name, Some(owner), to, now);
@@ -479,10 +479,7 @@ impl Groups {
             if group.overdue().is_none_or(|overdue| now < overdue) {
                 continue;
             }
-            let late = group.members.pop_first();
-            if let Some(place) = late.and_then(|(_, owner)| self.owners.get_mut(&owner)) {
-                place.group = None;
-            }
+            group.members.pop_first();
             (group.look, group.woken) = (now, None);
             let next = group.leader().into_iter();
             let signals = [Signal::Leads(Some(now)), Signal::Nudged];

@@ -571,3 +571,20 @@ fn a_waiter_follows_its_signals() {
     assert_eq!(signalled(Signal::Leads(None)).poll_timeout(), None);
     assert!(signalled(Signal::Usable(ranks().as_slice()[0])).poll_send().is_none(), "another's to look");
 }
+
+/// A leader that became overdue while it waited for a silent node still takes its group to the next node.
+#[test]
+fn a_group_follows_its_replaced_leader() {
+    let mut groups = groups();
+    for number in 1..=3 {
+        let score = 10 * u64::from(number);
+        groups.stand(&mut standing(number, score, at(0)), stand(score), at(0));
+    }
+    groups.handle_timeout(at(1_500));
+    assert!(signals(&mut groups).contains(&(owner(2), Signal::Nudged)));
+
+    let next = ranks().as_slice()[1];
+    groups.move_on(owner(1), next, at(1_501));
+
+    assert_eq!(signals(&mut groups), [2, 3].map(|number| (owner(number), Signal::Enter(next))));
+}
