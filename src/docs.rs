@@ -73,6 +73,8 @@ document! {
     safety "../docs/safety.md"
     /// Trust model, hardening and TLS.
     security "../docs/security.md"
+    /// Compatible servers and hosted services.
+    servers "../docs/servers.md"
     /// How the project is tested.
     testing "../docs/testing.md"
 }
