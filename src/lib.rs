@@ -141,8 +141,4 @@ mod manual {
 
     #[doc = include_str!("../docs/primitives.md")]
     struct Primitives;
-
-    #[cfg(feature = "tls")]
-    #[doc = include_str!("../docs/security.md")]
-    struct Security;
 }

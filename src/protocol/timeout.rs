@@ -86,8 +86,8 @@ impl Timeouts {
     #[must_use]
     pub fn adapted(self, round_trip: RoundTrip) -> Self {
         let Some(limit) = self.limit else { return self };
-        let reply = self.reply.max(round_trip.timeout().min(LONGEST / 2));
-        Self { reply, limit: Some(limit.max(reply.saturating_mul(2))) }
+        let reply = self.reply.max(round_trip.timeout().min(LONGEST));
+        Self { reply, limit: Some(limit.max(reply.saturating_mul(2).min(LONGEST))) }
     }
 
     /// The longest wait for a quorum.

@@ -460,6 +460,8 @@ impl Lease {
 
     /// The moment of [`Lease::poll_timeout`] has come.
     pub fn handle_timeout(&mut self, now: Instant) {
+        // A refusal that is counted below must not postpone a deadline that has passed.
+        let was_due = self.reply_deadline().is_some_and(|deadline| deadline <= now);
         if self.round.verdict() == Verdict::Pending {
             while let Some(node) = self.patience.as_mut().and_then(|patience| patience.poll_again(now)) {
                 self.unsent.insert(node);
@@ -470,7 +472,7 @@ impl Lease {
                 self.count(node, refusal, now);
             }
         }
-        if self.reply_deadline().is_some_and(|deadline| deadline <= now) {
+        if self.reply_deadline().is_some_and(|deadline| was_due || deadline <= now) {
             self.refuse_doubted(now);
             if self.round.expire(now) {
                 self.decided(now);

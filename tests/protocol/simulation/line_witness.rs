@@ -301,17 +301,22 @@ impl World {
         }
     }
 
+    /// A waiter stops waiting for its turn to enter: it enters, or gives up.
+    pub fn witness_turn(&mut self, waiter: usize) {
+        let Some(since) = self.waiters[waiter].enters.take() else { return };
+        let client = self.waiters[waiter].client;
+        let resumed = self.clients[client].clock.at(self.clients[client].paused_until);
+        let finding = line_laws::turn_comes(waiter, self.client_now(client).since(since.max(resumed)));
+        self.demand(Law::TurnComes, finding);
+    }
+
     /// A waiter looks.
     pub fn witness_look(&mut self, waiter: usize, node: usize, operation: &Operation) {
         let Operation::Queue { owner, rename_from, polls, .. } = operation else { return };
         let Queued { client, key, place, .. } = self.waiters[waiter];
         let urged = std::mem::take(&mut self.waiters[waiter].urged);
         let now = self.client_now(client);
-        if let Some(since) = self.waiters[waiter].enters.take() {
-            let resumed = self.clients[client].clock.at(self.clients[client].paused_until);
-            let finding = line_laws::turn_comes(waiter, now.since(since.max(resumed)));
-            self.demand(Law::TurnComes, finding);
-        }
+        self.witness_turn(waiter);
         let looked_before =
             self.owner_number(*owner).is_some_and(|owner| self.owners[owner].nodes[node].written);
         let idle = place.is_some_and(|(at, _, before)| at == node && before > 1);

@@ -440,6 +440,7 @@ impl World {
 
     /// Leaves all queues. If a claim is under way, its lease undoes it.
     pub fn leave_line(&mut self, number: usize) {
+        self.witness_turn(number);
         self.waiters[number].waiter.give_up();
         self.pump_waiter(number);
         self.leave_group(number, None);
