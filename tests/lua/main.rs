@@ -55,8 +55,8 @@ fn files() -> Vec<File> {
     let mut files: Vec<File> = fs::read_dir(folder)
         .expect("the folder of the scripts")
         .map(|entry| entry.expect("a file").path())
-        // `primitives.rs` tests the scripts of that subfolder.
-        .filter(|path| !path.ends_with("primitives"))
+        // `primitives.rs` and the batching tests on servers cover the scripts of these subfolders.
+        .filter(|path| !path.ends_with("primitives") && !path.ends_with("batch"))
         .map(|path| {
             let name = path.file_name().expect("a name").to_string_lossy().into_owned();
             File { name, text: fs::read_to_string(path).expect("a script") }
