@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::{Debts, Mailbox, Notice};
 use crate::clock::Clock;
 use crate::meter;
-use crate::protocol::message::{ClientId, Key, Owner};
+use crate::protocol::message::{ClientId, Key, Operation, Owner};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::group::{Groups, Stand};
@@ -126,6 +126,11 @@ impl Wakeups {
             self.due.notify_one();
         }
         at_once
+    }
+
+    /// As [`Groups::handle_send`].
+    pub(crate) fn handle_send(&self, operation: &Operation, now: Instant) {
+        self.lock().groups.handle_send(operation, now);
     }
 
     /// As [`Groups::took`].

@@ -130,6 +130,7 @@ impl<'a> Queued<'a> {
         while let Some(send) = self.waiter.poll_send() {
             let Some(node) = self.shared.nodes.get(send.node.index()) else { continue };
             let (operation, debt, mailbox) = (send.operation, send.debt, self.mailbox.clone());
+            self.shared.wakeups.handle_send(&operation, self.now());
             let admitted = node.send(node::Outgoing { operation, debt, mailbox, call: send.call });
             if send.leaves {
                 self.listening = None;

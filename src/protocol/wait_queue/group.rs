@@ -15,14 +15,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
 use crate::protocol::in_doubt::{Debt, Doubt};
-use crate::protocol::message::{ClientId, Key, Owner};
+use crate::protocol::message::{ClientId, Key, Operation, Owner};
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::entrance::{BURST, Entrance, Errand};
 use crate::protocol::wait_queue::rank::QUEUE_LIFE;
 use crate::protocol::wait_queue::signal::Signal;
-use crate::protocol::wait_queue::waiter::Waiter;
+use crate::protocol::wait_queue::waiter::{BEAT, Waiter};
 
 /// The length of a hand-over by a client that only passes a vote on.
 const PASSED_ON: Duration = Duration::from_millis(500);
@@ -159,6 +159,8 @@ struct Group {
     members: BTreeSet<(u64, Owner)>,
     /// When the member that leads looks next.
     look: Instant,
+    /// When a member last sent a heartbeat.
+    heartbeat: Option<Instant>,
     /// Since when the leader has had this node's vote without a claim.
     woken: Option<Instant>,
     /// The nodes that rank better for this key.
@@ -365,6 +367,16 @@ impl Groups {
         at_once
     }
 
+    /// A waiter sends this command. The poll of a member that can be woken is a heartbeat for its whole group.
+    pub fn handle_send(&mut self, operation: &Operation, now: Instant) {
+        if let Operation::Queue { owner, polls: false, .. } = operation
+            && let Some((name, _)) = self.owners.get(owner).and_then(|place| place.group.as_ref())
+            && let Some(group) = self.groups.get_mut(name)
+        {
+            group.heartbeat = Some(now);
+        }
+    }
+
     /// The node took this long for a look. The next ones follow at that pace.
     pub fn took(&mut self, node: NodeId, took: Duration) {
         self.entrance(node).took(took);
@@ -451,7 +463,9 @@ impl Groups {
         let Some(group) = self.groups.get_mut(name) else { return };
         let led = group.members.first() == Some(&member);
         group.members.remove(&member);
-        let look = group.look;
+        // The next leader does not repeat a due poll that was already sent.
+        let look =
+            group.heartbeat.filter(|sent| *sent >= group.look).map_or(group.look, |sent| sent.after(BEAT));
         if led {
             group.look = look.max(now);
             group.woken = None;

@@ -233,6 +233,7 @@ impl World {
                 }
             }
             let now = self.client_now(client);
+            self.clients[client].groups.handle_send(&send.operation, now);
             self.witness_look(number, node.index(), &send.operation);
             self.falsify_look(client, &mut send.operation);
             let purpose = Purpose::Line { waiter: number, call: send.call, generation };
