@@ -322,8 +322,10 @@ const LOCK: &[&str] = &["lock", "fenced", "line", "woken", "waits", "told", "bea
 
 /// For each documented right, what does not work without it, as [`probe`] names it. Everything else works. Servers before
 /// 7.0 cannot compare lives by themselves, and need `pttl` as well.
-const LOST: [(&str, &[&str]); 34] = [
+const LOST: [(&str, &[&str]); 35] = [
     ("ping", &[]),
+    // Only batching is lost, which `batching.rs` tests.
+    ("mget", &[]),
     ("client|setname", &["named"]),
     ("client|tracking", &["told"]),
     ("client|caching", &["told"]),
