@@ -254,9 +254,10 @@ fn slow_commands(log: &Value) -> Vec<Vec<String>> {
 /// The library's text of a script, put together as the client does.
 fn script(name: &str) -> String {
     let folder = harness::top().join("src/node");
-    let parts = std::fs::read_to_string(folder.join("redis/command/mod.rs")).expect("the list of scripts");
+    let parts =
+        std::fs::read_to_string(folder.join("redis/command/scripts.rs")).expect("the list of scripts");
     let line = format!("static {name}: ");
-    let parts = parts.lines().find(|text| text.starts_with(&line)).expect("a script of this name");
+    let parts = parts.lines().find(|text| text.contains(&line)).expect("a script of this name");
     let parts = parts.split('"').skip(1).step_by(2);
     let read = |part: &str| std::fs::read_to_string(folder.join(format!("scripts/{part}.lua")));
     parts.map(|part| read(part).expect("a part")).collect()

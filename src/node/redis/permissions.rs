@@ -63,6 +63,7 @@ impl Permissions {
         let mut needed = NEEDED.into_iter().chain(compare.is_err().then_some("PTTL"));
         let no_scripts = needed.find(|name| missing.contains(name));
         let batches = mget.is_ok() && missing.is_empty();
+        missing.extend(error(mget).filter(|error| error.lacks("MGET")).map(|_| "MGET"));
         let no_time =
             matches!(time, Ok(Value::Int(0))) || (text.is_ok() && time.as_ref().is_err_and(is_withheld));
         Ok(Self { missing, no_scripts, no_time, batches, ..Self::default() })
@@ -125,7 +126,7 @@ pub(super) fn script_use(capabilities: Capabilities) -> ScriptUse {
 }
 
 /// What is lost without a right.
-const LOST: [(&str, &str); 36] = [
+const LOST: [(&str, &str); 37] = [
     ("PING", "nothing but convenience"),
     ("CLIENT SETNAME", "the client's name in CLIENT LIST"),
     ("CLIENT TRACKING", "flush notifications: a flush is noticed only at the next probe"),
@@ -142,6 +143,7 @@ const LOST: [(&str, &str); 36] = [
     ("SET", "everything: no lock can be set"),
     ("GET", "extending and releasing by scripts, the holder's name in refusals"),
     ("GETRANGE", "nothing but time: a long value under a lock's key is read whole"),
+    ("MGET", "batching: each release is a separate command"),
     ("DEL", "releasing by scripts"),
     ("PEXPIRE", "extending by scripts"),
     ("PTTL", "how much longer a lock is held; before Redis 7.0, extending"),
