@@ -8,13 +8,20 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::wait_queue::contended_keys;
 
 /// The contended keys of one client.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ContendedKeys {
     /// How many there are.
     count: AtomicUsize,
     /// The attempts in flight, by the hash of their key.
-    attempts: [[AtomicU32; 32]; 32],
+    attempts: Box<[AtomicU32]>,
     keys: Mutex<contended_keys::ContendedKeys>,
+}
+
+impl Default for ContendedKeys {
+    fn default() -> Self {
+        let attempts = (0..1_024).map(|_| AtomicU32::new(0)).collect();
+        Self { count: AtomicUsize::new(0), attempts, keys: Mutex::default() }
+    }
 }
 
 /// An attempt that counts as in flight until this is dropped.
@@ -39,8 +46,7 @@ impl ContendedKeys {
     }
 
     fn attempts(&self, key: &Key) -> &AtomicU32 {
-        let buckets = self.attempts.as_flattened();
-        &buckets[key.quick_hash() as usize % buckets.len()]
+        &self.attempts[key.quick_hash() as usize % self.attempts.len()]
     }
 
     /// As [`contended_keys::ContendedKeys::note`].

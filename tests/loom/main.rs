@@ -68,12 +68,7 @@ const INTERRUPTIONS: usize = 2;
 
 /// Runs a test of two threads once for every order of their steps that can make a difference.
 fn every_order(test: impl Fn() + Send + Sync + 'static) {
-    let test = std::sync::Arc::new(test);
-    count(loom::model::Builder::new(), move || {
-        // A debug build of a node does not fit on loom's default stack.
-        let (test, thread) = (test.clone(), loom::thread::Builder::new().stack_size(0x4000));
-        thread.spawn(move || test()).expect("a thread").join().expect("no panic");
-    });
+    count(loom::model::Builder::new(), test);
 }
 
 /// The same for three threads, for all orders with at most [`INTERRUPTIONS`]. `LOOM_MAX_PREEMPTIONS` allows more.
