@@ -140,21 +140,28 @@ async fn everything(redlock: &Redlock, key: &str) -> bool {
     let mut well = true;
     match soon("a plain lock", redlock.lock(key).without_waiting()).await {
         Ok(mut guard) => {
-            well &= soon("extending", guard.extend(ms(2_000))).await.is_ok();
+            well &= soon("extending", guard.extend(ms(2_000)))
+                .await
+                .inspect_err(|error| println!("{error:#}"))
+                .is_ok();
             let _ = soon("looking", redlock.inspect(key)).await.expect("a key");
-            well &= soon("releasing", guard.release()).await.is_ok();
+            well &=
+                soon("releasing", guard.release()).await.inspect_err(|error| println!("{error:#}")).is_ok();
         }
         Err(error) => {
             well = false;
+            println!("{error:#}");
             assert!(!format!("{error:#}").is_empty());
         }
     }
     match soon("a kept and fenced lock", redlock.lock(key).fenced().keep_alive().wait(REPLY)).await {
         Ok(guard) => {
-            well &= soon("releasing", guard.release()).await.is_ok();
+            well &=
+                soon("releasing", guard.release()).await.inspect_err(|error| println!("{error:#}")).is_ok();
         }
         Err(error) => {
             well = false;
+            println!("{error:#}");
             assert!(!format!("{error:#} {error:?}").is_empty());
         }
     }
@@ -301,7 +308,7 @@ async fn one_liar_costs_one_vote() {
         liar.tell(lies(share));
         let redlock = patient(urls.clone()).build().await.expect("a client");
         clients::until_votes(&redlock, |votes| {
-            votes.iter().filter(|vote| **vote == redquorum::Outcome::Granted).count() >= 2
+            votes[1..].iter().all(|vote| *vote == redquorum::Outcome::Granted)
         })
         .await;
         for round in 0..30 {
