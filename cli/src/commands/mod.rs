@@ -82,9 +82,9 @@ pub enum Command {
     Doctor(doctor::Args),
     Bench(bench::Args),
     Watch(watch::Args),
-    /// Shows what a quorum lock does, on nodes in memory
+    /// Gives a tour of locks, failures and primitives, on in-memory nodes
     Demo {
-        /// Plays on your nodes, each behind a proxy in this process that makes the faults; the servers are left alone
+        /// Uses your nodes, which must allow scripts. Local proxies inject the faults, so other clients are not affected
         #[arg(long)]
         real: bool,
     },

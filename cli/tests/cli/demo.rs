@@ -1,21 +1,28 @@
-//! The demo: it ends well, and says what it shows.
+//! The demo: every step runs and passes its checks.
 
 use std::process::Output;
+use std::time::Duration;
 
 use harness::Cluster;
+use nix::sys::signal::Signal;
 
-use crate::support::{cli_without_nodes, run_to_end};
+use crate::support::{cli_without_nodes, run_to_end, spawn};
 
-const ACTS: [&str; 6] = [
-    "1. One client alone",
-    "2. A second client is refused, and told why",
-    "3. One node hangs, and nothing is slower",
-    "4. The replies of 2 nodes get lost, and nothing stays behind",
-    "5. 3 nodes are down, and the error says so",
-    "6. A worker outlives its lock",
+const STEPS: [&str; 11] = [
+    "1. Acquire and release",
+    "2. Contention",
+    "3. A worker outlives its lock",
+    "4. One node hangs",
+    "5. Replies get lost",
+    "6. The quorum is lost",
+    "7. Several keys",
+    "8. Semaphore",
+    "9. Read-write lock",
+    "10. Leader election",
+    "11. Run once",
 ];
 
-/// Plays on these nodes, on nodes in memory if there are none.
+/// Runs it on these nodes, or in memory if there are none.
 fn demo(nodes: &[String]) -> Output {
     let mut command = cli_without_nodes(if nodes.is_empty() { &["demo"] } else { &["demo", "--real"] });
     command.env("REDQUORUM_NODES", nodes.join(" "));
@@ -26,16 +33,16 @@ fn demo(nodes: &[String]) -> Output {
 fn assert_all_well(output: &Output) {
     let shown = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{shown}\n{}", String::from_utf8_lossy(&output.stderr));
-    for act in ACTS {
-        assert!(shown.contains(act), "{act:?} is missing from:\n{shown}");
+    for step in STEPS {
+        assert!(shown.contains(step), "{step:?} is missing from:\n{shown}");
     }
-    assert!(shown.contains("All was as it should be"), "{shown}");
+    assert!(shown.contains("All checks passed"), "{shown}");
     assert!(!shown.contains('\x1b'), "no colours without a terminal:\n{shown}");
     let widest = shown.lines().map(|line| line.chars().count()).max();
     assert!(widest <= Some(78), "{widest:?} columns");
 }
 
-/// Without any server, all six acts are as they should be.
+/// Without any server, all steps pass.
 #[test]
 fn demo_ends_well_in_memory() {
     assert_all_well(&demo(&[]));
@@ -51,11 +58,23 @@ fn demo_ends_well_on_servers() {
     }
 }
 
-/// What cannot begin is told apart from what went wrong.
+/// A busy machine may pause the process at any point.
+#[test]
+fn demo_survives_pauses() {
+    let mut running = spawn(cli_without_nodes(&["demo"]));
+    while !running.ends_within(Duration::from_millis(40)) {
+        running.signal(Signal::SIGSTOP);
+        std::thread::sleep(Duration::from_millis(250));
+        running.signal(Signal::SIGCONT);
+    }
+    assert_all_well(&running.end());
+}
+
+/// A demo that cannot start has its own exit code.
 #[test]
 fn demo_refuses_too_few_nodes() {
     let output = demo(&["redis://127.0.0.1:1".to_owned()]);
     assert_eq!(output.status.code(), Some(2));
     let message = String::from_utf8_lossy(&output.stderr);
-    assert!(message.contains("three nodes at least"), "{message}");
+    assert!(message.contains("at least three nodes"), "{message}");
 }

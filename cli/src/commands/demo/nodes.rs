@@ -1,22 +1,23 @@
-//! The nodes that the demo plays on, and their faults.
+//! The demo's nodes, with fault injection.
 //!
-//! Nodes in memory have faults of their own. Real servers get a proxy each, in this process: the demo has no power over
-//! the servers themselves, and wants none. Looking at a key goes past the proxy.
+//! Real servers are never stopped or reconfigured: each gets a local proxy that injects the faults.
 
 use std::error::Error;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use redis::aio::MultiplexedConnection;
-use redis::{ConnectionAddr, ConnectionInfo};
+use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, RedisResult, Value};
 use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{Redlock, RedlockBuilder};
 
 use super::proxy::{Mode, Proxy};
 use crate::config::endpoint::Endpoint;
 
-/// What a network would take for the way to a node in memory, so that times mean something.
-const PRETENDED_WAY: Duration = Duration::from_millis(1);
+/// The simulated latency of an in-memory node.
+const LATENCY: Duration = Duration::from_millis(1);
+
+/// The `redis` crate's default is too short for a busy machine.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// All nodes of the demo.
 pub struct Nodes {
@@ -25,7 +26,7 @@ pub struct Nodes {
     cluster: Option<MemoryCluster>,
 }
 
-/// One node, with power over its faults.
+/// One node, which can be made to fail.
 pub enum Node {
     Memory(MemoryNode),
     Real(Box<Server>),
@@ -33,16 +34,8 @@ pub enum Node {
 
 /// A real server behind a proxy.
 pub struct Server {
-    address: String,
     info: ConnectionInfo,
     proxy: Proxy,
-}
-
-/// What one node has under a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
-    pub owner: String,
-    pub remaining: Duration,
 }
 
 impl Nodes {
@@ -59,13 +52,10 @@ impl Nodes {
         let mut nodes = Vec::with_capacity(addresses.len());
         for info in addresses.iter().map(|endpoint| endpoint.info.clone()) {
             let ConnectionAddr::Tcp(host, port) = info.addr() else {
-                return Err(
-                    "the demo puts a proxy before each node, and takes plain redis:// addresses".into()
-                );
+                return Err("its fault proxies support only plain redis:// addresses".into());
             };
-            let address = format!("{host}:{port}");
-            let proxy = Proxy::start(address.clone()).await?;
-            nodes.push(Node::Real(Box::new(Server { address, info, proxy })));
+            let proxy = Proxy::start(format!("{host}:{port}")).await?;
+            nodes.push(Node::Real(Box::new(Server { info, proxy })));
         }
         Ok(Self { nodes, cluster: None })
     }
@@ -85,55 +75,39 @@ impl Nodes {
         self.nodes.len()
     }
 
-    /// How many nodes decide.
     pub fn quorum(&self) -> usize {
         self.len() / 2 + 1
     }
 
-    /// The last `count` nodes: those that faults happen to.
+    /// The last `count` nodes.
     pub fn last(&self, count: usize) -> &[Node] {
         &self.nodes[self.len() - count..]
     }
 
-    pub fn are_in_memory(&self) -> bool {
-        self.cluster.is_some()
+    /// Ends all faults.
+    pub fn heal(&self) {
+        self.nodes.iter().for_each(Node::heal);
     }
 
-    /// What each node has under a key, in order.
-    pub async fn read(&self, key: &[u8]) -> Result<Vec<Option<Entry>>, Box<dyn Error>> {
-        let mut found = Vec::with_capacity(self.len());
+    /// The number of nodes that have this key, whether or not the clients can reach them.
+    pub async fn count(&self, key: &[u8]) -> RedisResult<usize> {
+        let mut count = 0;
         for node in &self.nodes {
-            found.push(node.read(key).await?);
+            count += usize::from(match node {
+                Node::Memory(node) => node.holder(key).is_some(),
+                Node::Real(server) => server.query("GET", key).await? != Value::Nil,
+            });
         }
-        Ok(found)
+        Ok(count)
     }
 
-    /// On how many nodes the key is.
-    pub async fn count(&self, key: &[u8]) -> Result<usize, Box<dyn Error>> {
-        Ok(self.read(key).await?.iter().flatten().count())
-    }
-
-    /// Takes a key of the demo's own from every server that can be reached.
+    /// Deletes a key from every server that can be reached.
     pub async fn remove(&self, key: &str) {
         for node in &self.nodes {
-            if let Node::Real(server) = node
-                && let Ok(client) = redis::Client::open(server.info.clone())
-                && let Ok(mut direct) = client.get_multiplexed_async_connection().await
-            {
-                let _: Result<u64, _> = redis::cmd("DEL").arg(key).query_async(&mut direct).await;
+            if let Node::Real(server) = node {
+                let _ = server.query("DEL", key.as_bytes()).await;
             }
         }
-    }
-
-    /// One line about each node.
-    pub fn describe(&self) -> Vec<String> {
-        let describe = |node: &Node| match node {
-            Node::Memory(_) => "in memory".to_owned(),
-            Node::Real(server) => {
-                format!("{} behind a proxy on port {}", server.address, server.proxy.port())
-            }
-        };
-        self.nodes.iter().map(describe).collect()
     }
 }
 
@@ -146,7 +120,7 @@ impl Node {
         }
     }
 
-    /// Executes everything, and its answers do not arrive.
+    /// Executes everything, but its replies are lost.
     pub fn lose_replies(&self) {
         match self {
             Self::Memory(node) => node.lose_replies(),
@@ -154,7 +128,7 @@ impl Node {
         }
     }
 
-    /// Takes no more connections.
+    /// Closes and refuses connections.
     pub fn go_down(&self) {
         match self {
             Self::Memory(node) => node.crash(),
@@ -162,25 +136,13 @@ impl Node {
         }
     }
 
-    /// Ends every fault.
-    pub fn heal(&self) {
+    fn heal(&self) {
         match self {
             Self::Memory(node) => {
                 node.heal();
-                node.delay(PRETENDED_WAY);
+                node.delay(LATENCY);
             }
             Self::Real(server) => server.proxy.set(Mode::Pass),
-        }
-    }
-
-    async fn read(&self, key: &[u8]) -> Result<Option<Entry>, Box<dyn Error>> {
-        match self {
-            Self::Memory(node) => {
-                let owner = node.holder(key);
-                let remaining = node.remaining(key).unwrap_or_default();
-                Ok(owner.map(|owner| Entry { owner, remaining }))
-            }
-            Self::Real(server) => server.read(key).await,
         }
     }
 }
@@ -193,14 +155,13 @@ impl Server {
         self.info.clone().set_addr(addr)
     }
 
-    async fn read(&self, key: &[u8]) -> Result<Option<Entry>, Box<dyn Error>> {
+    /// Sends a command past the proxy.
+    async fn query(&self, command: &str, key: &[u8]) -> RedisResult<Value> {
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(QUERY_TIMEOUT))
+            .set_response_timeout(Some(QUERY_TIMEOUT));
         let client = redis::Client::open(self.info.clone())?;
-        let mut direct: MultiplexedConnection = client.get_multiplexed_async_connection().await?;
-        let (owner, remaining): (Option<String>, i64) =
-            redis::pipe().cmd("GET").arg(key).cmd("PTTL").arg(key).query_async(&mut direct).await?;
-        let remaining = Duration::from_millis(u64::try_from(remaining).unwrap_or(0));
-        // As the library shows owners: the first half is enough to tell them apart.
-        let owner = owner.map(|owner| format!("{}…", owner.chars().take(16).collect::<String>()));
-        Ok(owner.map(|owner| Entry { owner, remaining }))
+        let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
+        redis::cmd(command).arg(key).query_async(&mut connection).await
     }
 }

@@ -1,4 +1,4 @@
-//! A TCP proxy with faults at the flick of a switch.
+//! A TCP proxy that injects faults.
 
 use std::io;
 use std::net::SocketAddr;
@@ -80,7 +80,7 @@ fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Carries bytes both ways until one side closes, or until it could not go on without being noticed.
+/// Forwards bytes both ways until one side or a fault closes the connection.
 async fn carry(
     mut client: TcpStream,
     mut server: TcpStream,

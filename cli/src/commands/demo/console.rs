@@ -1,14 +1,14 @@
-//! What the demo shows: lines, colours on a terminal, and checks that count.
+//! The demo's output: wrapped lines, coloured on a terminal.
 
+use std::cell::Cell;
 use std::fmt;
 use std::io::{IsTerminal, Write as _};
-use std::time::Duration;
 
 use redquorum::{Outcome, Report};
 
 use crate::output::format::{time, wrap};
 
-/// Prints a line. Who does not read on, with the output in a pipe, has seen enough: that is no fault of the demo.
+/// Prints a line, and ignores a closed pipe.
 macro_rules! show {
     ($($text:tt)*) => {{
         let _ = writeln!(std::io::stdout(), $($text)*);
@@ -16,14 +16,12 @@ macro_rules! show {
 }
 pub(super) use show;
 
-/// Lines are filled up to here: a terminal of 80 columns shows them whole.
+/// Fits a terminal of 80 columns.
 const WIDTH: usize = 78;
 
-/// The place that shows the demo. Remembers whether all was as it should be.
-pub struct Stage {
+pub struct Console {
     colours: bool,
-    acts: usize,
-    failed: Vec<String>,
+    step: Cell<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -33,59 +31,47 @@ pub enum Colour {
     Red = 31,
     Green = 32,
     Yellow = 33,
-    Cyan = 36,
 }
 
-impl Stage {
+impl Console {
     pub fn new() -> Self {
         let wanted = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
         let capable = std::env::var_os("TERM").is_none_or(|term| term != "dumb");
         let colours = wanted && capable && std::io::stdout().is_terminal();
-        Self { colours, acts: 0, failed: Vec::new() }
+        Self { colours, step: Cell::new(0) }
     }
 
-    /// What was not as it should be.
-    pub fn failed(&self) -> &[String] {
-        &self.failed
+    pub fn step_number(&self) -> usize {
+        self.step.get()
     }
 
-    /// Begins an act.
-    pub fn act(&mut self, title: &str) {
-        self.acts += 1;
-        show!("\n{}", self.paint(Colour::Bold, &format!("{}. {title}", self.acts)));
+    /// Prints the heading of the next step.
+    pub fn step(&self, title: &str) {
+        self.step.set(self.step.get() + 1);
+        show!("\n{}", self.paint(Colour::Bold, &format!("{}. {title}", self.step.get())));
     }
 
-    /// Words, filled into lines.
     pub fn say(&self, text: impl fmt::Display) {
         for line in wrap(&text.to_string(), WIDTH - 3) {
             show!("   {line}");
         }
     }
 
-    /// Words that matter less.
+    /// Background information, dimmed.
     pub fn remark(&self, text: impl fmt::Display) {
         for line in wrap(&text.to_string(), WIDTH - 3) {
             show!("   {}", self.paint(Colour::Dim, &line));
         }
     }
 
-    /// What the library itself says, word for word.
+    /// A message of the library, verbatim.
     pub fn quote(&self, text: impl fmt::Display) {
-        for line in wrap(&text.to_string(), WIDTH - 5) {
-            show!("   {} {}", self.paint(Colour::Yellow, "|"), line);
+        for line in wrap(&text.to_string(), WIDTH - 8) {
+            show!("      {} {}", self.paint(Colour::Yellow, "|"), line);
         }
     }
 
-    /// Something that happened, and when.
-    pub fn event(&self, at: Duration, text: impl fmt::Display) {
-        let at = format!("{:>9}", time(at));
-        for (index, line) in wrap(&text.to_string(), WIDTH - 14).into_iter().enumerate() {
-            let at = if index == 0 { at.as_str() } else { "         " };
-            show!("   {}  {line}", self.paint(Colour::Cyan, at));
-        }
-    }
-
-    /// What each node answered.
+    /// Each node's reply.
     pub fn votes(&self, report: &Report) {
         for (index, node) in report.nodes().iter().enumerate() {
             let colour = match node.outcome {
@@ -104,14 +90,11 @@ impl Stage {
         }
     }
 
-    /// Something that must be so.
-    pub fn check(&mut self, so: bool, text: impl fmt::Display) {
-        let mark = if so { self.paint(Colour::Green, "ok") } else { self.paint(Colour::Red, "NO") };
+    /// The result of a check.
+    pub fn verdict(&self, passed: bool, text: impl fmt::Display) {
+        let mark = if passed { self.paint(Colour::Green, "ok") } else { self.paint(Colour::Red, "NO") };
         for (index, line) in wrap(&text.to_string(), WIDTH - 6).into_iter().enumerate() {
             show!("   {} {line}", if index == 0 { mark.as_str() } else { "  " });
-        }
-        if !so {
-            self.failed.push(format!("act {}: {text}", self.acts));
         }
     }
 

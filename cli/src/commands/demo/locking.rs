@@ -1,0 +1,67 @@
+//! The steps about a plain lock on healthy nodes.
+
+use std::time::{Duration, Instant};
+
+use redquorum::{Lost, ReleaseError};
+
+use super::steps::{Demo, Result, eventually, release};
+use crate::output::format::time;
+
+pub async fn uncontended(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result {
+    console.step("Acquire and release");
+    let guard = a.acquire("invoice").await?;
+    let (report, key, left) = (guard.report(), guard.key().clone(), guard.remaining());
+    console.say("worker-a locks \"invoice\", and waits only for a majority:");
+    console.votes(&report);
+    demo.check(
+        report.granted() >= nodes.quorum() && !left.is_zero(),
+        format!("it is valid for {}: the TTL, less latency and a drift allowance", time(left)),
+    )?;
+
+    release(guard).await?;
+    let is_gone = eventually(async || Ok(nodes.count(&key).await? == 0)).await?;
+    demo.check(is_gone, "after the release, no node has the key")
+}
+
+pub async fn contended(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
+    console.step("Contention");
+    let guard = a.acquire("report").await?;
+    demo.check_refused(
+        b.try_acquire("report").await,
+        "while worker-a holds \"report\", worker-b is refused",
+    )?;
+
+    let waiter = tokio::spawn(b.lock("report").into_future());
+    let is_queued = eventually(async || Ok(a.inspect("report").await?.waiting() > 0)).await?;
+    demo.check(is_queued && !waiter.is_finished(), "worker-b waits in the queue")?;
+
+    let released = Instant::now();
+    release(guard).await?;
+    let next = waiter.await??;
+    demo.check(
+        next.is_valid(),
+        format!("worker-b has the lock {} after the release", time(released.elapsed())),
+    )?;
+    release(next).await
+}
+
+pub async fn expiry(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
+    console.step("A worker outlives its lock");
+    let stale = a.lock("export").ttl(Duration::from_secs(1)).await?;
+    console.say("worker-a locks \"export\" for 1 s, without renewal, and stalls.");
+    let next = b.acquire("export").await?;
+    demo.check(
+        !stale.is_valid() && stale.lost().await == Lost::Expired,
+        "worker-b gets the lock only after worker-a's guard has expired",
+    )?;
+
+    let late = stale.release().await;
+    demo.check(
+        matches!(late, Err(ReleaseError::TakenOver { .. } | ReleaseError::Expired { .. })),
+        "worker-a's late release reports the loss",
+    )?;
+    let is_kept =
+        eventually(async || Ok(a.inspect("export").await?.value() == next.value().as_deref())).await?;
+    demo.check(is_kept && next.is_valid(), "worker-b still holds the lock")?;
+    release(next).await
+}

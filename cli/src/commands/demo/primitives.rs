@@ -1,0 +1,95 @@
+//! One step for each primitive beside the plain lock.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use redquorum::{Once, Redlock};
+
+use super::steps::{Demo, Result, eventually, release};
+
+const ELECTION: &str = "scheduler";
+const JOB: &str = "billing";
+const PERIOD: &str = "2027-01";
+
+/// The keys that these steps leave on the servers, as `docs/operations.md` names them.
+pub fn records(prefix: &str) -> [String; 3] {
+    let period: String = PERIOD.bytes().map(|byte| format!("{byte:02x}")).collect();
+    [
+        format!("{prefix}{{{prefix}{ELECTION}}}:redquorum:fence"),
+        format!("{prefix}{{{prefix}{ELECTION}}}:redquorum:holder"),
+        format!("{prefix}{{{prefix}{JOB}}}:{period}:redquorum:done"),
+    ]
+}
+
+pub async fn multi_key(demo @ Demo { console, nodes, a, b }: &Demo) -> Result {
+    console.step("Several keys: all or none");
+    let guard = a.lock_all(["account:1", "account:2"]).await?;
+    let overlapping = b.lock_all(["account:2", "account:3"]).without_waiting().await;
+    demo.check_refused(overlapping, "worker-a holds accounts 1 and 2, so worker-b cannot lock 2 and 3")?;
+
+    let key = a.inspect("account:3").await?.key().clone();
+    demo.check(eventually(async || Ok(nodes.count(&key).await? == 0)).await?, "account 3 stays free")?;
+    release(guard).await
+}
+
+pub async fn semaphore(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
+    console.step("Semaphore with two permits");
+    let [a, b] = [a, b].map(|client| client.semaphore("licences", 2));
+    let (first, second) = (a.acquire().await?, b.acquire().await?);
+    demo.check(
+        first.slot() != second.slot(),
+        format!("worker-a has permit {}, and worker-b permit {}", first.slot(), second.slot()),
+    )?;
+    demo.check_refused(b.try_acquire().await, "a third request is refused")?;
+    release(first).await?;
+    release(second).await
+}
+
+pub async fn rw_lock(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
+    console.step("Read-write lock");
+    let [a, b] = [a, b].map(|client| client.rw_lock("catalog"));
+    let (first, second) = (a.read().await?, b.read().await?);
+    demo.check(first.is_valid() && second.is_valid(), "both workers read \"catalog\" at the same time")?;
+    release(second).await?;
+    demo.check_refused(b.try_write().await, "worker-b cannot write while worker-a still reads")?;
+
+    release(first).await?;
+    let writer = b.write().await?;
+    demo.check(writer.is_valid(), "it can once the last reader has left")?;
+    release(writer).await
+}
+
+pub async fn election(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
+    console.step("Leader election");
+    let [a, b] = [a, b].map(|client| client.election(ELECTION));
+    let first = a.campaign("worker-a").await?;
+    let (term, standby) = (first.term(), tokio::spawn(b.campaign("worker-b").into_future()));
+    let is_seen =
+        eventually(async || Ok(matches!(b.leader().await, Ok(Some(leader)) if leader.value == "worker-a")))
+            .await?;
+    demo.check(
+        is_seen && !standby.is_finished(),
+        format!("worker-a leads in term {term}, and worker-b stands by"),
+    )?;
+
+    release(first).await?;
+    let second = standby.await??;
+    demo.check(
+        second.term() > term,
+        format!("worker-a resigns, and worker-b leads in the later term {}", second.term()),
+    )?;
+    release(second).await
+}
+
+pub async fn once(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
+    console.step("Run once per period");
+    let retention = Duration::from_secs(3_600);
+    let run = async |client: &Redlock| {
+        client.lock(JOB).once(PERIOD, retention, async |_| Ok::<_, Infallible>(())).await
+    };
+    demo.check(
+        matches!(run(a).await?, Once::Ran { recorded: true, .. }),
+        format!("worker-a runs \"{JOB}\" for {PERIOD}, and the nodes record that"),
+    )?;
+    demo.check(run(b).await? == Once::AlreadyDone, "worker-b finds the period done, and skips the job")
+}

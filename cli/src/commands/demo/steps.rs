@@ -1,0 +1,62 @@
+//! What all steps share: the clients, and checks that end the demo if they fail.
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use redquorum::{AcquireError, Guard, Redlock, ReleaseError};
+
+use super::console::Console;
+use super::nodes::Nodes;
+
+/// The limit of every wait. It outlasts a pending cleanup, which can take a whole TTL.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+
+pub type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// Two clients, worker-a and worker-b, and their nodes.
+pub struct Demo {
+    pub console: Console,
+    pub nodes: Nodes,
+    pub a: Redlock,
+    pub b: Redlock,
+}
+
+impl Demo {
+    pub fn check(&self, holds: bool, claim: impl Display) -> Result {
+        self.console.verdict(holds, &claim);
+        if holds { Ok(()) } else { Err(format!("expected that {claim}").into()) }
+    }
+
+    /// Checks that a request failed because of another holder, and shows its error.
+    pub fn check_refused(
+        &self,
+        outcome: std::result::Result<impl Guard, AcquireError>,
+        claim: &str,
+    ) -> Result {
+        let checked = self.check(outcome.as_ref().is_err_and(AcquireError::is_contention), claim);
+        if let Err(error) = outcome {
+            self.console.quote(error);
+        }
+        checked
+    }
+}
+
+/// Polls a condition, and returns whether it became true within [`TIMEOUT`].
+pub async fn eventually(mut holds: impl AsyncFnMut() -> Result<bool>) -> Result<bool> {
+    let began = Instant::now();
+    while !holds().await? {
+        if began.elapsed() >= TIMEOUT {
+            return Ok(false);
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    Ok(true)
+}
+
+/// Releases a lock. If slow nodes do not confirm that in time, the client completes it in the background.
+pub async fn release(guard: impl Guard) -> Result {
+    match guard.release().await {
+        Ok(()) | Err(ReleaseError::Unconfirmed { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
