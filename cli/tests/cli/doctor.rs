@@ -809,3 +809,15 @@ fn servers_that_tell_less_are_judged_by_what_they_tell() {
         assert!(text.contains("no uptime") && !text.contains("--no-restart-delay"), "{text}");
     }
 }
+
+#[test]
+fn kvrocks_is_not_taken_for_an_old_redis() {
+    let Some(server) = harness::Kvrocks::start() else {
+        return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)");
+    };
+    let urls = [server.url()];
+    let (_, names, report) = diagnose(&urls, &[]);
+    assert!(names.contains("no-tracking") && !names.contains("old-version"), "{report:#}");
+    assert!(!report.to_string().contains("ACL SETUSER"), "{report:#}");
+    assert!(out(&run_to_end(cli_with(&urls, &["nodes"]))).contains("Kvrocks 2."));
+}

@@ -143,7 +143,7 @@ pub const CHECKS: &[Check] = &[
         Warning,
         Needs::Info("redis_version"),
         node_checks::old_version,
-        "versions before Redis 6.2 and Valkey 8.0 are not tested"
+        "versions before Redis 6.2, Valkey 8.0 and Kvrocks 2.14 are not tested"
     ),
     check!(
         "clock-offset",

@@ -208,7 +208,7 @@ fn is_durable(server: &ServerInfo) -> bool {
 pub fn io_threads(survey: &Survey) -> Vec<Finding> {
     each(survey, |_, server| {
         let threads = setting_number(server, "io-threads").filter(|threads| *threads > 1)?;
-        let version = info(server, "redis_version").filter(|_| info(server, "valkey_version").is_none())?;
+        let (_, version) = server.product().filter(|(name, _)| *name == "Redis")?;
         let major = version.split('.').next()?.parse::<u32>().ok()?;
         (is_durable(server) && major >= 8).then(|| {
             let fix = "put \"io-threads 1\" into the server's configuration and restart it";
@@ -249,6 +249,10 @@ pub fn no_scripts(survey: &Survey) -> Vec<Finding> {
 pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
     each(survey, |endpoint, server| {
         let why = server.untracked.as_ref().filter(|_| server.speaks_resp3)?;
+        if let Some(("Kvrocks", _)) = server.product() {
+            let fix = Fix::advice("never flush it while locks are held, and pass --ignore no-tracking");
+            return Some(("does not report a flush: Kvrocks lacks CLIENT TRACKING".to_owned(), fix));
+        }
         let fix = match is_unknown(why) {
             true => Fix::advice(
                 "take CLIENT out of the renamed commands of the server's configuration, and restart it",
@@ -261,9 +265,11 @@ pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
 
 pub fn old_version(survey: &Survey) -> Vec<Finding> {
     each(survey, |_, server| {
-        let (name, version, least) = match info(server, "valkey_version") {
-            Some(version) => ("Valkey", version, (8, 0)),
-            None => ("Redis", info(server, "redis_version")?, (6, 2)),
+        let (name, version) = server.product()?;
+        let least = match name {
+            "Valkey" => (8, 0),
+            "Kvrocks" => (2, 14),
+            _ => (6, 2),
         };
         let mut parts = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
         let found = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));

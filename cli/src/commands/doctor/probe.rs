@@ -83,6 +83,15 @@ pub struct ServerInfo {
     pub is_shard: bool,
 }
 
+impl ServerInfo {
+    /// The product's name and version. Compatible servers also report a Redis version that is not their own.
+    pub fn product(&self) -> Option<(&'static str, &str)> {
+        let fields =
+            [("Valkey", "valkey_version"), ("Kvrocks", "kvrocks_version"), ("Redis", "redis_version")];
+        fields.into_iter().find_map(|(name, field)| Some((name, self.info.get(field)?.as_str())))
+    }
+}
+
 /// Who may change a node's settings and rights, as far as that can be known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Administrator {

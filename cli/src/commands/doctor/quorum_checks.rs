@@ -366,12 +366,8 @@ pub fn one_node(survey: &Survey) -> Vec<Finding> {
 
 pub fn versions_differ(survey: &Survey) -> Vec<Finding> {
     let version = |server: &ServerInfo| {
-        let of = |name: &str| {
-            server.info.get(name).map(|version| version.split('.').take(2).collect::<Vec<_>>().join("."))
-        };
-        of("valkey_version")
-            .map(|version| format!("Valkey {version}"))
-            .or_else(|| Some(format!("Redis {}", of("redis_version")?)))
+        let (name, version) = server.product()?;
+        Some(format!("{name} {}", version.split('.').take(2).collect::<Vec<_>>().join(".")))
     };
     let mut versions: Vec<_> = survey.distinct().filter_map(|(.., server)| version(server)).collect();
     versions.sort();

@@ -18,6 +18,7 @@ type Version = (u16, u16, u16);
 pub(crate) struct Info {
     redis: Option<Version>,
     valkey: Option<Version>,
+    kvrocks: Option<Version>,
     pub(crate) run_id: Option<Arc<str>>,
     pub(crate) uptime: Option<Duration>,
     pub(crate) role: Option<Role>,
@@ -45,6 +46,7 @@ impl Info {
             match field {
                 "redis_version" => self.redis = version(value),
                 "valkey_version" => self.valkey = version(value),
+                "kvrocks_version" => self.kvrocks = version(value),
                 "redis_mode" | "server_mode" => self.cluster = value == "cluster",
                 "run_id" if is_id(value) => self.run_id = Some(word(value)),
                 "uptime_in_seconds" => self.uptime = value.parse().ok().map(Duration::from_secs),
@@ -120,11 +122,10 @@ impl Info {
 
     /// The server and its version, if it told them.
     pub(crate) fn version(&self) -> Option<Arc<str>> {
-        match (self.valkey, self.redis) {
-            (Some((major, minor, patch)), _) => Some(format!("Valkey {major}.{minor}.{patch}").into()),
-            (None, Some((major, minor, patch))) => Some(format!("Redis {major}.{minor}.{patch}").into()),
-            (None, None) => None,
-        }
+        let products = [("Valkey", self.valkey), ("Kvrocks", self.kvrocks), ("Redis", self.redis)];
+        products.into_iter().find_map(|(name, version)| {
+            version.map(|(major, minor, patch)| format!("{name} {major}.{minor}.{patch}").into())
+        })
     }
 }
 
