@@ -76,6 +76,9 @@ pub struct Listing {
     pub locks: Vec<Inspection>,
     /// Whether more locks matched than the limit allows.
     pub truncated: bool,
+    /// The nodes that could not be scanned, and why. They are a minority, so no held lock is missing, but one may show
+    /// no holder.
+    pub unscanned: Option<NodeTroubles>,
 }
 
 /// What the scans have found so far. Each map keeps only its lowest keys, up to the limit.
@@ -153,7 +156,9 @@ impl ListRequest {
             locks.extend(inspected.into_iter().filter(|lock| !lock.is_gone()));
         }
         locks.sort_by(|a, b| a.key().cmp(b.key()));
-        Ok(Listing { locks, truncated })
+        let unscanned =
+            (scanned != shared.quorum.all()).then(|| NodeTroubles::except(scanned, &ends, &shared.nodes));
+        Ok(Listing { locks, truncated, unscanned })
     }
 
     /// Scans one node, and returns its last reply.

@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::exit::{self, Failure};
 use crate::output::Output;
+use crate::output::format::strip_errno;
 use crate::output::json::{self, Event};
 use crate::output::style::Tone;
 use crate::output::table::{Table, cell, plain};
@@ -59,6 +60,9 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         output.line("no locks are held")?;
     } else {
         output.show(&table(locks))?;
+    }
+    if let Some(nodes) = listing.unscanned {
+        output.remark(&Event::Warning, None, &strip_errno(&format!("some nodes were not scanned: {nodes}")));
     }
     if listing.truncated {
         output.remark(&Event::Warning, None, "more locks match: narrow the pattern, or raise --limit");

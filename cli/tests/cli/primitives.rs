@@ -179,3 +179,18 @@ fn invalid_flags_are_usage_errors() {
         call(&cluster, &format!("run {flags} job -- true"), 64);
     }
 }
+
+#[test]
+fn list_names_the_nodes_that_it_could_not_scan() {
+    let cluster = Cluster::start(5);
+    assert_eq!(err(&call(&cluster, "list", 0)), "");
+    cluster[1].kill9();
+    cluster[3].command(&["ACL", "SETUSER", "default", "-scan"]);
+
+    let warning = err(&call(&cluster, "list", 0));
+    assert_eq!(
+        ["n1 ", "n2 ", "n3 ", "n4 ", "n5 "].map(|node| warning.contains(node)),
+        [false, true, false, true, false],
+        "{warning}"
+    );
+}

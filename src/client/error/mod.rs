@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::client::report::Report;
 use crate::node::Node;
 use crate::protocol::message::Reply;
+use crate::protocol::quorum::{NodeId, NodeSet};
 
 mod acquire;
 mod any;
@@ -47,7 +48,17 @@ impl NodeTroubles {
 
     /// Each node's reply to a request outside a lease.
     pub(crate) fn of(replies: &[Reply], nodes: &[Node]) -> Self {
-        let lines = nodes.iter().zip(replies).zip(1..).map(|((node, reply), number)| match reply {
+        Self::except(NodeSet::default(), replies, nodes)
+    }
+
+    /// The same without the nodes that `succeeded`.
+    pub(crate) fn except(succeeded: NodeSet, replies: &[Reply], nodes: &[Node]) -> Self {
+        let failed = nodes
+            .iter()
+            .zip(replies)
+            .zip(1..)
+            .filter(|(_, number)| !succeeded.contains(NodeId::new(number - 1)));
+        let lines = failed.map(|((node, reply), number)| match reply {
             Reply::Found(_) | Reply::Absent => format!("n{number} {} replied", node.address()),
             _ => format!("n{number} {} {reply}", node.address()),
         });
