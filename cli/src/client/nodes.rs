@@ -6,8 +6,10 @@ use futures::future::join_all;
 use redquorum::{BuildError, Health, NodeAddress, NodeList, NodeStatus, NodeVote, Outcome, Redlock, Scripts};
 
 use crate::config::Config;
+use crate::config::endpoint::is_auth_error;
 use crate::output::format::{millis, strip_errno, time};
 use crate::output::json;
+use crate::output::log::SAFETY;
 use crate::output::style::Tone;
 
 /// How long a client that has been used may take to end.
@@ -161,6 +163,26 @@ pub async fn connect_observer(config: &Config) -> Result<Redlock, BuildError> {
 pub async fn try_all_nodes(redlock: &Redlock) {
     while is_connecting(redlock) {
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Warns about each node that rejects the first login. Unlike an outage, that lasts, and a quorum of the others hides it.
+pub fn warn_about_rejected_logins(redlock: &Redlock) {
+    for index in 0..redlock.nodes().len() {
+        let redlock = redlock.clone();
+        // The lock must not wait for a slow node.
+        tokio::spawn(async move {
+            while let Some(NodeStatus { health, address, .. }) = redlock.nodes().get(index) {
+                match health {
+                    Health::Connecting => tokio::time::sleep(POLL_INTERVAL).await,
+                    Health::Down(why) if is_auth_error(why) => {
+                        tracing::warn!({ SAFETY } = true, "n{} {address} cannot vote: {why}", index + 1);
+                        break;
+                    }
+                    _ => break,
+                }
+            }
+        });
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::errors::refusal;
 use crate::client::nested::refuse_nested;
+use crate::client::nodes::warn_about_rejected_logins;
 use crate::client::parts_file::{CLOSE_TIMEOUT, check_overwrite, print_result, save_parts};
 use crate::config::args::GlobalArgs;
 use crate::config::duration::{Wait, parse_duration, parse_wait};
@@ -62,6 +63,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let draft = AtomicFile::new(&args.parts, OWNER)?;
     check_overwrite(&args.parts, &args.key)?;
     let redlock = config.client(ttl, wait).await?;
+    warn_about_rejected_logins(&redlock);
     refuse_nested(&redlock, &args.key).await?;
     let mut request = wait.of(redlock.lock(&args.key), began).without_keep_alive();
     if args.fenced {

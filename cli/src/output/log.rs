@@ -14,7 +14,7 @@ use super::format::{escape_controls, with_flag_names};
 use crate::output::json::Event;
 use crate::output::stderr;
 
-/// The field that marks a warning about a possible second holder.
+/// The field that marks a warning about a possible second holder, or about lasting loss of fault tolerance.
 pub const SAFETY: &str = "safety";
 /// The field of the warning about address options without effect.
 pub const IGNORED_OPTIONS: &str = "ignored_options";

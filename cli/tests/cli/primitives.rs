@@ -194,3 +194,17 @@ fn list_names_the_nodes_that_it_could_not_scan() {
         "{warning}"
     );
 }
+
+#[test]
+fn run_warns_about_a_wrong_password_on_one_node() {
+    let cluster = Cluster::start(3);
+    let mut urls = cluster.urls();
+    urls[2] = urls[2].replace("://", "://app:hunter2@");
+    let mut running =
+        spawn(cli_with(&urls, &["run", "job", "--", "sh", "-c", "echo started >&2; exec sleep 30"]));
+    running.wait_for_stderr("started");
+    running.wait_for_stderr("authentication failed");
+
+    let shown = err(&stop(running));
+    assert!(shown.matches("warning: n3").count() == 1 && !shown.contains("hunter2"), "{shown}");
+}

@@ -11,6 +11,7 @@ use redquorum::{
 use super::args::Args;
 use super::job::Job;
 use crate::client::errors::{describe_holder, refusal};
+use crate::client::nodes::warn_about_rejected_logins;
 use crate::config::duration::Wait;
 use crate::exit::{self, Failure};
 
@@ -34,6 +35,7 @@ impl Lock {
         wait: Wait,
         began: Instant,
     ) -> Result<Option<Self>, Failure> {
+        warn_about_rejected_logins(redlock);
         let (key, options) = (&args.key, Options { args, wait, began });
         let acquired: Result<_, AcquireError> = if let Some(period) = &args.once {
             match options
