@@ -32,6 +32,8 @@ pub struct Report {
     done: &'static str,
     /// Whether a guard of this client is the holder.
     is_own: bool,
+    /// Whether the key is the last slot that a request for a permit tried.
+    pub(super) is_slot: bool,
     /// The cause of a failure and its cure, if known.
     hint: Option<Arc<str>>,
 }
@@ -258,7 +260,14 @@ impl Report {
     pub(crate) fn new(round: &Round, nodes: &[Node]) -> Self {
         let started = round.started();
         let nodes = round.votes().zip(nodes).map(|(vote, node)| NodeReport::new(vote, node, started));
-        Self { quorum: round.quorum(), nodes: nodes.collect(), done: GRANTED, is_own: false, hint: None }
+        Self {
+            quorum: round.quorum(),
+            nodes: nodes.collect(),
+            done: GRANTED,
+            is_own: false,
+            is_slot: false,
+            hint: None,
+        }
     }
 
     /// The same of an extension, for people.
@@ -484,8 +493,14 @@ mod tests {
                 elapsed: Duration::ZERO,
             };
             let nodes = outcomes.iter().map(node).collect();
-            let report =
-                Report { quorum: Quorum::of(5).unwrap(), nodes, done: "granted", is_own: false, hint: None };
+            let report = Report {
+                quorum: Quorum::of(5).unwrap(),
+                nodes,
+                done: "granted",
+                is_own: false,
+                is_slot: false,
+                hint: None,
+            };
 
             assert_eq!(report.is_split(), split, "{report}");
         }
@@ -504,6 +519,7 @@ mod tests {
             nodes: [node].into(),
             done: "granted",
             is_own: false,
+            is_slot: false,
             hint: None,
         };
         for (report, word) in [

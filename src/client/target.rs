@@ -91,7 +91,13 @@ impl Target {
                 break (request, epoch, acquired);
             }
         };
-        let acquired = acquired.map_err(|why| AcquireError::of(why, &request, &epoch.shared));
+        let acquired = acquired.map_err(|why| {
+            let mut error = AcquireError::of(why, &request, &epoch.shared);
+            if matches!(self.kind, Kind::Slots(_)) {
+                error.mark_as_semaphore();
+            }
+            error
+        });
         let lease = acquired.as_ref().map(|(driver, _)| driver.lease()).map_err(AcquireError::label);
         metered.end(lease, || epochs.clock().now());
 

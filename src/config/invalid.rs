@@ -102,8 +102,8 @@ pub enum InvalidRequest {
         /// What is left for replies.
         left: Duration,
     },
-    /// A timeout is zero.
-    #[error("the {name} is zero: no answer could come in time")]
+    /// A timeout, interval or pause is zero.
+    #[error("the {name} is zero: it must be a positive duration")]
     ZeroTimeout {
         /// Which one.
         name: &'static str,

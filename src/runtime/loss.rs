@@ -36,7 +36,7 @@ pub enum Lost {
     Expired,
     /// Too few nodes still hold this lock's key.
     Forgotten,
-    /// As [`Lost::Forgotten`], and most of the other nodes have another holder's key.
+    /// As [`Lost::Forgotten`], and most of the other nodes have another holder's key, or a revoked one.
     TakenOver,
     /// The lock was held for its longest time (`max_hold`).
     MaxHoldReached,
@@ -51,7 +51,7 @@ impl fmt::Display for Lost {
         f.write_str(match self {
             Self::Expired => "the lock expired",
             Self::Forgotten => "too few nodes still hold its key",
-            Self::TakenOver => "another holder has the lock",
+            Self::TakenOver => "the lock was revoked or taken over",
             Self::MaxHoldReached => "the lock was held for its longest time (max_hold)",
             Self::Closed => "the client was closed",
             Self::Released => "the lock was released",

@@ -43,18 +43,32 @@ pub async fn refusal(redlock: &Redlock, prefix: &str, mut error: AcquireError, b
         }
         other => &*other,
     };
-    let holder = match cause {
-        AcquireError::Held { key, .. } => describe_holder(redlock, &key[prefix.len()..]).await,
-        _ => String::new(),
+    let lock = match cause {
+        AcquireError::Held { key, .. } => inspect(redlock, &key[prefix.len()..]).await,
+        _ => None,
     };
-    let failure = Failure::from(error);
-    Failure { what: failure.what + &holder, ..failure }
+    let mut failure = Failure::from(error);
+    // Redis 6.2 and Kvrocks do not name the holder when they refuse a lock.
+    if let Some(start) = failure.what.strip_suffix("another")
+        && lock.as_ref().is_some_and(|lock| lock.details().readers.is_some())
+    {
+        failure.what = format!("{start}readers");
+    }
+    failure.what += &metadata(lock);
+    failure
 }
 
 /// The metadata of a lock's holder, as the end of a sentence. Empty if it has none.
 pub async fn describe_holder(redlock: &Redlock, name: &[u8]) -> String {
-    let found = redlock.inspect(name).await.ok().map(|found| LockView::new(found, &redlock.nodes()));
-    found.and_then(|found| found.description()).map(|text| format!(" ({text})")).unwrap_or_default()
+    metadata(inspect(redlock, name).await)
+}
+
+async fn inspect(redlock: &Redlock, name: &[u8]) -> Option<LockView> {
+    Some(LockView::new(redlock.inspect(name).await.ok()?, &redlock.nodes()))
+}
+
+fn metadata(lock: Option<LockView>) -> String {
+    lock.and_then(|lock| lock.description()).map(|text| format!(" ({text})")).unwrap_or_default()
 }
 
 impl From<AcquireError> for Failure {

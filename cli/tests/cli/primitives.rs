@@ -46,7 +46,10 @@ fn further_keys_are_taken_together_and_lost_together() {
     assert_eq!(cluster.values("a"), [None, None, None]);
     call(&cluster, "revoke c", 0);
     let lost = holder.end();
-    assert!(code(&lost) == 76 && err(&lost).contains("lock \"c\" was lost"), "{lost:?}");
+    assert!(
+        code(&lost) == 76 && err(&lost).contains("lock \"c\" was lost: the lock was revoked"),
+        "{lost:?}"
+    );
 
     let shown = call(
         &cluster,
@@ -207,4 +210,22 @@ fn run_warns_about_a_wrong_password_on_one_node() {
 
     let shown = err(&stop(running));
     assert!(shown.matches("warning: n3").count() == 1 && !shown.contains("hunter2"), "{shown}");
+}
+
+#[test]
+fn a_refusal_names_readers_on_kvrocks() {
+    let Some(server) = harness::Kvrocks::start() else {
+        return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)");
+    };
+    let run = |flag, script| cli_with(&[server.url()], &["run", flag, "data", "--", "sh", "-c", script]);
+    let mut reader = spawn(run("--shared", "echo started >&2; exec sleep 600"));
+    reader.wait_for_stderr("started");
+    let refused = run_to_end(run("--nonblock", "true"));
+    assert!(err(&refused).contains("held by readers"), "{refused:?}");
+}
+
+#[test]
+fn a_zero_probe_interval_is_not_described_as_a_timeout() {
+    let message = err(&call(&Cluster::start(1), "--probe-interval 0 list", 64));
+    assert!(message.contains("interval is zero: it must be a positive duration"), "{message}");
 }

@@ -37,7 +37,7 @@ use crate::runtime::shared::Shared;
 pub enum AcquireError {
     /// Another client holds the lock, or several asked at once and none got a majority. Try again later.
     Held {
-        /// The key on the servers.
+        /// The key on the servers. For a semaphore, that of the last slot tried.
         key: Key,
         /// What each node answered.
         report: Report,
@@ -109,6 +109,11 @@ impl fmt::Display for AcquireError {
         match self {
             Self::Held { key, report } if report.is_split() => {
                 write!(f, "several clients asked for lock \"{key}\" at once, and none got a majority")?;
+            }
+            Self::Held { key, report } if report.is_slot => {
+                let slot = key.to_string();
+                let name = slot.rsplit_once(":slot:").map_or(&*slot, |(name, _)| name);
+                write!(f, "no permit of semaphore \"{name}\" is free")?;
             }
             Self::Held { key, report } if report.is_own() => {
                 write!(f, "lock \"{key}\" is held by this client itself: another of its guards has it")?;
@@ -203,7 +208,7 @@ impl AcquireError {
     }
 
     /// Whether another guard of this client holds the lock. A lock cannot be acquired twice, so a task that already has
-    /// the guard waits for itself. Redis 6.2 names no holder in a refusal, so this may be `false` there.
+    /// the guard waits for itself. Redis 6.2 and Kvrocks name no holder in a refusal, so it may be `false` there.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -260,6 +265,15 @@ impl AcquireError {
         match waited {
             Some(waited) => Self::TimedOut { waited, last: Box::new(last) },
             None => last,
+        }
+    }
+
+    /// Makes a refusal's message name the whole semaphore instead of one slot.
+    pub(crate) fn mark_as_semaphore(&mut self) {
+        match self {
+            Self::Held { report, .. } => report.is_slot = true,
+            Self::TimedOut { last, .. } => last.mark_as_semaphore(),
+            _ => {}
         }
     }
 

@@ -36,7 +36,7 @@ pub enum ReleaseError {
         #[source]
         report: Report,
     },
-    /// The lock had expired, and another client holds it now. Its keys were not touched. Servers with a compare-and-delete of
+    /// The lock was revoked, or another client holds it now. Its keys were not touched. Servers with a compare-and-delete of
     /// their own (Redis 8.4, Valkey 9.0) do not say that there is another holder: they report [`Self::Expired`].
     TakenOver {
         /// The key on the servers.
@@ -69,7 +69,7 @@ impl fmt::Display for ReleaseError {
         match self {
             Self::Expired { key, .. } => write!(f, "lock \"{key}\" had expired before it was released")?,
             Self::TakenOver { key, .. } => {
-                write!(f, "lock \"{key}\" had expired, and another client holds it now")?
+                write!(f, "lock \"{key}\" was revoked or taken over before it was released")?
             }
             Self::Closed { key, .. } => {
                 write!(

@@ -83,3 +83,13 @@ async fn contended_permits_stay_in_use() {
     println!("{in_use:.2} permits in use, {commands} commands a turn");
     assert!((4.5..=5.0).contains(&in_use) && commands < 30);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_error_names_the_semaphore_instead_of_a_slot() {
+    let (_cluster, [holder, other]) = start().await;
+    let _held = exhaust(&holder, 2).await;
+    for request in [holder.semaphore("s", 2).try_acquire(), other.semaphore("s", 2).acquire()] {
+        let error = request.await.unwrap_err().to_string();
+        assert!(error.ends_with("no permit of semaphore \"s\" is free"), "{error}");
+    }
+}
