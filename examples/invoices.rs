@@ -20,8 +20,12 @@ use rusqlite::{Connection, params};
 use tokio::time::sleep;
 
 const INVOICES: i64 = 30;
-const WORKERS: [(&str, Fate); 4] =
-    [("ann", Fate::Lives), ("ben", Fate::Dies), ("cleo", Fate::StandsStill), ("dan", Fate::Lives)];
+const WORKERS: [(&str, Fate); 4] = [
+    ("worker-a", Fate::Lives),
+    ("worker-b", Fate::Dies),
+    ("worker-c", Fate::StandsStill),
+    ("worker-d", Fate::Lives),
+];
 
 /// Long compared with the work, which takes milliseconds. If a worker dies, its invoice waits for this time.
 const TTL: Duration = Duration::from_millis(500);

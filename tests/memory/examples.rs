@@ -77,10 +77,10 @@ fn fencing_refuses_the_late_write() {
 #[test]
 fn invoices_are_booked_exactly_once() {
     let lines = [
-        "ben dies over invoice",
-        "cleo comes too late for invoice",
-        "left by ben, was booked by",
-        "left by cleo, was booked by",
+        "worker-b dies over invoice",
+        "worker-c comes too late for invoice",
+        "left by worker-b, was booked by",
+        "left by worker-c, was booked by",
         "30 of 30 invoices are booked exactly once",
     ];
     shows("invoices", &lines);
