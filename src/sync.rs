@@ -13,7 +13,6 @@ pub(crate) use std::sync::{Mutex, MutexGuard};
 pub(crate) use std::thread;
 pub(crate) use std::thread::yield_now;
 
-pub(crate) use futures::task::AtomicWaker;
 #[cfg(any(feature = "blocking", target_os = "linux", target_os = "android"))]
 pub(crate) use tokio::sync::oneshot;
 pub(crate) use tokio::sync::{Notify, mpsc, watch};

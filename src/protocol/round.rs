@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::protocol::message::{Holder, HolderValue, NotSent, Reply, Uncounted, Unknown};
 use crate::protocol::per_node::PerNode;
-use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
+use crate::protocol::quorum::{NodeId, NodeSet, Quorum, majority};
 use crate::protocol::time::Instant;
 
 /// What the votes so far decide.
@@ -199,6 +199,16 @@ impl Round {
     /// Whether every vote so far is a grant.
     pub fn is_unanimous(&self) -> bool {
         self.votes.iter().all(|cast| matches!(cast.word, Word::Pending | Word::Granted))
+    }
+
+    /// How many more votes of any kind leave the round undecided, if it has only grants so far.
+    pub fn indecisive_votes(&self) -> Option<u8> {
+        let granted = self.granted();
+        let spare = |list: NodeSet| {
+            let to_succeed = majority(list).saturating_sub((list & granted).len());
+            to_succeed.saturating_sub(1).min(list.len() - majority(list))
+        };
+        self.quorum.lists().map(spare).min().filter(|_| self.is_unanimous())?.try_into().ok()
     }
 
     /// The time to the latest vote, if a quorum has replied and not all with a grant.

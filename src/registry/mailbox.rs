@@ -3,13 +3,15 @@
 //! One allocation and one wake-up serve a whole lease, for any number of nodes. A channel per call would cost both once per
 //! node and command.
 
+use std::mem::{replace, swap, take};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use crate::protocol::answer::Answer;
+use crate::protocol::message::CallId;
 use crate::protocol::wait_queue::signal::{Signal, Signals};
-use crate::sync::{AtomicBool, AtomicWaker, Mutex, MutexGuard};
+use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
 /// As many nodes as most clients have.
 const USUAL_NODES: usize = 5;
@@ -18,9 +20,17 @@ const USUAL_NODES: usize = 5;
 /// lock has one.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
-    news: Mutex<News>,
-    waker: AtomicWaker,
+    state: Mutex<State>,
     over: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    news: News,
+    /// Taken by the wake-up.
+    waker: Option<Waker>,
+    /// The round that the driver waits for, and how many more of its grants need no wake-up.
+    round: Option<(CallId, u8)>,
 }
 
 /// What has come since the last look.
@@ -35,59 +45,82 @@ impl Mailbox {
         Arc::default()
     }
 
-    /// Puts an answer in and wakes the driver.
+    /// Puts a reply in, and wakes the driver if it may have to act.
     pub(crate) fn deliver(&self, answer: Answer) {
-        let mut news = self.lock();
-        if news.answers.capacity() == 0 {
-            // Usually there is one answer of each node.
-            news.answers.reserve_exact(USUAL_NODES);
+        let mut state = self.lock();
+        let wakes = match state.round.as_mut().filter(|_| answer.reply.is_granted()) {
+            Some((call, _)) if *call != answer.call => false,
+            Some((_, indecisive @ 1..)) => {
+                *indecisive -= 1;
+                false
+            }
+            _ => true,
+        };
+        if state.news.answers.capacity() == 0 {
+            state.news.answers.reserve_exact(USUAL_NODES);
         }
-        news.answers.push(answer);
-        drop(news);
-        self.waker.wake();
+        state.news.answers.push(answer);
+        if wakes {
+            wake(state);
+        }
     }
 
     /// Tells the waiter something and wakes it.
     pub(crate) fn signal(&self, signal: Signal) {
-        self.lock().signals.get_or_insert_default().add(signal);
-        self.waker.wake();
+        let mut state = self.lock();
+        state.news.signals.get_or_insert_default().add(signal);
+        wake(state);
     }
 
     /// Takes answers and signals out; pending while there is none. Only one task may poll at a time.
     pub(crate) fn poll_news(&self, cx: &mut Context<'_>) -> Poll<News> {
-        self.waker.register(cx.waker());
-        let mut news = self.lock();
-        if news.answers.is_empty() && news.signals.is_none() {
-            return Poll::Pending;
-        }
-        Poll::Ready(std::mem::take(&mut *news))
+        self.poll(cx, None, |news| (!news.answers.is_empty() || news.signals.is_some()).then(|| take(news)))
     }
 
     /// Takes all answers out, in exchange for an empty list; pending while there is none. Only one task may poll at a time.
     pub(crate) fn poll_take(&self, cx: &mut Context<'_>, into: &mut Vec<Answer>) -> Poll<()> {
-        self.waker.register(cx.waker());
-        let answers = &mut self.lock().answers;
-        if answers.is_empty() {
-            return Poll::Pending;
-        }
-        std::mem::swap(answers, into);
-        Poll::Ready(())
+        self.poll_round(cx, None, into)
+    }
+
+    /// The same, but the task sleeps through this many grants of one round, and through the grants of other rounds.
+    pub(crate) fn poll_round(
+        &self,
+        cx: &mut Context<'_>,
+        round: Option<(CallId, u8)>,
+        into: &mut Vec<Answer>,
+    ) -> Poll<()> {
+        self.poll(cx, round, |news| (!news.answers.is_empty()).then(|| swap(&mut news.answers, into)))
     }
 
     /// Pending while there is no answer. Only one task may poll at a time.
     pub(crate) fn poll_any(&self, cx: &mut Context<'_>) -> Poll<()> {
-        self.waker.register(cx.waker());
-        if self.lock().answers.is_empty() { Poll::Pending } else { Poll::Ready(()) }
+        self.poll(cx, None, |news| (!news.answers.is_empty()).then_some(()))
+    }
+
+    fn poll<T>(
+        &self,
+        cx: &Context<'_>,
+        round: Option<(CallId, u8)>,
+        ready: impl FnOnce(&mut News) -> Option<T>,
+    ) -> Poll<T> {
+        let mut state = self.lock();
+        let ready = ready(&mut state.news);
+        state.round = round;
+        let earlier = replace(&mut state.waker, ready.is_none().then(|| cx.waker().clone()));
+        // Dropping a waker may drop a task, whose drivers lock their mailboxes.
+        drop(state);
+        drop(earlier);
+        ready.map_or(Poll::Pending, Poll::Ready)
     }
 
     /// Takes all answers that are there.
     pub(crate) fn take(&self) -> Vec<Answer> {
-        std::mem::take(&mut self.lock().answers)
+        take(&mut self.lock().news.answers)
     }
 
     /// Looks at the answers that are there, and leaves them.
     pub(crate) fn look(&self, mut look: impl FnMut(&Answer)) {
-        self.lock().answers.iter().for_each(&mut look);
+        self.lock().news.answers.iter().for_each(&mut look);
     }
 
     /// From now on no command that creates a key may be sent again for this driver. Called before its first release is
@@ -102,8 +135,17 @@ impl Mailbox {
         self.over.load(Ordering::SeqCst)
     }
 
-    fn lock(&self) -> MutexGuard<'_, News> {
+    fn lock(&self) -> MutexGuard<'_, State> {
         // Pushing and taking cannot leave the list half changed, so a panic elsewhere does not spoil it.
-        self.news.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Unlocks first, because a woken task may poll at once.
+fn wake(mut state: MutexGuard<'_, State>) {
+    let waker = state.waker.take();
+    drop(state);
+    if let Some(waker) = waker {
+        waker.wake();
     }
 }

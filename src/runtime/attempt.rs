@@ -139,8 +139,8 @@ pub(super) async fn attempt(
         // A lease that is being acquired has no other events.
         _ => {
             let remaining =
-                driver.watched().validity().map(|validity| validity.remaining(shared.clock.now()));
-            tracing::debug!(key = %request.key, remaining = ?remaining.unwrap_or_default(), "acquired");
+                || driver.watched().validity().map(|validity| validity.remaining(shared.clock.now()));
+            tracing::debug!(key = %request.key, remaining = ?remaining().unwrap_or_default(), "acquired");
             Ok(Ok((driver, counted)))
         }
     }

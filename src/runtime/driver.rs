@@ -189,9 +189,10 @@ impl Driver {
             let mut timeout = pin!(clock.sleep_until(deadline.unwrap_or(Instant::FAR_FUTURE)));
             // The timer is made once per deadline, not once per answer.
             while self.lease.poll_timeout() == deadline {
+                let round = self.lease.indecisive_grants();
                 tokio::select! {
                     biased;
-                    () = poll_fn(|cx| mailbox.poll_take(cx, &mut answers)) => self.handle(&mut answers),
+                    () = poll_fn(|cx| mailbox.poll_round(cx, round, &mut answers)) => self.handle(&mut answers),
                     () = &mut timeout => {
                         if self.lease.reply_deadline() == deadline {
                             // If this process was paused, replies may be waiting in the sockets.
@@ -268,8 +269,11 @@ impl Driver {
                 self.undoing.remove(node);
             }
             self.lease.handle_answer(answer, now);
-            self.pump();
+            if self.lease.has_unsent() {
+                self.pump();
+            }
         }
+        self.pump();
     }
 
     /// Informs the watchers, and then hands the nodes everything that the lease wants sent.
@@ -284,7 +288,9 @@ impl Driver {
         // Reuse one clock reading for commands that go out together. For the last of them it is too early by far less than
         // the margin of a debt.
         let mut now = None;
-        while let Some(send) = self.lease.poll_send() {
+        while self.lease.has_unsent()
+            && let Some(send) = self.lease.poll_send()
+        {
             if let Some(bundle) = bundle.as_mut().filter(|_| send.operation.extends()) {
                 bundle(send);
                 continue;

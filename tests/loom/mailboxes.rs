@@ -29,6 +29,28 @@ fn answer(node: usize) -> Answer {
     }
 }
 
+/// A driver that sleeps through the first of two grants is woken by the second.
+#[test]
+fn the_deciding_grant_wakes() {
+    crate::every_order_of_three(|| {
+        let mailbox = Mailbox::new();
+        let nodes = [0, 1].map(|node| {
+            let mailbox = mailbox.clone();
+            thread::spawn(move || mailbox.deliver(answer(node)))
+        });
+
+        let mut heard = 0;
+        while heard < 2 {
+            let (mut answers, round) = (Vec::new(), Some((CallId(0), u8::from(heard == 0))));
+            block_on(poll_fn(|cx| mailbox.poll_round(cx, round, &mut answers)));
+            heard += answers.len();
+        }
+
+        nodes.into_iter().for_each(|node| node.join().expect("no panic"));
+        assert_eq!(heard, 2);
+    });
+}
+
 /// A driver that waits hears each of two nodes once, and is not left asleep.
 #[test]
 fn each_answer_is_heard_once() {

@@ -379,6 +379,11 @@ impl Lease {
         Some(ToSend { node, call, operation, debt })
     }
 
+    /// Whether [`Lease::poll_send`] has a call.
+    pub fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
     /// Whether a patient claim asks this node for the first time. The node has just been released, and a plain set is
     /// quicker there than a script. If the set is refused nevertheless, the next claim tells the holder.
     fn is_expected_free(&self, node: NodeId) -> bool {
@@ -433,6 +438,8 @@ impl Lease {
     /// The answer to a call, of this round or an earlier one, as it is read at `now`.
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
         let reply = self.weighed(&answer);
+        // The caller may have slept through this one, and the report shows how long the node took.
+        let may_have_waited = answer.reply.is_granted() && matches!(self.indecisive_grants(), Some((_, 1..)));
         let Answer { node, call, connection, creates, .. } = answer;
         if reply.is_granted() {
             self.voters.insert(node);
@@ -455,7 +462,7 @@ impl Lease {
         } else if reply.is_granted() {
             return self.give_up_doubted(now);
         }
-        self.record(node, call, reply, now);
+        self.record(node, call, reply, if may_have_waited { answer.read } else { now });
     }
 
     /// The moment of [`Lease::poll_timeout`] has come.
@@ -502,6 +509,15 @@ impl Lease {
             },
             _ => started.after(timeouts.of_round(self.round.quorum_replied())),
         })
+    }
+
+    /// The current round, and how many of its next grants cause no send, event or new timeout, whether they count or not. Nor
+    /// do grants of earlier rounds. So the caller may sleep through them. `None` if any reply may matter.
+    pub fn indecisive_grants(&self) -> Option<(CallId, u8)> {
+        let is_plain = matches!(self.request, Purpose::Acquire(_) | Purpose::Release)
+            && self.patience.is_none()
+            && self.fencing.as_ref().is_none_or(|fencing| !fencing.has_doubted());
+        Some((self.call, self.round.indecisive_votes().filter(|_| is_plain)?))
     }
 
     /// What happened, once.

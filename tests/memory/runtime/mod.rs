@@ -18,3 +18,4 @@ mod loss;
 mod parts;
 mod scope;
 pub mod support;
+mod wakeups;
