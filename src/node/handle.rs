@@ -103,7 +103,8 @@ pub(crate) struct Inbox {
 /// answered "unknown".
 #[derive(Debug)]
 pub(crate) struct Call {
-    request: Option<Outgoing>,
+    /// Boxed, because a call is moved many times.
+    request: Option<Box<Outgoing>>,
     /// The connection it was admitted to; on any other it must not be sent.
     pub(crate) connection: ConnectionId,
     admission: Arc<Admission>,
@@ -159,7 +160,7 @@ impl Node {
                 return Err(reason);
             }
         };
-        let call = Call { request: Some(request), connection, admission: self.admission.clone() };
+        let call = Call { request: Some(Box::new(request)), connection, admission: self.admission.clone() };
         self.queue.send(call).map(|()| connection).map_err(|mut refused| {
             // The task has ended. The call must not report to its mailbox, because the caller is told here.
             let request = refused.0.request.take();
@@ -358,6 +359,16 @@ impl Inbox {
         self.queue.recv().await
     }
 
+    /// Whether a call waits to be taken.
+    pub(crate) fn has_calls(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// How many calls are queued or in flight.
+    pub(crate) fn open_calls(&self) -> usize {
+        self.admission.inside.load(Ordering::Relaxed)
+    }
+
     /// Takes no new calls, and still serves the admitted ones.
     pub(crate) fn shut(&mut self) {
         self.admission.connection.store(0, Ordering::Release);
@@ -389,7 +400,7 @@ impl Drop for Inbox {
 impl Call {
     /// What is asked.
     pub(crate) fn request(&self) -> Option<&Outgoing> {
-        self.request.as_ref()
+        self.request.as_deref()
     }
 
     /// The hand-over that has to follow on this answer, as a call on the same connection. The debt of the release goes with it,
@@ -400,7 +411,7 @@ impl Call {
         let debt = debt.after(self.connection, reply, at)?;
         self.admission.inside.fetch_add(1, Ordering::SeqCst);
         let (operation, mailbox, call) = (debt.operation(), Mailbox::new(), CallId::default());
-        let request = Some(Outgoing { operation, debt: Some(debt), mailbox, call });
+        let request = Some(Box::new(Outgoing { operation, debt: Some(debt), mailbox, call }));
         Some(Call { request, connection: self.connection, admission: self.admission.clone() })
     }
 

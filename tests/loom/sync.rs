@@ -214,6 +214,10 @@ pub(crate) mod mpsc {
             }
         }
 
+        pub(crate) fn is_empty(&self) -> bool {
+            lock(&self.0.state).messages.is_empty()
+        }
+
         pub(crate) fn try_recv(&mut self) -> Result<T, error::TryRecvError> {
             let mut state = lock(&self.0.state);
             let is_over = (state.closed || state.senders == 0) && state.coming == 0;

@@ -69,6 +69,7 @@ async fn each_counter_has_its_own_outcome() {
     let before = scripts(&server);
     let guards = lock_many(&redlock, true).await;
     assert_eq!(scripts(&server), before + 1);
+    assert!((0..LOCKS).all(|key| server.pttl(counter(key)).is_some_and(|ttl| ttl.as_secs() / 86_400 == 7)));
     let mut last: Vec<_> = guards.iter().map(token).collect();
     release_all(guards).await;
     last[..2].iter_mut().for_each(|number| *number += 600_000_000);
@@ -76,12 +77,13 @@ async fn each_counter_has_its_own_outcome() {
     server.command(&["SET", &counter(1), &format!("{} {}", last[1], "A".repeat(32))]);
     server.command(&["PEXPIRE", &counter(2), "60000"]);
     server.command(&["DEL", &counter(3)]);
+    server.command(&["EXPIRE", &counter(4), "900000"]);
 
     for (key, guard) in lock_many(&redlock, true).await.iter().enumerate() {
         assert!(token(guard) > last[key], "k{key}");
         assert_eq!(server.fencing_counter(counter(key)), Some(token(guard)));
         let days = server.pttl(counter(key)).expect("a counter").as_secs() / 86_400;
-        assert_eq!(days, 7, "k{key}");
+        assert_eq!(days, if key == 4 { 10 } else { 7 }, "k{key}");
     }
 }
 
@@ -117,4 +119,21 @@ async fn a_lost_batch_is_cleaned_up() {
     proxies[0].pass();
 
     eventually(SOON, "no key stays", || keys_left(&cluster) == 0).await;
+}
+
+/// This runtime would run the node's task after each single caller.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn releases_of_separate_tasks_share_a_script() {
+    let server = Server::start();
+    let redlock = connect(server.url()).await;
+    let guards = lock_many(&redlock, false).await;
+    let before = scripts(&server);
+
+    let releases =
+        async { try_join_all(guards.into_iter().map(|guard| tokio::spawn(guard.release()))).await };
+    let results = tokio::spawn(releases).await.expect("no panic").expect("no panic");
+
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    let sent = scripts(&server) - before;
+    assert!((1..=LOCKS as u64 / 2).contains(&sent), "{sent} scripts");
 }

@@ -39,7 +39,6 @@ const MOST_PER_WRITE: usize = 64;
 pub(super) struct OutOfSync;
 
 /// Who gets the reply to an operation.
-#[expect(clippy::large_enum_variant, reason = "nearly all are whole calls")]
 enum Request {
     Whole(Call),
     Part(PartId, Box<Operation>),
@@ -61,7 +60,6 @@ impl Request {
 }
 
 /// What the next reply belongs to.
-#[expect(clippy::large_enum_variant, reason = "nearly all are requests")]
 enum Pending {
     Request(Request, Form),
     /// A script for this many of the requests that follow.
@@ -251,22 +249,26 @@ impl<'a> Pipeline<'a> {
     }
 
     /// `None` if the reply has the wrong shape.
-    fn interpret(&mut self, request: &Request, form: Form, reply: Value, address: &Address) -> Option<Next> {
+    fn interpret(
+        &mut self,
+        request: &Request,
+        form: Form,
+        mut value: Value,
+        address: &Address,
+    ) -> Option<Next> {
         let operation = request.operation()?;
-        if let Some(expire) = command::end_of_counter(operation, &reply, &self.settings.prefix) {
+        if let Some(expire) = command::end_of_counter(operation, &value, &self.settings.prefix) {
             self.push_upkeep(expire);
         }
-        let value = match server_error::read(Ok(reply)).ok()? {
-            Ok(value) => sanitize::without_password(operation, value, address),
-            Err(error) => {
-                return Some(self.after_error(
-                    operation,
-                    form,
-                    &error.without_password(address),
-                    request.may_repeat(),
-                ));
-            }
-        };
+        if !matches!(value, Value::Nil | Value::Int(_) | Value::Okay) {
+            value = match server_error::read(Ok(value)).ok()? {
+                Ok(value) => sanitize::without_password(operation, value, address),
+                Err(error) => {
+                    let error = error.without_password(address);
+                    return Some(self.after_error(operation, form, &error, request.may_repeat()));
+                }
+            };
+        }
         if let Some(form) =
             command::next_form(operation, form, &value, self.capabilities).filter(|_| request.may_repeat())
         {

@@ -1,6 +1,6 @@
 //! The commands in flight on one connection, grouped into writes. No command waits for others.
 //!
-//! ServerInfo about the `redis` crate that shape this:
+//! Facts about the `redis` crate that shape this:
 //!
 //! - A request is queued at its first poll if the connection's buffer has room. So the buffer holds more than the node admits,
 //!   and each write is polled at once.
@@ -40,7 +40,8 @@ impl Wire {
         if self.next.is_empty() {
             return;
         }
-        let (commands, mut connection) = (std::mem::take(&mut self.next), self.connection.clone());
+        let next = Pipeline::with_capacity(self.next.len());
+        let (commands, mut connection) = (std::mem::replace(&mut self.next, next), self.connection.clone());
         let mut replies: BoxFuture<'static, _> =
             Box::pin(async move { connection.send_packed_commands(&commands, 0, commands.len()).await });
         // Ready at once if the connection is dead, or if its driver runs on another thread.

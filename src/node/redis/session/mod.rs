@@ -1,5 +1,6 @@
 //! One connection from its handshake to its end. [`Session::poll`] is the request path.
 
+mod coalescing;
 mod liveness;
 mod refresh;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use futures::stream::{BoxStream, StreamExt};
 use tokio::time::{Instant as TokioInstant, Sleep};
 use tokio_util::sync::CancellationToken;
 
+use self::coalescing::Coalescing;
 use self::liveness::{Liveness, Silence};
 use self::refresh::Change;
 use super::handshake::Link;
@@ -79,6 +81,7 @@ pub(super) struct Session<'a> {
     pipeline: Pipeline<'a>,
     prober: Prober<'a>,
     liveness: Liveness,
+    coalescing: Coalescing,
     changes: BoxStream<'a, Change>,
     long_values: &'a mut LongValues,
     /// The client's node lists were recorded along with its first lock.
@@ -114,6 +117,7 @@ impl<'a> Session<'a> {
             pipeline: Pipeline::new(settings, connection.clone(), negotiated.capabilities, late),
             prober: Prober::new(settings, health, old_connections, connection.clone(), negotiated.tracked),
             liveness: Liveness::new(settings.connection.probe_interval, now),
+            coalescing: Coalescing::default(),
             changes: refresh::changes(settings, &link),
             link,
             long_values,
@@ -158,6 +162,10 @@ impl<'a> Session<'a> {
         // Fetching such a value takes the server and the network long. A refusal without it is enough.
         self.long_values.are_present |= self.link.unread.has_cut();
         self.pipeline.capabilities.set_get &= !self.long_values.are_present;
+        if self.coalescing.should_yield(self.inbox) {
+            cx.waker().wake_by_ref();
+            return Ok(false);
+        }
         let (mut taken, mut locks) = (0, false);
         let callers_gone = loop {
             let call = match self.inbox.poll_call(cx) {
@@ -185,6 +193,7 @@ impl<'a> Session<'a> {
             }
         };
         self.pipeline.flush();
+        self.coalescing.handle_taken(taken);
         if locks && !std::mem::replace(&mut self.has_announced, true) {
             self.announce_lists();
         }
