@@ -2,7 +2,7 @@
 //! everything else is written by hand.
 
 use redquorum_bench::nodes::N;
-use redquorum_bench::results::{BASELINE, DEAD, FENCED, HEALTHY, HUNG, OURS, RUNTIMES, Row, ratio};
+use redquorum_bench::results::{DEAD, FENCED, HEALTHY, HUNG, OURS, RUNTIMES, Round, Row, ratio};
 use redquorum_bench::table::{self, Table, count, time};
 
 use crate::etcd::{self, DURABLE, VOLATILE};
@@ -31,30 +31,28 @@ fn rows(run: &Run) -> impl Iterator<Item = &Row> {
 }
 
 fn cycles(run: &Run) -> Table {
-    let mut table = Table::new([
-        "client",
-        "tasks",
-        "cycle p50",
-        "cycle p99",
-        "cycles/s",
-        "rate / baseline",
-        "client CPU per cycle",
-    ]);
+    let mut table =
+        Table::new(["case", "tasks", "cycle p50", "cycles/s", "p50 ratio", "rate ratio", "client CPU ratio"]);
     let is_shown = |row: &&Row| {
-        (row.who == BASELINE && row.situation != HUNG || row.who == OURS)
+        row.who == OURS
             && ([HEALTHY, HUNG, FENCED].contains(&&*row.situation) || row.situation.starts_with("Valkey"))
     };
     for row in rows(run).filter(is_shown) {
-        let rate =
-            table::baseline_of(&run.rows, row).map(|baseline| ratio(row, baseline, |round| round.rate));
+        let ratios = |figure: fn(&Round) -> f64| {
+            let on = |runtime: &&str| {
+                let row = run.row(OURS, &row.situation, runtime, N, row.tasks)?;
+                Some(format!("{:.2}", ratio(row, table::baseline_of(&run.rows, row)?, figure)))
+            };
+            RUNTIMES.iter().filter_map(on).collect::<Vec<_>>().join(" / ")
+        };
         table.push([
-            table::client(row),
+            row.situation.clone(),
             row.tasks.to_string(),
             time(row.cycle.p50),
-            time(row.cycle.p99),
             count(row.rate),
-            rate.map_or(String::new(), |rate| format!("{rate:.2}")),
-            time(row.cpu),
+            ratios(|round| round.cycle.p50),
+            ratios(|round| round.rate),
+            ratios(|round| round.cpu),
         ]);
     }
     table

@@ -77,7 +77,9 @@ fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
     step("one node hung or dead");
     rows.extend(tokio.block_on(faults(settings))?);
     step("Valkey");
-    rows.extend(tokio.block_on(on_valkey(settings))?);
+    for runtime in RUNTIMES {
+        rows.extend(measure::runtime(runtime).block_on(on_valkey(runtime, settings))?);
+    }
     step("etcd");
     rows.extend(tokio.block_on(etcd::compare(settings))?);
     step("leftover keys");
@@ -119,14 +121,14 @@ async fn faults(settings: &Settings) -> Result<Vec<Row>, String> {
     Ok(interleave(&nodes, RUNTIMES[0], &entrants, 1, settings).await)
 }
 
-async fn on_valkey(settings: &Settings) -> Result<Vec<Row>, String> {
+async fn on_valkey(runtime: &str, settings: &Settings) -> Result<Vec<Row>, String> {
     let program =
         std::env::var_os("REDQUORUM_VALKEY").ok_or("REDQUORUM_VALKEY is not set; use `make bench-peers`")?;
     let nodes = Nodes::start_with(|| Server::builder().binary(&program));
     let version = nodes.healthy()[0].version();
     let everybody = Everybody::connect(&nodes.urls(N), None).await?;
     let entrants = everybody.entrants(&format!("Valkey {}.{}", version.major, version.minor));
-    Ok(interleave(&nodes, RUNTIMES[0], &entrants, 64, settings).await)
+    Ok(interleave(&nodes, runtime, &entrants[..2], 64, settings).await)
 }
 
 /// All clients, connected to the same nodes.
