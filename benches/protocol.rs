@@ -9,7 +9,7 @@ use redquorum::protocol::answer::Answer;
 use redquorum::protocol::lease::{Asking, Event, Lease, Options, Released, Terms};
 use redquorum::protocol::message::{ConnectionId, Key, Owner, Reply};
 use redquorum::protocol::quorum::Quorum;
-use redquorum::protocol::restart::Standing;
+use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::{Drift, Ttl};
 
@@ -49,8 +49,8 @@ fn play(lease: &mut Lease, now: Instant) {
         calls += 1;
     }
     for (node, call, creates) in sent.into_iter().flatten() {
-        let (reply, standing) = (Reply::Granted, Standing::COUNTS);
-        lease.handle_answer(Answer { node, call, connection, creates, reply, standing, read: now }, now);
+        let (reply, eligibility) = (Reply::Granted, Eligibility::COUNTS);
+        lease.handle_answer(Answer { node, call, connection, creates, reply, eligibility, read: now }, now);
     }
 }
 

@@ -26,7 +26,7 @@ use tokio::task::AbortHandle;
 use crate::protocol::time::Instant;
 
 /// How long a sleep on the system clock may rely on its timer alone, which stands still in suspend.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// One client's clock.
 #[derive(Clone, Debug)]
@@ -187,17 +187,17 @@ impl Clock {
 
     /// Waits until `deadline`. It may be late by a few milliseconds, never early. Dropping the future ends the wait.
     pub(crate) async fn sleep_until(&self, deadline: Instant) {
-        self.wait_until(deadline, LOOK_AGAIN).await;
+        self.wait_until(deadline, RECHECK_INTERVAL).await;
     }
 
-    async fn wait_until(&self, deadline: Instant, look_again: Duration) {
+    async fn wait_until(&self, deadline: Instant, recheck_interval: Duration) {
         loop {
             let left = deadline.since(self.now());
             if left.is_zero() {
                 return;
             }
             match self {
-                Self::System(steady) => sleep_on(&steady.runtime, left.min(look_again)).await,
+                Self::System(steady) => sleep_on(&steady.runtime, left.min(recheck_interval)).await,
                 Self::Tokio(_) => tokio::time::sleep(left).await,
                 #[cfg(feature = "testing")]
                 Self::Manual(manual) => manual.reached(deadline).await,

@@ -83,7 +83,7 @@ mod deprecated;
 #[cfg(all(doc, not(doctest)))]
 pub mod docs;
 #[cfg(feature = "runtime")]
-mod meter;
+mod metrics;
 #[doc(hidden)]
 pub mod node;
 #[doc(hidden)]

@@ -24,7 +24,7 @@ const NAME: &str = "redquorum";
 const LONGEST_END: Duration = Duration::from_secs(1);
 
 /// Poll interval for the end of the tasks.
-const LOOK_WHETHER_DONE: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The runtime of one client, and its thread. Shared by clones and guards: dropping the last of them ends it.
 #[derive(Debug)]
@@ -86,7 +86,7 @@ fn serve(runtime: runtime::Runtime, over: oneshot::Receiver<Infallible>) {
         let _ = over.await;
         let (tasks, until) = (Handle::current().metrics(), Instant::now() + LONGEST_END);
         while tasks.num_alive_tasks() > 0 && Instant::now() < until {
-            tokio::time::sleep(LOOK_WHETHER_DONE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     });
     // Resolving a name may take minutes. Do not wait for it.

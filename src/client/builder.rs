@@ -428,7 +428,7 @@ mod tests {
             format!("{BACKLOG} sets at most, {} with releases", 2 * BACKLOG),
             format!(
                 "{} at most, then the one that ends first",
-                crate::protocol::in_doubt::MAX_DEBTS_PER_NODE
+                crate::protocol::in_doubt::MAX_CLEANUPS_PER_NODE
             ),
             format!("from 1 to {} are possible", crate::protocol::quorum::MAX_NODES),
             format!("| {} before the end of validity |", millis(crate::runtime::alarm::EARLY)),

@@ -6,7 +6,7 @@ use crate::client::error::{BuildError, NodeTroubles};
 use crate::config::LONGEST_CONNECT;
 use crate::node::redis::REJECTED;
 use crate::node::{Node, State};
-use crate::protocol::lists_in_use::{LIVES, Sign};
+use crate::protocol::lists_in_use::{Compatibility, LIVES};
 use crate::protocol::quorum::NodeId;
 use crate::runtime::shared::Shared;
 
@@ -77,13 +77,13 @@ pub(super) async fn refuse_if_behind(shared: &Shared) -> Result<(), BuildError> 
     let until = clock.now().after(LIVES + GRACE_FOR_RECORDS);
     let mut is_told = shared.config.allow_other_lists;
     while !shared.config.allow_other_lists && clock.now() < until {
-        match lists.sign(&first, clock.now()) {
-            Sign::Clear => break,
-            Sign::Behind(in_use) => {
+        match lists.compatibility(&first, clock.now()) {
+            Compatibility::Clear => break,
+            Compatibility::Behind(in_use) => {
                 let given = lists.given();
                 return Err(BuildError::OtherLists { given, in_use: in_use.to_string() });
             }
-            Sign::Open => {}
+            Compatibility::Open => {}
         }
         if !std::mem::replace(&mut is_told, true) {
             tracing::info!(

@@ -25,7 +25,7 @@ use crate::runtime::renewal::Renewal;
 use crate::runtime::shared::Shared;
 use crate::runtime::start::start;
 
-/// Pauses between looks at whether locks and debts have ended: 1 ms, and then each twice the one before, up to 50 ms. This costs
+/// Pauses between looks at whether locks and cleanups have ended: 1 ms, and then each twice the one before, up to 50 ms. This costs
 /// only a client that closes or changes its nodes. A notification would cost every release.
 struct Pauses(Duration);
 
@@ -71,7 +71,7 @@ pub(crate) struct Epochs {
 
 struct InUse {
     present: Arc<Epoch>,
-    /// They take no new locks, and end with their last lock and debt.
+    /// They take no new locks, and end with their last lock and cleanup.
     earlier: Vec<Arc<Epoch>>,
 }
 
@@ -130,7 +130,7 @@ fn name(client_name: &str, lists: &Lists, prefix: &[u8]) -> String {
 impl Epochs {
     /// The first epoch of a client.
     pub(super) fn new(settings: Settings, lists: Lists) -> Self {
-        crate::meter::describe();
+        crate::metrics::describe();
         let present = Arc::new(Epoch::start(&settings, lists, None));
         let in_use = RwLock::new(InUse { present, earlier: Vec::new() });
         Self { settings, in_use, changing: tokio::sync::Mutex::default() }

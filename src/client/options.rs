@@ -15,7 +15,7 @@ pub(super) struct Options {
     pub(super) wait: Option<Wait>,
     pub(super) fenced: bool,
     pub(super) min_hold: Duration,
-    pub(super) metrics_kind: crate::meter::Kind,
+    pub(super) metrics_kind: crate::metrics::Kind,
     keeping: KeepAlive,
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::client::format::rounded;
 use crate::node::{Node, State};
 use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::{self, Standing};
+use crate::protocol::restart::{self, Eligibility};
 use crate::protocol::time::Instant;
 use crate::registry::{ScriptUse, ServerInfo};
 use crate::runtime::shared::Shared;
@@ -199,12 +199,14 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             State::Suspect => Health::Suspect,
             State::Down(trouble) => Health::Down(trouble.to_string()),
         },
-        vote: match shared.node_table.last_standing(id) {
-            Standing::CountsFrom(from) if from <= now => NodeVote::Counts,
-            standing @ Standing::CountsFrom(_) => NodeVote::TooYoung { remaining: standing.remaining(now) },
-            Standing::Replica => NodeVote::Replica,
-            Standing::SameAs(earlier) => NodeVote::SameServer { earlier: earlier.index() + 1 },
-            Standing::Several => NodeVote::SeveralServers,
+        vote: match shared.node_table.last_eligibility(id) {
+            Eligibility::CountsFrom(from) if from <= now => NodeVote::Counts,
+            eligibility @ Eligibility::CountsFrom(_) => {
+                NodeVote::TooYoung { remaining: eligibility.remaining(now) }
+            }
+            Eligibility::Replica => NodeVote::Replica,
+            Eligibility::SameAs(earlier) => NodeVote::SameServer { earlier: earlier.index() + 1 },
+            Eligibility::Several => NodeVote::SeveralServers,
         },
         list: match shared.quorum.lists_of(id) {
             (_, false) => NodeList::Present,

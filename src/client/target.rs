@@ -9,7 +9,7 @@ use crate::client::error::AcquireError;
 use crate::client::guard::LockGuard;
 use crate::client::options::Options;
 use crate::config::InvalidRequest;
-use crate::meter;
+use crate::metrics;
 use crate::protocol::primitives::holder::MAX_METADATA;
 use crate::protocol::primitives::multi::MAX_KEYS;
 use crate::protocol::primitives::slots::MAX_PERMITS;
@@ -67,7 +67,7 @@ struct Others {
 impl Target {
     pub(super) async fn acquire(&self, epochs: &Epochs) -> Result<Acquired, AcquireError> {
         let started = epochs.clock().now();
-        let mut metered = meter::Acquire::begin(self.options.metrics_kind, || started);
+        let mut metered = metrics::Acquire::begin(self.options.metrics_kind, || started);
         let mut others = Others::default();
         let (request, epoch, acquired) = loop {
             let epoch = epochs.present();

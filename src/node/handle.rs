@@ -12,18 +12,18 @@ use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use crate::meter;
+use crate::metrics;
 use crate::protocol::answer::Answer;
-use crate::protocol::in_doubt::Debt;
+use crate::protocol::in_doubt::Cleanup;
 use crate::protocol::message::{CallId, ConnectionId, NotSent, Operation, Reply, ServerMessage, Unknown};
 use crate::protocol::quorum::NodeId;
 #[cfg(feature = "testing")]
-use crate::protocol::restart::Standing;
+use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 #[cfg(feature = "testing")]
 use crate::protocol::timeout::RoundTrip;
 use crate::protocol::wait_queue::rank::NodeName;
-use crate::registry::{ContendedKeys, Debts, Mailbox, NodeTable, Notice};
+use crate::registry::{CleanupChannel, ContendedKeys, Mailbox, NodeTable, Notice};
 use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, mpsc, watch, yield_now};
 
 /// Bounds of one node's admission.
@@ -40,7 +40,7 @@ pub(crate) struct Outgoing {
     /// What to do.
     pub(crate) operation: Operation,
     /// What is owed if the answer does not settle it.
-    pub(crate) debt: Option<Debt>,
+    pub(crate) cleanup: Option<Cleanup>,
     /// Who wants the answer.
     pub(crate) mailbox: Arc<Mailbox>,
     /// The caller's own name for the call.
@@ -81,7 +81,7 @@ struct Admission {
     state: watch::Sender<State>,
     trouble: Mutex<ServerMessage>,
     node_table: Arc<NodeTable>,
-    debts: Arc<Debts>,
+    cleanups: Arc<CleanupChannel>,
     /// [`NodeName`] as bits; 0 while it is not known.
     name: AtomicU64,
     /// Wake-ups of this node do not reach this client.
@@ -110,13 +110,13 @@ pub(crate) struct Call {
     admission: Arc<Admission>,
 }
 
-/// A node and the inbox behind it. `debts` leads to the janitor; what releases tell of waiters goes to `contended_keys`, and
+/// A node and the inbox behind it. `cleanups` leads to the janitor; what releases tell of waiters goes to `contended_keys`, and
 /// what the node's grants are worth is read from `node_table`.
 pub(crate) fn node(
     id: NodeId,
     address: Arc<str>,
     limits: Limits,
-    debts: Arc<Debts>,
+    cleanups: Arc<CleanupChannel>,
     contended_keys: Arc<ContendedKeys>,
     node_table: Arc<NodeTable>,
 ) -> (Node, Inbox) {
@@ -132,7 +132,7 @@ pub(crate) fn node(
         state: watch::Sender::new(State::Connecting),
         trouble: Mutex::new(trouble),
         node_table,
-        debts,
+        cleanups,
         name: AtomicU64::new(0),
         deaf: AtomicBool::new(false),
         contended_keys,
@@ -145,7 +145,7 @@ pub(crate) fn node(
 impl Node {
     /// Hands a request to the node's task, in the order of calling. The answer goes to the request's mailbox.
     ///
-    /// Refused at once, with nothing written, if the node cannot take it. A debt that travels with the request then goes to
+    /// Refused at once, with nothing written, if the node cannot take it. A cleanup that travels with the request then goes to
     /// the janitor. Never waits, and works from any thread, inside a runtime or not.
     pub(crate) fn send(&self, request: Outgoing) -> Result<ConnectionId, NotSent> {
         if request.operation.releases() {
@@ -156,7 +156,7 @@ impl Node {
         let connection = match self.admit(request.operation.creates(), keys) {
             Ok(connection) => connection,
             Err(reason) => {
-                self.admission.owe(request.debt);
+                self.admission.owe(request.cleanup);
                 return Err(reason);
             }
         };
@@ -164,7 +164,7 @@ impl Node {
         self.queue.send(call).map(|()| connection).map_err(|mut refused| {
             // The task has ended. The call must not report to its mailbox, because the caller is told here.
             let request = refused.0.request.take();
-            self.admission.owe(request.and_then(|request| request.debt));
+            self.admission.owe(request.and_then(|request| request.cleanup));
             self.admission.inside.fetch_sub(keys, Ordering::SeqCst);
             NotSent::Closed
         })
@@ -203,7 +203,7 @@ impl Node {
         self.queue.is_closed()
     }
 
-    /// Whether every admitted call has been answered, and what the answers left is with [`Debts`].
+    /// Whether every admitted call has been answered, and what the answers left is with [`CleanupChannel`].
     pub(crate) fn is_idle(&self) -> bool {
         self.admission.inside.load(Ordering::SeqCst) == 0
     }
@@ -241,15 +241,15 @@ impl Admission {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn owe(&self, debt: Option<Debt>) {
-        if let Some(debt) = debt {
-            self.debts.send(Notice::Owed(debt));
+    fn owe(&self, cleanup: Option<Cleanup>) {
+        if let Some(cleanup) = cleanup {
+            self.cleanups.send(Notice::Owed(cleanup));
         }
     }
 
     fn set_state(&self, state: State) {
         if !self.replaced.load(Ordering::Relaxed) {
-            meter::node_up(&self.address, state == State::Up);
+            metrics::node_up(&self.address, state == State::Up);
         }
         self.state.send_if_modified(|current| {
             let changed = *current != state;
@@ -270,7 +270,7 @@ impl Inbox {
         admission.suspect.store(false, Ordering::Relaxed);
         admission.connection.store(self.connections, Ordering::Release);
         admission.set_state(State::Up);
-        admission.debts.send(Notice::Usable(admission.id));
+        admission.cleanups.send(Notice::Usable(admission.id));
         ConnectionId(self.connections)
     }
 
@@ -281,8 +281,8 @@ impl Inbox {
 
     /// What the node's own memory is worth from now on.
     #[cfg(feature = "testing")]
-    pub(crate) fn stand(&mut self, standing: Standing) {
-        self.admission.node_table.set_standing(self.admission.id, standing);
+    pub(crate) fn stand(&mut self, eligibility: Eligibility) {
+        self.admission.node_table.set_eligibility(self.admission.id, eligibility);
     }
 
     /// A call was answered after so long.
@@ -292,7 +292,7 @@ impl Inbox {
             self.sampled = now;
             self.admission.node_table.note_round_trip(self.admission.id, round_trip);
         }
-        meter::round_trip(&self.admission.address, round_trip);
+        metrics::round_trip(&self.admission.address, round_trip);
     }
 
     /// The node's round-trip estimate.
@@ -334,19 +334,19 @@ impl Inbox {
         } else {
             tracing::info!(node = %admission.id, address = %admission.address, "node answers again");
             admission.set_state(State::Up);
-            admission.debts.send(Notice::Usable(admission.id));
+            admission.cleanups.send(Notice::Usable(admission.id));
         }
     }
 
     /// The node has forgotten the connections of this client before the present one.
     pub(crate) fn tell_forgotten(&self) {
         let before = ConnectionId(self.connections);
-        self.admission.debts.send(Notice::Forgotten(self.admission.id, before));
+        self.admission.cleanups.send(Notice::Forgotten(self.admission.id, before));
     }
 
     /// No process listens at the node's address.
     pub(crate) fn tell_gone(&self) {
-        self.admission.debts.send(Notice::Gone(self.admission.id));
+        self.admission.cleanups.send(Notice::Gone(self.admission.id));
     }
 
     /// The next admitted call; `None` once all callers are gone.
@@ -403,15 +403,15 @@ impl Call {
         self.request.as_deref()
     }
 
-    /// The hand-over that has to follow on this answer, as a call on the same connection. The debt of the release goes with it,
+    /// The hand-over that has to follow on this answer, as a call on the same connection. The cleanup of the release goes with it,
     /// and its answer goes to no caller.
     pub(crate) fn next(&mut self, reply: &Reply, at: Instant) -> Option<Call> {
         let awaited = *reply == Reply::Awaited;
-        let debt = self.request.as_mut().filter(|_| awaited)?.debt.take()?;
-        let debt = debt.after(self.connection, reply, at)?;
+        let cleanup = self.request.as_mut().filter(|_| awaited)?.cleanup.take()?;
+        let cleanup = cleanup.after(self.connection, reply, at)?;
         self.admission.inside.fetch_add(1, Ordering::SeqCst);
-        let (operation, mailbox, call) = (debt.operation(), Mailbox::new(), CallId::default());
-        let request = Some(Box::new(Outgoing { operation, debt: Some(debt), mailbox, call }));
+        let (operation, mailbox, call) = (cleanup.operation(), Mailbox::new(), CallId::default());
+        let request = Some(Box::new(Outgoing { operation, cleanup: Some(cleanup), mailbox, call }));
         Some(Call { request, connection: self.connection, admission: self.admission.clone() })
     }
 
@@ -429,7 +429,7 @@ impl Call {
     /// Answers the call in place; afterwards [`Call::request`] is `None`.
     pub(crate) fn answer(&mut self, reply: Reply, at: Instant) {
         let Some(request) = self.request.take() else { return };
-        self.admission.owe(request.debt.and_then(|debt| debt.after(self.connection, &reply, at)));
+        self.admission.owe(request.cleanup.and_then(|cleanup| cleanup.after(self.connection, &reply, at)));
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } =
             &request.operation
         {
@@ -437,18 +437,18 @@ impl Call {
         }
         let (node, connection) = (self.admission.id, self.connection);
         let (creates, keys) = (request.operation.creates(), request.operation.keys());
-        let standing = self.admission.node_table.standing(node, at);
-        meter::answered(&self.admission.address, request.operation.name(), &reply);
+        let eligibility = self.admission.node_table.eligibility(node, at);
+        metrics::answered(&self.admission.address, request.operation.name(), &reply);
         request.mailbox.deliver(Answer {
             node,
             call: request.call,
             creates,
             connection,
             reply,
-            standing,
+            eligibility,
             read: at,
         });
-        // Last: the call counts until its debt is counted elsewhere.
+        // Last: the call counts until its cleanup is counted elsewhere.
         self.admission.inside.fetch_sub(keys, Ordering::SeqCst);
     }
 }

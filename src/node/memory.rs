@@ -16,7 +16,7 @@ use super::{Call, Inbox};
 use crate::clock::Clock;
 use crate::protocol::message::{NotSent, Operation, Reply, Unknown};
 use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::{RestartDelay, Standing};
+use crate::protocol::restart::{Eligibility, RestartDelay};
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::Timeouts;
 use crate::protocol::wait_queue::rank::NodeName;
@@ -106,10 +106,10 @@ impl Server {
     }
 
     /// What the server's grants are worth.
-    fn standing(&self, delay: Option<RestartDelay>) -> Standing {
+    fn eligibility(&self, delay: Option<RestartDelay>) -> Eligibility {
         let (at, age) = self.lock().memory;
-        delay.map_or(Standing::COUNTS, |delay| {
-            Standing::CountsFrom(at.after(delay.least().saturating_sub(age)))
+        delay.map_or(Eligibility::COUNTS, |delay| {
+            Eligibility::CountsFrom(at.after(delay.least().saturating_sub(age)))
         })
     }
 
@@ -345,7 +345,7 @@ impl Session<'_> {
         }
         let (now, mut next) = (self.clock.now(), Vec::new());
         // A server here tells the age of its memory with every answer.
-        self.inbox.stand(self.server.standing(self.delay));
+        self.inbox.stand(self.server.eligibility(self.delay));
         for waiting in self.waiting.iter_mut().filter(|waiting| !waiting.executed) {
             if now < waiting.since.after(faults.delay) {
                 break;
@@ -399,14 +399,14 @@ impl Session<'_> {
 mod tests {
     use super::*;
     use crate::protocol::message::ClientId;
-    use crate::registry::Debts;
+    use crate::registry::CleanupChannel;
 
     /// Law: a server keeps nothing of a connection that has ended.
     #[test]
     fn ended_connections_are_forgotten() {
         let clock = Clock::Tokio(tokio::time::Instant::now());
         let server = Server::new("n1", clock.clone());
-        let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock, Debts::channel().0);
+        let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock, CleanupChannel::channel().0);
         server.listen(&wakeups, NodeId::new(0));
         assert_eq!(Arc::strong_count(&wakeups), 2);
 

@@ -4,7 +4,7 @@
 //! every admitted call until it is answered. So a dropped future changes nothing on the wire. The task is either the Redis
 //! one (`redis`) or the in-memory one (`memory`); nothing above can tell them apart.
 //!
-//! An answer goes to the caller's `Mailbox`. The answer to a release is also compared with the debt that travels with it.
+//! An answer goes to the caller's `Mailbox`. The answer to a release is also compared with the cleanup that travels with it.
 //! What is not settled goes to the janitor, so no caller has to stay alive.
 
 #[cfg(feature = "runtime")]

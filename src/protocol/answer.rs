@@ -2,7 +2,7 @@
 
 use crate::protocol::message::{CallId, ConnectionId, Reply};
 use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::Standing;
+use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
 /// The answer to one call, with everything that is needed to count it.
@@ -19,7 +19,7 @@ pub struct Answer {
     /// What became of it.
     pub reply: Reply,
     /// What the node's grants were worth when it answered.
-    pub standing: Standing,
+    pub eligibility: Eligibility,
     /// When the answer was read from the node.
     pub read: Instant,
 }

@@ -211,7 +211,7 @@ enum Life {
 
 /// What the record of one node says about a client that starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sign {
+pub enum Compatibility {
     /// Nothing against it.
     Clear,
     /// There may be clients that it does not exclude. Ask again.
@@ -263,9 +263,9 @@ impl Record {
     ///   one forgotten client cannot keep all others away.
     /// - A client with such lists runs now.
     /// - No client runs that this one excludes.
-    pub fn sign(&self, mine: &NodeLists, first: &Self) -> Sign {
+    pub fn compatibility(&self, mine: &NodeLists, first: &Self) -> Compatibility {
         if self.last_start().is_none_or(|last| mine.exclude(&last.lists)) {
-            return Sign::Clear;
+            return Compatibility::Clear;
         }
         let used = self.entries.iter().filter(|entry| entry.kind == Kind::Use);
         let (beside, others): (Vec<_>, Vec<_>) = used
@@ -274,11 +274,11 @@ impl Record {
             .partition(|(_, lists)| mine.exclude(lists));
         let alive = |lives: &[(Life, &NodeLists)]| lives.iter().any(|(life, _)| *life == Life::Alive);
         if others.is_empty() || alive(&beside) {
-            return Sign::Clear;
+            return Compatibility::Clear;
         }
         match others.iter().find(|(life, _)| *life == Life::Alive) {
-            Some((_, lists)) if beside.is_empty() => Sign::Behind((*lists).clone()),
-            _ => Sign::Open,
+            Some((_, lists)) if beside.is_empty() => Compatibility::Behind((*lists).clone()),
+            _ => Compatibility::Open,
         }
     }
 
@@ -450,31 +450,39 @@ mod tests {
         let (old, both, new) = (lists("abc", ""), lists("abc", "abd"), lists("abd", ""));
         let started = |lists: &NodeLists| ("start", lists.clone(), 50);
         let used = |lists: &NodeLists, at| ("use", lists.clone(), at);
-        let sign = |mine: &NodeLists, then: &[_], now: &[_]| record(104, now).sign(mine, &record(100, then));
+        let compatibility = |mine: &NodeLists, then: &[_], now: &[_]| {
+            record(104, now).compatibility(mine, &record(100, then))
+        };
 
         // All others have gone on.
         let then = [started(&new), used(&new, 99), used(&both, 60)];
         let renewed = [started(&new), used(&new, 104), used(&both, 60)];
-        assert_eq!(sign(&old, &then, &then), Sign::Open, "they may have ended");
-        assert_eq!(sign(&old, &then, &renewed), Sign::Behind(new.clone()));
+        assert_eq!(compatibility(&old, &then, &then), Compatibility::Open, "they may have ended");
+        assert_eq!(compatibility(&old, &then, &renewed), Compatibility::Behind(new.clone()));
         for mine in [&both, &new] {
-            assert_eq!(sign(mine, &then, &renewed), Sign::Clear);
+            assert_eq!(compatibility(mine, &then, &renewed), Compatibility::Clear);
         }
 
         // A client with both lists runs, or may run.
         let beside = [started(&new), used(&new, 99), used(&both, 98)];
-        assert_eq!(sign(&old, &beside, &[started(&new), used(&new, 104), used(&both, 103)]), Sign::Clear);
-        assert_eq!(sign(&old, &beside, &[started(&new), used(&new, 104), used(&both, 98)]), Sign::Open);
+        assert_eq!(
+            compatibility(&old, &beside, &[started(&new), used(&new, 104), used(&both, 103)]),
+            Compatibility::Clear
+        );
+        assert_eq!(
+            compatibility(&old, &beside, &[started(&new), used(&new, 104), used(&both, 98)]),
+            Compatibility::Open
+        );
 
         // After a loss of power, one forgotten client with the old list keeps none away.
         let forgotten = [started(&new), used(&old, 99), used(&new, 60)];
-        assert_eq!(sign(&new, &forgotten, &[started(&new), used(&old, 104)]), Sign::Clear);
+        assert_eq!(compatibility(&new, &forgotten, &[started(&new), used(&old, 104)]), Compatibility::Clear);
 
         // A record that was lost, that is old, or that was restored.
-        assert_eq!(sign(&old, &[], &[]), Sign::Clear);
-        assert_eq!(sign(&old, &[], &[used(&new, 104)]), Sign::Clear);
+        assert_eq!(compatibility(&old, &[], &[]), Compatibility::Clear);
+        assert_eq!(compatibility(&old, &[], &[used(&new, 104)]), Compatibility::Clear);
         let restored = [started(&new), used(&new, 60)];
-        assert_eq!(sign(&old, &restored, &restored), Sign::Clear);
+        assert_eq!(compatibility(&old, &restored, &restored), Compatibility::Clear);
     }
 
     /// A client that runs is told of others that it does not exclude, and not of those that ended.

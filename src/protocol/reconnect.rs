@@ -171,9 +171,9 @@ mod tests {
     #[test]
     fn replicas_are_left_less_and_less_often() {
         let (mut demotion, mut is_new, mut left) = (Demotion::default(), true, Vec::new());
-        for look in 0..720 {
-            is_new = demotion.handle_role(true, is_new, at(5_000 * look));
-            left.extend(is_new.then_some(5 * look));
+        for probe in 0..720 {
+            is_new = demotion.handle_role(true, is_new, at(5_000 * probe));
+            left.extend(is_new.then_some(5 * probe));
         }
         assert_eq!(left[..4], [5, 20, 45, 85]);
         assert!((15..25).contains(&left.len()), "{} in an hour", left.len());

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::protocol::lists_in_use::{Change, NodeLists, Record, Sign};
+use crate::protocol::lists_in_use::{Change, Compatibility, NodeLists, Record};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::restart::PROBE_VALIDITY;
 use crate::protocol::time::Instant;
@@ -124,23 +124,23 @@ impl ListsInUse {
 
     /// What the records say about this client, which starts. `first` are the first ones that it read. A majority of all
     /// nodes has to say so: one hostile node can keep no client away.
-    pub(crate) fn sign(&self, first: &Records, now: Instant) -> Sign {
+    pub(crate) fn compatibility(&self, first: &Records, now: Instant) -> Compatibility {
         let seen = self.lock();
         let mine = self.mine(&seen, now);
         let (mut open, mut behind) = (0, Vec::new());
         for (seen, first) in seen.iter().zip(first) {
             let (Some(record), Some(first)) = (&seen.record, first) else { continue };
-            match record.sign(&mine, first) {
-                Sign::Clear => {}
-                Sign::Open => open += 1,
-                Sign::Behind(lists) => behind.push(lists),
+            match record.compatibility(&mine, first) {
+                Compatibility::Clear => {}
+                Compatibility::Open => open += 1,
+                Compatibility::Behind(lists) => behind.push(lists),
             }
         }
         let is_majority = |nodes: usize| 2 * nodes > self.quorum.all().len();
         match behind.pop() {
-            Some(lists) if is_majority(behind.len() + 1) => Sign::Behind(lists),
-            last if is_majority(behind.len() + usize::from(last.is_some()) + open) => Sign::Open,
-            _ => Sign::Clear,
+            Some(lists) if is_majority(behind.len() + 1) => Compatibility::Behind(lists),
+            last if is_majority(behind.len() + usize::from(last.is_some()) + open) => Compatibility::Open,
+            _ => Compatibility::Clear,
         }
     }
 
@@ -190,15 +190,15 @@ mod tests {
         };
         (0..3).for_each(|node| saw(node, Some(9_000_000)));
         let first = lists.records();
-        let sign = || lists.sign(&first, Instant::default());
-        assert_eq!(sign(), Sign::Open, "they may have ended");
+        let compatibility = || lists.compatibility(&first, Instant::default());
+        assert_eq!(compatibility(), Compatibility::Open, "they may have ended");
 
         saw(0, Some(9_500_000));
         saw(2, None);
-        assert_eq!(sign(), Sign::Open, "one runs, and one may");
+        assert_eq!(compatibility(), Compatibility::Open, "one runs, and one may");
         saw(1, None);
-        assert_eq!(sign(), Sign::Clear, "one is no majority");
+        assert_eq!(compatibility(), Compatibility::Clear, "one is no majority");
         saw(1, Some(9_500_000));
-        assert!(matches!(sign(), Sign::Behind(_)), "{:?}", sign());
+        assert!(matches!(compatibility(), Compatibility::Behind(_)), "{:?}", compatibility());
     }
 }

@@ -2,19 +2,19 @@
 
 use futures::FutureExt;
 
-use super::{Debts, Mailbox, Wakeups};
+use super::{CleanupChannel, Mailbox, Wakeups};
 use crate::clock::Clock;
 use crate::protocol::answer::Answer;
 use crate::protocol::message::{CallId, ClientId, ConnectionId, Key, Owner, Reply};
 use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::Standing;
+use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
 /// Law: the task that lets waiters enter in turn learns of the first one that has to wait.
 #[tokio::test(start_paused = true)]
 async fn who_waits_for_its_turn_is_noticed() {
     let clock = Clock::Tokio(tokio::time::Instant::now());
-    let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock, Debts::channel().0);
+    let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock, CleanupChannel::channel().0);
     let (node, key) = (NodeId::new(0), Key::new(*b"k"));
     let enter = |number: u8| {
         let owner = Owner::from_bytes([number; 16]);
@@ -43,7 +43,7 @@ fn a_mailbox_has_room_for_a_round() {
         connection: ConnectionId::default(),
         creates: true,
         reply: Reply::Granted,
-        standing: Standing::COUNTS,
+        eligibility: Eligibility::COUNTS,
         read: Instant::default(),
     });
     assert_eq!(mailbox.take().capacity(), 5);

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::{Debts, Mailbox, Notice};
+use super::{CleanupChannel, Mailbox, Notice};
 use crate::clock::Clock;
-use crate::meter;
+use crate::metrics;
 use crate::protocol::message::{ClientId, Key, Operation, Owner};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
@@ -23,7 +23,7 @@ use crate::sync::{AtomicBool, Mutex, MutexGuard, Notify};
 pub(crate) struct Wakeups {
     client: ClientId,
     clock: Clock,
-    debts: Arc<Debts>,
+    cleanups: Arc<CleanupChannel>,
     waiters: Mutex<Waiters>,
     /// A new waiter depends on another one, or waits for its turn.
     due: Notify,
@@ -53,12 +53,12 @@ pub(crate) struct Seat {
 }
 
 impl Wakeups {
-    pub(crate) fn new(client: ClientId, clock: Clock, debts: Arc<Debts>) -> Arc<Self> {
+    pub(crate) fn new(client: ClientId, clock: Clock, cleanups: Arc<CleanupChannel>) -> Arc<Self> {
         let waiters = Waiters { groups: Groups::new(client), mailboxes: HashMap::new() };
         Arc::new(Self {
             client,
             clock,
-            debts,
+            cleanups,
             waiters: Mutex::new(waiters),
             due: Notify::new(),
             told_dropped: AtomicBool::new(false),
@@ -86,7 +86,7 @@ impl Wakeups {
             (groups.handle_wake_up(node, owner, key, now), groups.dropped() - before)
         });
         if dropped > 0 {
-            meter::wake_ups_dropped(dropped);
+            metrics::wake_ups_dropped(dropped);
             if !self.told_dropped.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
                     %node, %owner,
@@ -94,9 +94,9 @@ impl Wakeups {
                 );
             }
         }
-        if let Some(debt) = owed {
-            tracing::debug!(%node, key = %debt.key, %owner, "woken for a waiter that is gone: passed on");
-            self.debts.send(Notice::Owed(debt));
+        if let Some(cleanup) = owed {
+            tracing::debug!(%node, key = %cleanup.key, %owner, "woken for a waiter that is gone: passed on");
+            self.cleanups.send(Notice::Owed(cleanup));
         }
     }
 

@@ -9,7 +9,7 @@ use super::driver::Driver;
 use super::retries::Retries;
 use super::waiting;
 use crate::node::State;
-use crate::protocol::acquire::{Acquisition, Outlook, Rules, Step};
+use crate::protocol::acquire::{Acquisition, Availability, Rules, Step};
 use crate::protocol::backoff::Backoff;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
@@ -47,7 +47,7 @@ pub(crate) async fn acquire(
                     if !retries.allow(shared, &failed.round).await {
                         acquisition.handle_failure(failed, random(), shared.clock.now());
                     }
-                    if matches!(acquisition.step(), Step::Fail | Step::Look) {
+                    if matches!(acquisition.step(), Step::Fail | Step::CheckAvailability) {
                         Box::pin(driver.undone()).await;
                     }
                 }
@@ -66,11 +66,11 @@ pub(crate) async fn acquire(
                     () = shared.clock.sleep_until(until) => acquisition.handle_timeout(shared.clock.now()),
                 }
             }
-            (Step::Look, _) => {
+            (Step::CheckAvailability, _) => {
                 let now = shared.clock.now();
-                let outlook = outlook(shared, now);
-                shared.tell_of_young_nodes(outlook, now);
-                acquisition.handle_outlook(outlook, random(), now);
+                let availability = availability(shared, now);
+                shared.tell_of_young_nodes(availability, now);
+                acquisition.handle_availability(availability, random(), now);
             }
             // Without ranks there is no queue, so the acquisition fails.
             (Step::Fail | Step::Queue { .. }, _) => return Err(NotAcquired::Failed(acquisition.into_end())),
@@ -79,14 +79,14 @@ pub(crate) async fn acquire(
 }
 
 /// When a quorum of nodes votes, as far as is known at `now`.
-fn outlook(shared: &Shared, now: Instant) -> Outlook {
+fn availability(shared: &Shared, now: Instant) -> Availability {
     let connected = shared.nodes.iter().enumerate().filter(|(_, node)| {
         let state = node.state();
         matches!(*state.borrow(), State::Up | State::Suspect)
     });
-    let standings = connected.map(|(index, _)| {
+    let eligibilities = connected.map(|(index, _)| {
         let node = NodeId::new(index);
-        (node, shared.node_table.last_standing(node))
+        (node, shared.node_table.last_eligibility(node))
     });
-    Outlook::of(shared.quorum, standings, now)
+    Availability::of(shared.quorum, eligibilities, now)
 }

@@ -29,7 +29,7 @@ pub(crate) struct Request {
     pub(crate) role: Role,
     /// Others are expected to wait, whatever the client has seen of the key.
     pub(crate) contended: bool,
-    pub(crate) metrics_kind: crate::meter::Kind,
+    pub(crate) metrics_kind: crate::metrics::Kind,
 }
 
 /// In which way a request holds its key.

@@ -48,7 +48,7 @@ impl<'a> Broadcast<'a> {
             shared.nodes.iter().enumerate().filter(|(index, _)| nodes.contains(NodeId::new(*index)))
         {
             let (operation, mailbox) = (operation.clone(), mailbox.clone());
-            match node.send(Outgoing { operation, debt: None, mailbox, call: CallId::default() }) {
+            match node.send(Outgoing { operation, cleanup: None, mailbox, call: CallId::default() }) {
                 Ok(_) => pending.insert(NodeId::new(index)),
                 Err(reason) => replies[index] = Reply::NotSent(reason),
             }
@@ -76,7 +76,7 @@ impl<'a> Broadcast<'a> {
                 self.pending.remove(answer.node);
                 // A server that is listed twice, or a replica, must not complete a quorum.
                 self.replies[answer.node.index()] =
-                    match answer.standing.objection(answer.read).filter(|_| self.voters_only) {
+                    match answer.eligibility.objection(answer.read).filter(|_| self.voters_only) {
                         None | Some(Uncounted::TooYoung { .. }) => answer.reply,
                         Some(why) => Reply::Refused(why.to_string().into()),
                     };

@@ -2,7 +2,7 @@
 //!
 //! A driver has one owner at a time, and moves: from the acquire future to the guard, or to the renewal and back. It decides
 //! nothing. Dropping it at any `await` releases everything that was set. That one `Drop` implements cancel safety: the nodes
-//! own every call that they admitted, and the debts travel with the releases.
+//! own every call that they admitted, and the cleanups travel with the releases.
 
 mod extras;
 
@@ -16,7 +16,7 @@ use tokio::task::coop::consume_budget;
 use super::alarm::EARLY;
 use super::loss::Watched;
 use crate::clock::Clock;
-use crate::meter;
+use crate::metrics;
 use crate::node::Outgoing;
 use crate::protocol::answer::Answer;
 use crate::protocol::in_doubt::Doubt;
@@ -35,7 +35,7 @@ pub(crate) struct Driver {
     /// None while the lease has no call under way.
     mailbox: Option<Arc<Mailbox>>,
     watched: Arc<Watched>,
-    hold: meter::Hold,
+    hold: metrics::Hold,
     /// If the owner waited in the queue: the client listens for it until its releases have been handed to the nodes.
     listening: Option<Box<Listening>>,
     extras: Option<Box<extras::Extras>>,
@@ -46,8 +46,8 @@ pub(crate) struct Driver {
 
 impl Driver {
     /// Starts what the lease wants started.
-    pub(crate) fn start(lease: Lease, shared: Arc<Shared>, kind: meter::Kind) -> Self {
-        let (lease, watched, hold) = (Box::new(lease), Arc::default(), meter::Hold::new(kind));
+    pub(crate) fn start(lease: Lease, shared: Arc<Shared>, kind: metrics::Kind) -> Self {
+        let (lease, watched, hold) = (Box::new(lease), Arc::default(), metrics::Hold::new(kind));
         let mut driver = Self {
             lease,
             mailbox: Some(Mailbox::new()),
@@ -286,7 +286,7 @@ impl Driver {
         self.watched.tell(&self.lease);
         self.hold.see(&self.lease, EARLY, || self.shared.clock.now());
         // Reuse one clock reading for commands that go out together. For the last of them it is too early by far less than
-        // the margin of a debt.
+        // the margin of a cleanup.
         let mut now = None;
         while self.lease.has_unsent()
             && let Some(send) = self.lease.poll_send()
@@ -297,8 +297,8 @@ impl Driver {
             }
             let mailbox = self.mailbox();
             let Some(node) = self.shared.nodes.get(send.node.index()) else { continue };
-            let (operation, debt) = (send.operation, send.debt);
-            let admitted = node.send(Outgoing { operation, debt, mailbox, call: send.call });
+            let (operation, cleanup) = (send.operation, send.cleanup);
+            let admitted = node.send(Outgoing { operation, cleanup, mailbox, call: send.call });
             let now = *now.get_or_insert_with(|| self.shared.clock.now());
             if send.call == UNDO && admitted.is_ok() {
                 self.undoing.insert(send.node);

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::node::Node;
-use crate::protocol::acquire::Outlook;
+use crate::protocol::acquire::Availability;
 use crate::protocol::fencing;
 use crate::protocol::in_doubt::Balance;
 use crate::protocol::message::{Holder, HolderValue, Key, Owner};
@@ -20,7 +20,7 @@ use crate::protocol::restart::RestartDelay;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
-use crate::registry::{ContendedKeys, Debts, ListsInUse, NodeTable, Wakeups};
+use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::alarm::Alarm;
 use crate::runtime::loss::Watched;
 use crate::runtime::worst_round_trip::WorstRoundTrip;
@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     pub(crate) held: Held,
     /// Until when locks may be held whose parts are on their way to another process, in nanoseconds.
     pub(crate) handed_on: AtomicU64,
-    pub(crate) debts: Arc<Debts>,
+    pub(crate) cleanups: Arc<CleanupChannel>,
     pub(crate) balance: watch::Receiver<Balance>,
     pub(crate) wakeups: Arc<Wakeups>,
     /// The keys for which a reader of this client has just passed the gate.
@@ -208,42 +208,44 @@ impl Shared {
     }
 
     /// Says once that acquires wait for nodes that may not vote yet, and again after a time in which enough of them voted.
-    pub(crate) fn tell_of_young_nodes(&self, outlook: Outlook, now: Instant) {
-        let waits = outlook != Outlook::Open;
+    pub(crate) fn tell_of_young_nodes(&self, availability: Availability, now: Instant) {
+        let waits = availability != Availability::Open;
         if !waits || self.waits_for_young_nodes.swap(waits, Ordering::Relaxed) {
             return self.waits_for_young_nodes.store(waits, Ordering::Relaxed);
         }
-        let remaining = match outlook {
-            Outlook::Surely(until) => format!("{:.1?}", until.since(now)),
+        let remaining = match availability {
+            Availability::Surely(until) => format!("{:.1?}", until.since(now)),
             _ => "not known yet".to_owned(),
         };
         tracing::info!(%remaining, "locks wait until enough nodes may vote: after a restart that takes one restart delay");
     }
 
-    /// Whether no lease, call or debt of this client is open, and none was left to its TTL. A lease may leave a call, and a
-    /// call may leave a debt. Each is counted by the next before it is no longer counted here, so they are checked in that
+    /// Whether no lease, call or cleanup of this client is open, and none was left to its TTL. A lease may leave a call, and a
+    /// call may leave a cleanup. Each is counted by the next before it is no longer counted here, so they are checked in that
     /// order.
     pub(crate) fn is_idle(&self) -> bool {
-        self.owes_at_most() && !self.debts.were_left() && self.balance.borrow().open == 0
+        self.owes_at_most() && !self.cleanups.were_left() && self.balance.borrow().open == 0
     }
 
     /// Whether no release or undo is under way or owed. Locks may be held.
     pub(crate) fn has_cleaned_up(&self) -> bool {
-        self.nodes.iter().all(Node::is_idle) && self.debts.under_way() == 0 && self.balance.borrow().open == 0
+        self.nodes.iter().all(Node::is_idle)
+            && self.cleanups.under_way() == 0
+            && self.balance.borrow().open == 0
     }
 
-    /// Whether all that is left are debts to nodes that have said nothing for the life of a key. They may never speak
+    /// Whether all that is left are cleanups to nodes that have said nothing for the life of a key. They may never speak
     /// again.
     pub(crate) fn waits_in_vain(&self) -> bool {
         let Balance { open, worth_waiting, .. } = *self.balance.borrow();
         self.owes_at_most() && open > 0 && worth_waiting <= self.clock.now()
     }
 
-    /// Whether nothing is under way, but for debts that the janitor has.
+    /// Whether nothing is under way, but for cleanups that the janitor has.
     fn owes_at_most(&self) -> bool {
         self.leases.load(Ordering::SeqCst) == 0
             && self.nodes.iter().all(Node::is_idle)
-            && self.debts.under_way() == 0
+            && self.cleanups.under_way() == 0
     }
 }
 

@@ -19,7 +19,7 @@ use crate::protocol::in_doubt::Balance;
 use crate::protocol::message::ClientId;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::RestartDelay;
-use crate::registry::{ContendedKeys, Debts, ListsInUse, NodeTable, Wakeups};
+use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::alarm::Alarm;
 use crate::runtime::janitor;
 use crate::runtime::overdue;
@@ -58,19 +58,25 @@ pub(crate) fn start(
 ) -> (Arc<Shared>, Arc<Renewal>) {
     let (closing, shutdown) = (CancellationToken::new(), CancellationToken::new());
     let ends = (closing.clone(), shutdown.clone());
-    let (debts, from_nodes) = Debts::channel();
+    let (cleanups, from_nodes) = CleanupChannel::channel();
     let limits = Limits { backlog: BACKLOG };
     let contended_keys = Arc::new(ContendedKeys::default());
     let client = ClientId::from_bytes(*Uuid::new_v4().as_bytes());
-    let wakeups = Wakeups::new(client, clock.clone(), debts.clone());
+    let wakeups = Wakeups::new(client, clock.clone(), cleanups.clone());
     let quorum = node_table.quorum();
     let addresses = nodes.iter().map(Address::name).collect();
     let lists_in_use = ListsInUse::new(quorum, addresses, !config.allow_other_lists);
     let mut doors = Vec::with_capacity(nodes.len());
     for (index, address) in nodes.into_iter().enumerate() {
         let id = NodeId::new(index);
-        let (door, inbox) =
-            node::node(id, address.name(), limits, debts.clone(), contended_keys.clone(), node_table.clone());
+        let (door, inbox) = node::node(
+            id,
+            address.name(),
+            limits,
+            cleanups.clone(),
+            contended_keys.clone(),
+            node_table.clone(),
+        );
         doors.push(door);
         let (clock, shutdown) = (clock.clone(), shutdown.clone());
         let timeouts = config.timeouts(config.ttl);
@@ -107,7 +113,7 @@ pub(crate) fn start(
     let tidying = janitor::run(
         nodes.clone(),
         from_nodes,
-        debts.clone(),
+        cleanups.clone(),
         clock.clone(),
         shutdown.clone(),
         balance,
@@ -137,7 +143,7 @@ pub(crate) fn start(
         held,
         handed_on: AtomicU64::new(0),
         readable: tokio::sync::broadcast::Sender::new(16),
-        debts,
+        cleanups,
         balance: balance_seen,
         wakeups,
         contended_keys,

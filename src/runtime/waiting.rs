@@ -11,7 +11,7 @@ use rand::random;
 
 use super::attempt::{NotAcquired, Request, failed, new_owner, no_use};
 use super::driver::Driver;
-use crate::meter;
+use crate::metrics;
 use crate::node;
 use crate::protocol::acquire::{Acquisition, Step};
 use crate::protocol::lease::{Asking, Event as LeaseEvent, Lease};
@@ -38,7 +38,7 @@ struct Queued<'a> {
     seat: Option<Seat>,
     began: Instant,
     told_of_own_lock: bool,
-    _waiting: meter::Waiting,
+    _waiting: metrics::Waiting,
 }
 
 /// Waits in the queue as long as the acquisition says so. Returns the held lock, if a claim brought it.
@@ -63,7 +63,7 @@ pub(super) async fn wait(
                     return Ok(Some(Box::new((driver, counted))));
                 }
             }
-            Some(Event::Standing { place, dropped }) => in_queue.stand(place, dropped, acquisition),
+            Some(Event::Queued { place, dropped }) => in_queue.stand(place, dropped, acquisition),
             Some(Event::Unable(reply)) => {
                 tracing::debug!(key = %request.key, %reply, "no node keeps a queue, asking again at random moments");
                 acquisition.handle_unable(&reply, random(), shared.clock.now());
@@ -78,7 +78,7 @@ impl<'a> Queued<'a> {
     fn new(shared: &'a Arc<Shared>, request: &'a Request, ranks: &Ranks) -> Self {
         let slowest = shared.slowest();
         let worst = shared.worst_round_trip.worst().max(slowest.smoothed().unwrap_or_default());
-        let habits = WaiterSettings {
+        let settings = WaiterSettings {
             client: shared.wakeups.client(),
             hand_over: rank::hand_over(worst, request.terms.ttl),
             reply_timeout: request.terms.timeouts.adapted(slowest).reply,
@@ -88,13 +88,13 @@ impl<'a> Queued<'a> {
             shared,
             request,
             queues: shared.queues(ranks),
-            waiter: Waiter::new(request.key.clone(), *ranks, habits, random()),
+            waiter: Waiter::new(request.key.clone(), *ranks, settings, random()),
             mailbox: Mailbox::new(),
             listening: None,
             seat: None,
             began: shared.clock.now(),
             told_of_own_lock: false,
-            _waiting: meter::Waiting::new(),
+            _waiting: metrics::Waiting::new(),
         }
     }
 
@@ -129,9 +129,9 @@ impl<'a> Queued<'a> {
     fn pump(&mut self) {
         while let Some(send) = self.waiter.poll_send() {
             let Some(node) = self.shared.nodes.get(send.node.index()) else { continue };
-            let (operation, debt, mailbox) = (send.operation, send.debt, self.mailbox.clone());
+            let (operation, cleanup, mailbox) = (send.operation, send.cleanup, self.mailbox.clone());
             self.shared.wakeups.handle_send(&operation, self.now());
-            let admitted = node.send(node::Outgoing { operation, debt, mailbox, call: send.call });
+            let admitted = node.send(node::Outgoing { operation, cleanup, mailbox, call: send.call });
             if send.leaves {
                 self.listening = None;
             }
@@ -151,7 +151,7 @@ impl<'a> Queued<'a> {
                 let now = shared.clock.now();
                 acquisition.handle_timeout(now);
                 if acquisition.step() == (Step::Queue { until }) {
-                    self.look_around();
+                    self.refresh_waiter();
                     self.waiter.handle_timeout(now);
                 }
             }
@@ -160,7 +160,7 @@ impl<'a> Queued<'a> {
     }
 
     /// Tells the waiter what has changed since it entered: how the nodes rank, and whether its node can wake it.
-    fn look_around(&mut self) {
+    fn refresh_waiter(&mut self) {
         if let Some(ranks) = self.shared.ranks(&self.request.key) {
             self.waiter.rank_anew(ranks);
             self.queues = self.shared.queues(&ranks);
@@ -175,7 +175,7 @@ impl<'a> Queued<'a> {
     }
 
     fn take(&mut self, news: News) {
-        self.look_around();
+        self.refresh_waiter();
         let now = self.now();
         for answer in news.answers {
             tracing::trace!(node = %answer.node, reply = %answer.reply, "queue");
@@ -196,12 +196,12 @@ impl<'a> Queued<'a> {
         self.shared.note_life(&self.request.key, place.holder.as_ref());
         self.tell_of_own_lock(&place);
         if place.entered {
-            meter::stands(place.before.saturating_add(1));
+            metrics::queue_position(place.before.saturating_add(1));
         }
         let usable = self.waiter.better().filter(|node| self.shared.is_usable(*node)).collect();
         self.seat.get_or_insert_with(|| wakeups.seat(owner));
         wakeups.stand(&mut self.waiter, Stand { score: place.score, dropped, time: place.time, usable });
-        acquisition.handle_standing(self.waiter.node(), place.holder);
+        acquisition.handle_queued(self.waiter.node(), place.holder);
     }
 
     fn tell_of_own_lock(&mut self, place: &Place) {
@@ -238,14 +238,14 @@ impl<'a> Queued<'a> {
             }
         };
         let LeaseEvent::Failed(failure) = event else { return Ok(Some(driver)) };
-        self.look_around();
+        self.refresh_waiter();
         let claim_failure = self.waiter.claim_failure(driver.lease().round());
         tracing::debug!(key = %self.request.key, %failure, "claim failed");
         let failed = failed(self.shared, &driver, failure);
         let doubt = driver.surrender();
         self.waiter.claim_failed(doubt, claim_failure, self.now());
         acquisition.handle_claim_failed(failed, self.now());
-        if matches!(acquisition.step(), Step::Fail | Step::Look) {
+        if matches!(acquisition.step(), Step::Fail | Step::CheckAvailability) {
             driver.undone().await;
         }
         Ok(None)

@@ -521,7 +521,7 @@ impl RawNode {
     ) -> Result<Self, crate::BuildError> {
         use crate::node::redis::{Settings, address::Address, serve};
 
-        let (debts, _) = crate::registry::Debts::channel();
+        let (cleanups, _) = crate::registry::CleanupChannel::channel();
         let clock = Clock::system(tokio::runtime::Handle::current());
         let Some(quorum) = crate::protocol::quorum::Quorum::of(1) else {
             return Err(crate::BuildError::NoNodes);
@@ -536,7 +536,7 @@ impl RawNode {
             backlog: crate::config::BACKLOG,
             client_name: "redquorum-raw".into(),
             prefix: Arc::default(),
-            wakeups: crate::registry::Wakeups::new(client, clock.clone(), debts.clone()),
+            wakeups: crate::registry::Wakeups::new(client, clock.clone(), cleanups.clone()),
             in_queue: true,
             delay: None,
             node_table: crate::registry::NodeTable::new(quorum),
@@ -549,7 +549,7 @@ impl RawNode {
             id,
             settings.address.name().clone(),
             limits,
-            debts,
+            cleanups,
             contended_keys,
             settings.node_table.clone(),
         );
@@ -568,7 +568,7 @@ impl RawNode {
         let mailbox = crate::registry::Mailbox::new();
         let request = crate::node::Outgoing {
             operation,
-            debt: None,
+            cleanup: None,
             mailbox: mailbox.clone(),
             call: Default::default(),
         };

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// The layers, the lowest first. Layers in one row do not import from each other.
 const LAYERS: &[&[&str]] = &[
     &["protocol", "sync"],
-    &["clock", "meter", "config"],
+    &["clock", "metrics", "config"],
     &["registry"],
     &["node"],
     &["runtime"],
@@ -103,8 +103,8 @@ fn each_part_has_its_layer() {
 /// The imports that the reader has to find, and text that it has to ignore.
 #[test]
 fn imports_are_read() {
-    let text = "//! [`crate::client`]\nuse crate::node::{self, Node};\nlet x = crate::meter::a(crate::Lost);\n\
+    let text = "//! [`crate::client`]\nuse crate::node::{self, Node};\nlet x = crate::metrics::a(crate::Lost);\n\
                 // crate::blocking\n#[cfg(feature = \"testing\")]\nuse crate::registry::X;\n#[cfg(test)]\nmod tests {\n\
                 use crate::client::Y;\n";
-    assert_eq!(imports(text), [(2, "node"), (3, "meter"), (3, "Lost"), (6, "registry")]);
+    assert_eq!(imports(text), [(2, "node"), (3, "metrics"), (3, "Lost"), (6, "registry")]);
 }

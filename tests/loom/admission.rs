@@ -9,26 +9,26 @@ use loom::future::block_on;
 use loom::thread;
 
 use crate::node::handle::{Inbox, Limits, Node, Outgoing, node};
-use crate::protocol::in_doubt::{Debt, Doubt};
+use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::message::{CallId, ConnectionId, Key, Operation, Owner, Reply};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::rank::NodeName;
-use crate::registry::{Debts, Mailbox, NodeTable, Notice};
+use crate::registry::{CleanupChannel, Mailbox, NodeTable, Notice};
 use crate::sync::{AtomicUsize, mpsc};
 
-fn connected() -> (Node, Inbox, Arc<Debts>, mpsc::UnboundedReceiver<Notice>) {
+fn connected() -> (Node, Inbox, Arc<CleanupChannel>, mpsc::UnboundedReceiver<Notice>) {
     connected_with(8)
 }
 
-fn connected_with(backlog: usize) -> (Node, Inbox, Arc<Debts>, mpsc::UnboundedReceiver<Notice>) {
-    let (debts, notices) = Debts::channel();
+fn connected_with(backlog: usize) -> (Node, Inbox, Arc<CleanupChannel>, mpsc::UnboundedReceiver<Notice>) {
+    let (cleanups, notices) = CleanupChannel::channel();
     let limits = Limits { backlog };
     let (node, mut inbox) =
-        node(NodeId::new(0), "n1".into(), limits, debts.clone(), Arc::default(), Arc::new(NodeTable));
+        node(NodeId::new(0), "n1".into(), limits, cleanups.clone(), Arc::default(), Arc::new(NodeTable));
     inbox.open(NodeName::of(b"n1"), false);
-    (node, inbox, debts, notices)
+    (node, inbox, cleanups, notices)
 }
 
 /// A release whose outcome is owed unless its answer settles it.
@@ -37,28 +37,28 @@ fn release(mailbox: &Arc<Mailbox>) -> Outgoing {
         (Key::new(*b"k"), Owner::from_bytes([1; 16]), Ttl::unchecked(Duration::from_secs(9)));
     let mut doubt = Doubt::default();
     doubt.wrote(ConnectionId(1), Instant::default(), ttl);
-    let debt = Debt::new(NodeId::new(0), key.clone(), owner, doubt, ttl, Drift::default());
+    let cleanup = Cleanup::new(NodeId::new(0), key.clone(), owner, doubt, ttl, Drift::default());
     Outgoing {
         operation: Operation::Release { key, owner, asks: false },
-        debt: Some(debt),
+        cleanup: Some(cleanup),
         mailbox: mailbox.clone(),
         call: CallId(0),
     }
 }
 
-/// How many debts have come.
+/// How many cleanups have come.
 fn owed(mut notices: mpsc::UnboundedReceiver<Notice>) -> usize {
     notices.close();
     let next = || block_on(notices.recv());
     std::iter::from_fn(next).filter(|notice| matches!(notice, Notice::Owed(_))).count()
 }
 
-/// A call is sent while the node's task takes its last calls and ends. It is refused, or answered once. Its debt is
+/// A call is sent while the node's task takes its last calls and ends. It is refused, or answered once. Its cleanup is
 /// settled or owed, once. Nothing is left inside.
 #[test]
 fn each_call_is_answered_once_though_its_node_ends() {
     crate::every_order(|| {
-        let (node, mut inbox, _debts, notices) = connected();
+        let (node, mut inbox, _cleanups, notices) = connected();
         let mailbox = Mailbox::new();
         let task = thread::spawn(move || {
             inbox.shut();
@@ -83,7 +83,7 @@ fn each_call_is_answered_once_though_its_node_ends() {
 #[test]
 fn each_call_is_answered_once_though_its_node_is_dropped() {
     crate::every_order(|| {
-        let (node, inbox, _debts, notices) = connected();
+        let (node, inbox, _cleanups, notices) = connected();
         let mailbox = Mailbox::new();
         let task = thread::spawn(move || drop(inbox));
 
@@ -100,11 +100,11 @@ fn each_call_is_answered_once_though_its_node_is_dropped() {
 #[test]
 fn no_more_are_let_in_than_there_is_room_for() {
     crate::every_order(|| {
-        let (node, mut inbox, _debts, _notices) = connected_with(1);
+        let (node, mut inbox, _cleanups, _notices) = connected_with(1);
         let set = || {
             let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([1; 16]));
             let operation = Operation::Set { key, owner, ttl: Ttl::unchecked(Duration::from_secs(9)) };
-            Outgoing { operation, debt: None, mailbox: Mailbox::new(), call: CallId(0) }
+            Outgoing { operation, cleanup: None, mailbox: Mailbox::new(), call: CallId(0) }
         };
         let other = {
             let node = node.clone();
@@ -124,7 +124,7 @@ fn no_more_are_let_in_than_there_is_room_for() {
 #[test]
 fn nothing_is_idle_before_the_hand_over() {
     crate::every_order(|| {
-        let (node, mut inbox, _debts, _notices) = connected();
+        let (node, mut inbox, _cleanups, _notices) = connected();
         node.send(release(&Mailbox::new())).expect("admitted");
         let handed_over = Arc::new(AtomicUsize::new(0));
         let task = {
@@ -150,7 +150,7 @@ fn nothing_is_idle_before_the_hand_over() {
 #[test]
 fn what_is_inside_is_counted_rightly() {
     crate::every_order_of_three(|| {
-        let (node, mut inbox, _debts, _notices) = connected();
+        let (node, mut inbox, _cleanups, _notices) = connected();
         let callers = [(); 2].map(|()| {
             let node = node.clone();
             thread::spawn(move || node.send(release(&Mailbox::new())).is_ok())
@@ -164,12 +164,12 @@ fn what_is_inside_is_counted_rightly() {
     });
 }
 
-/// A client that closes looks at calls, then at debts on their way, then at the debts that are kept. While a debt goes
+/// A client that closes looks at calls, then at cleanups on their way, then at the cleanups that are kept. While a cleanup goes
 /// from one to the next, it never finds all of them idle.
 #[test]
-fn nothing_is_idle_while_a_debt_changes_hands() {
+fn nothing_is_idle_while_a_cleanup_changes_hands() {
     crate::every_order_of_three(|| {
-        let (node, mut inbox, debts, mut notices) = connected();
+        let (node, mut inbox, cleanups, mut notices) = connected();
         let kept = Arc::new(AtomicUsize::new(0));
         node.send(release(&Mailbox::new())).expect("admitted");
         let task = thread::spawn(move || {
@@ -178,19 +178,19 @@ fn nothing_is_idle_while_a_debt_changes_hands() {
             inbox
         });
         let janitor = {
-            let (debts, kept) = (debts.clone(), kept.clone());
+            let (cleanups, kept) = (cleanups.clone(), kept.clone());
             thread::spawn(move || {
                 while !matches!(block_on(notices.recv()), Some(Notice::Owed(_))) {
-                    debts.arrived(1);
+                    cleanups.arrived(1);
                 }
                 kept.store(1, Ordering::SeqCst);
-                debts.arrived(1);
+                cleanups.arrived(1);
                 notices
             })
         };
 
         // In the order of `Shared::is_idle`.
-        let idle = node.is_idle() && debts.under_way() == 0 && kept.load(Ordering::SeqCst) == 0;
+        let idle = node.is_idle() && cleanups.under_way() == 0 && kept.load(Ordering::SeqCst) == 0;
 
         assert!(!idle, "a debt is open, and none shows");
         let _ends = (task.join(), janitor.join());
@@ -201,7 +201,7 @@ fn nothing_is_idle_while_a_debt_changes_hands() {
 #[test]
 fn each_return_of_a_node_is_told() {
     crate::every_order(|| {
-        let (node, mut inbox, _debts, mut notices) = connected();
+        let (node, mut inbox, _cleanups, mut notices) = connected();
         let is_usable = |node: &Node| {
             let node = node.clone();
             thread::spawn(move || node.is_usable()).join().expect("no panic")

@@ -9,7 +9,7 @@ use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Asking, Lease, Options, Terms};
 use crate::protocol::message::{ConnectionId, Key, Owner, Reply};
 use crate::protocol::quorum::{NodeId, Quorum};
-use crate::protocol::restart::Standing;
+use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::runtime::alarm::Alarm;
@@ -39,7 +39,7 @@ fn held_since(now: Instant) -> Lease {
         connection: ConnectionId(1),
         creates: true,
         reply: Reply::Granted,
-        standing: Standing::COUNTS,
+        eligibility: Eligibility::COUNTS,
         read: now,
     };
     lease.handle_answer(answer, now);

@@ -11,10 +11,10 @@ use crate::clock::Clock;
 use crate::protocol::answer::Answer;
 use crate::protocol::message::{CallId, ClientId, ConnectionId, Key, Owner, Reply};
 use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::Standing;
+use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::signal::Signal;
-use crate::registry::{ContendedKeys, Debts, Mailbox, Notice, Wakeups};
+use crate::registry::{CleanupChannel, ContendedKeys, Mailbox, Notice, Wakeups};
 use crate::signal::Signal as Waking;
 
 fn answer(node: usize) -> Answer {
@@ -24,7 +24,7 @@ fn answer(node: usize) -> Answer {
         connection: ConnectionId(1),
         creates: true,
         reply: Reply::Granted,
-        standing: Standing::COUNTS,
+        eligibility: Eligibility::COUNTS,
         read: Instant::default(),
     }
 }
@@ -122,8 +122,8 @@ fn an_answer_that_is_left_there_wakes() {
 #[test]
 fn a_vote_is_heard_or_passed_on() {
     crate::every_order(|| {
-        let (debts, mut notices) = Debts::channel();
-        let wakeups = Wakeups::new(ClientId::default(), Clock, debts);
+        let (cleanups, mut notices) = CleanupChannel::channel();
+        let wakeups = Wakeups::new(ClientId::default(), Clock, cleanups);
         let (owner, key, mailbox) = (Owner::from_bytes([1; 16]), Key::new(*b"k"), Mailbox::new());
         let listening = wakeups.listen(owner, key.clone(), mailbox.clone());
         let node = {
@@ -151,8 +151,8 @@ fn a_waiter_may_come_back_at_once() {
         }
     }
     crate::every_order(|| {
-        let (debts, _notices) = Debts::channel();
-        let wakeups = Wakeups::new(ClientId::default(), Clock, debts);
+        let (cleanups, _notices) = CleanupChannel::channel();
+        let wakeups = Wakeups::new(ClientId::default(), Clock, cleanups);
         let (owner, key, mailbox) = (Owner::from_bytes([1; 16]), Key::new(*b"k"), Mailbox::new());
         let _listening = wakeups.listen(owner, key.clone(), mailbox.clone());
         let back = Arc::new(Back(wakeups.clone())).into();
@@ -168,7 +168,7 @@ fn a_waiter_may_come_back_at_once() {
 #[test]
 fn a_waiter_that_moves_on_is_told_of() {
     crate::every_order(|| {
-        let wakeups = Wakeups::new(ClientId::default(), Clock, Debts::channel().0);
+        let wakeups = Wakeups::new(ClientId::default(), Clock, CleanupChannel::channel().0);
         let seat = wakeups.seat(Owner::from_bytes([1; 16]));
         let waiter = thread::spawn(move || seat.move_on(NodeId::new(1)));
 

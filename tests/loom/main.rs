@@ -11,8 +11,8 @@ mod protocol {
     pub(crate) use redquorum::protocol::*;
 }
 
-#[path = "../../src/meter.rs"]
-mod meter;
+#[path = "../../src/metrics.rs"]
+mod metrics;
 
 /// Time stands still until a timer waits.
 mod clock {

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::Standing;
+use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
+#[path = "../../src/registry/cleanups.rs"]
+mod cleanups;
 #[path = "../../src/registry/contended_keys.rs"]
 mod contended_keys;
-#[path = "../../src/registry/debts.rs"]
-mod debts;
 #[path = "../../src/registry/mailbox.rs"]
 mod mailbox;
 #[path = "../../src/registry/wakeups.rs"]
 mod wakeups;
 
+pub(crate) use cleanups::{CleanupChannel, Notice};
 pub(crate) use contended_keys::ContendedKeys;
-pub(crate) use debts::{Debts, Notice};
 pub(crate) use mailbox::Mailbox;
 pub(crate) use wakeups::Wakeups;
 
@@ -25,8 +25,8 @@ pub(crate) use wakeups::Wakeups;
 pub(crate) struct NodeTable;
 
 impl NodeTable {
-    pub(crate) fn standing(&self, _: NodeId, _: Instant) -> Standing {
-        Standing::COUNTS
+    pub(crate) fn eligibility(&self, _: NodeId, _: Instant) -> Eligibility {
+        Eligibility::COUNTS
     }
 
     pub(crate) fn note_round_trip(&self, _: NodeId, _: Duration) {}

@@ -31,11 +31,11 @@ pub struct QueueRecord {
     /// The end of the entries.
     pub entries_end: u64,
     /// When each client that has entries looked last, whether it polls, and how many entries it has.
-    pub looks: Vec<(ClientId, u64, bool, u64)>,
+    pub polls: Vec<(ClientId, u64, bool, u64)>,
     /// Who had the last hand-over, as long as it has not released it.
     pub last: Option<(Owner, ClientId)>,
     /// The end of the looks and of the last hand-over.
-    pub looks_end: u64,
+    pub polls_end: u64,
 }
 
 /// The queue for one key.
@@ -45,7 +45,7 @@ pub(super) struct WaitQueue {
     order: BTreeSet<(u64, Member)>,
     /// The last millisecond of the sorted set.
     expires: u64,
-    lives: BTreeMap<ClientId, Look>,
+    lives: BTreeMap<ClientId, Poll>,
     /// Who had the last hand-over, as long as it has not released it.
     last: Option<Member>,
     /// The last millisecond of the hash.
@@ -54,7 +54,7 @@ pub(super) struct WaitQueue {
 
 /// The last look of a client that has entries in the queue.
 #[derive(Clone, Copy, Debug)]
-struct Look {
+struct Poll {
     at: u64,
     polls: bool,
     /// How many entries it has, as far as is known: some may have been dropped without their client's look.
@@ -110,8 +110,8 @@ impl WaitQueue {
         let earlier = earlier.filter(|earlier| *earlier != member.0).map(|earlier| (earlier, client));
         let gone =
             [Some(member), earlier].into_iter().flatten().filter_map(|member| self.remove(member)).count();
-        if let Some(look) = self.lives.get_mut(&client) {
-            (look.at, look.polls) = (at, polls);
+        if let Some(poll) = self.lives.get_mut(&client) {
+            (poll.at, poll.polls) = (at, polls);
         }
         self.leave(client, gone as u64);
         self.last = Some(member);
@@ -119,9 +119,9 @@ impl WaitQueue {
 
     /// This many entries of a client left. A client without entries has no look.
     fn leave(&mut self, client: ClientId, count: u64) {
-        if let Some(look) = self.lives.get_mut(&client) {
-            look.entries = look.entries.saturating_sub(count);
-            if look.entries == 0 {
+        if let Some(poll) = self.lives.get_mut(&client) {
+            poll.entries = poll.entries.saturating_sub(count);
+            if poll.entries == 0 {
                 self.lives.remove(&client);
             }
         }
@@ -134,9 +134,9 @@ impl WaitQueue {
     }
 
     /// The last look of a client that is not silent.
-    fn live(&self, client: ClientId, now: u64) -> Option<Look> {
+    fn live(&self, client: ClientId, now: u64) -> Option<Poll> {
         let silent = SILENT_AFTER.as_millis() as u64;
-        self.lives.get(&client).copied().filter(|look| now.saturating_sub(look.at) <= silent)
+        self.lives.get(&client).copied().filter(|poll| now.saturating_sub(poll.at) <= silent)
     }
 
     /// Forgets the last hand-over. If an owner other than `released` had it, that client counts as hung.
@@ -193,8 +193,8 @@ impl Store {
             queue.insert(member, score);
         }
         queue.expires = millis(now.after(QUEUE_LIFE));
-        let entries = queue.lives.get(&ask.client).map_or(0, |look| look.entries) + u64::from(entered);
-        queue.lives.insert(ask.client, Look { at, polls: ask.polls, entries: entries.max(1) });
+        let entries = queue.lives.get(&ask.client).map_or(0, |poll| poll.entries) + u64::from(entered);
+        queue.lives.insert(ask.client, Poll { at, polls: ask.polls, entries: entries.max(1) });
         let mut unfinished = false;
         if held.is_none() {
             match self.give_to_first(key, &mut queue, ask.hand_over, Some(member), now) {
@@ -231,21 +231,21 @@ impl Store {
                 queue.insert(next, score);
                 return Turn::Asking;
             }
-            let Some(look) = queue.live(next.1, millis(now)) else {
+            let Some(poll) = queue.live(next.1, millis(now)) else {
                 queue.lives.remove(&next.1);
                 continue;
             };
-            if !look.polls && !self.may_publish {
+            if !poll.polls && !self.may_publish {
                 queue.insert(next, score);
                 queue.expires = millis(now.after(QUEUE_LIFE));
                 return Turn::Settled;
             }
-            if !look.polls && !self.subscribers.contains_key(&next.1) {
+            if !poll.polls && !self.subscribers.contains_key(&next.1) {
                 queue.lives.remove(&next.1);
                 continue;
             }
             queue.last = Some(next);
-            if !look.polls {
+            if !poll.polls {
                 self.wake_ups.push(WakeUp { client: next.1, owner: next.0, key: key.clone() });
             }
             queue.leave(next.1, 1);
@@ -348,13 +348,13 @@ impl Store {
         QueueRecord {
             entries: queue.order.iter().map(|(score, (owner, client))| (*owner, *client, *score)).collect(),
             entries_end: queue.expires,
-            looks: queue
+            polls: queue
                 .lives
                 .iter()
-                .map(|(client, look)| (*client, look.at, look.polls, look.entries))
+                .map(|(client, poll)| (*client, poll.at, poll.polls, poll.entries))
                 .collect(),
             last: queue.last,
-            looks_end: queue.lives_expire,
+            polls_end: queue.lives_expire,
         }
     }
 

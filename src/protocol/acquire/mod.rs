@@ -5,7 +5,7 @@
 //! numbers are arguments. Each attempt is a [`Lease`](crate::protocol::lease) of its own, and each stay a
 //! [`Waiter`](crate::protocol::wait_queue::waiter).
 
-mod outlook;
+mod availability;
 #[cfg(test)]
 mod tests;
 
@@ -18,14 +18,14 @@ use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 
-pub use outlook::Outlook;
+pub use availability::Availability;
 
 /// The least pause, so that other tasks of the same thread get a turn.
 const LEAST_PAUSE: Duration = Duration::from_millis(1);
 
-/// Interval between checks while too many nodes are too young. A node that returns or is promoted may change the outlook
+/// Interval between checks while too many nodes are too young. A node that returns or is promoted may change the availability
 /// before the delay ends.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// After this time a refused queue is tried again: rights may have been granted, and a full queue may be shorter.
 const QUEUE_AGAIN: Duration = Duration::from_secs(10);
@@ -73,7 +73,7 @@ pub enum Step {
     /// Asks all nodes once, in this form and under an owner that was never sent before. If the attempt fails,
     /// [`Acquisition::handle_failure`] follows.
     Attempt(Asking),
-    /// Waits in the queue. [`Acquisition::handle_standing`], [`Acquisition::handle_claim_failed`] and
+    /// Waits in the queue. [`Acquisition::handle_queued`], [`Acquisition::handle_claim_failed`] and
     /// [`Acquisition::handle_unable`] tell what happens there, and [`Acquisition::handle_timeout`] that its end has come.
     Queue {
         /// When the wait ends.
@@ -81,8 +81,8 @@ pub enum Step {
     },
     /// Sleeps until this moment; then [`Acquisition::handle_timeout`].
     Sleep(Instant),
-    /// Looks at what the grants of the nodes are worth; then [`Acquisition::handle_outlook`].
-    Look,
+    /// Looks at what the grants of the nodes are worth; then [`Acquisition::handle_availability`].
+    CheckAvailability,
     /// Gives up. [`Acquisition::into_end`] says why.
     Fail,
 }
@@ -117,7 +117,7 @@ enum State {
         until: Instant,
     },
     /// The last attempt, or claim from the queue, failed by the restart delay. `again` after a first look.
-    Looking {
+    CheckingAvailability {
         again: bool,
         queued: bool,
     },
@@ -203,7 +203,7 @@ impl Acquisition {
             State::Attempting => Step::Attempt(self.asking),
             State::Queueing => Step::Queue { until: self.deadline },
             State::Pausing { until } | State::TooYoung { until, .. } => Step::Sleep(until),
-            State::Looking { .. } => Step::Look,
+            State::CheckingAvailability { .. } => Step::CheckAvailability,
             State::Over { .. } => Step::Fail,
         }
     }
@@ -227,7 +227,7 @@ impl Acquisition {
     }
 
     /// The node that keeps the queue told who holds the lock, or that it is free.
-    pub fn handle_standing(&mut self, node: NodeId, holder: Option<Holder>) {
+    pub fn handle_queued(&mut self, node: NodeId, holder: Option<Holder>) {
         if self.state == State::Queueing {
             self.holder = Some((node, holder));
         }
@@ -247,7 +247,7 @@ impl Acquisition {
         } else if now >= self.deadline {
             self.wait_is_over(now);
         } else if matches!(failure, Failure::TooYoung { .. }) {
-            self.state = State::Looking { again: false, queued: true };
+            self.state = State::CheckingAvailability { again: false, queued: true };
         }
     }
 
@@ -278,20 +278,20 @@ impl Acquisition {
     ///
     /// As long as no quorum of them counts, there is no attempt, only another look. If only time is missing, and the wait is
     /// too short for it, the first look shows that.
-    pub fn handle_outlook(&mut self, outlook: Outlook, random: u64, now: Instant) {
-        let State::Looking { again, queued } = self.state else { return };
-        let until = match outlook {
-            Outlook::Open if again && queued => return self.state = State::Queueing,
-            Outlook::Open if again => return self.state = State::Attempting,
-            Outlook::Open => return self.pause(random, now),
+    pub fn handle_availability(&mut self, availability: Availability, random: u64, now: Instant) {
+        let State::CheckingAvailability { again, queued } = self.state else { return };
+        let until = match availability {
+            Availability::Open if again && queued => return self.state = State::Queueing,
+            Availability::Open if again => return self.state = State::Attempting,
+            Availability::Open => return self.pause(random, now),
             _ if now >= self.deadline => return self.state = State::Attempting,
-            Outlook::Surely(until) if until > self.deadline && !again => {
+            Availability::Surely(until) if until > self.deadline && !again => {
                 return self.state = State::Over { waited: None };
             }
-            Outlook::Surely(until) => until,
-            Outlook::Perhaps => Instant::FAR_FUTURE,
+            Availability::Surely(until) => until,
+            Availability::Perhaps => Instant::FAR_FUTURE,
         };
-        let until = until.min(self.deadline).min(now.after(LOOK_AGAIN));
+        let until = until.min(self.deadline).min(now.after(RECHECK_INTERVAL));
         self.state = State::TooYoung { until, queued };
     }
 
@@ -300,7 +300,7 @@ impl Acquisition {
         match self.state {
             State::Pausing { until } if now >= until => self.state = State::Attempting,
             State::TooYoung { until, queued } if now >= until => {
-                self.state = State::Looking { again: true, queued };
+                self.state = State::CheckingAvailability { again: true, queued };
             }
             State::Queueing if now >= self.deadline => self.wait_is_over(now),
             _ => {}
@@ -326,7 +326,9 @@ impl Acquisition {
     /// After a failure that a stay in the queue does not help, or without a queue.
     fn step_back(&mut self, random: u64, now: Instant) {
         match self.last.as_ref().map(|last| last.failure) {
-            Some(Failure::TooYoung { .. }) => self.state = State::Looking { again: false, queued: false },
+            Some(Failure::TooYoung { .. }) => {
+                self.state = State::CheckingAvailability { again: false, queued: false }
+            }
             _ => self.pause(random, now),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::protocol::message::{HolderValue, NotSent, Owner, Uncounted};
-use crate::protocol::restart::Standing;
+use crate::protocol::restart::Eligibility;
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -218,7 +218,7 @@ fn spent_tokens_are_final() {
     acquisition.handle_failure(spent(), 0, at(1_002));
     assert_eq!(acquisition.step(), Step::Fail);
     let mut claiming = queueing();
-    claiming.handle_standing(NodeId::new(1), Some(holder(7, None)));
+    claiming.handle_queued(NodeId::new(1), Some(holder(7, None)));
     claiming.handle_claim_failed(spent(), at(1_500));
     assert_eq!(claiming.step(), Step::Fail);
     for end in [acquisition.into_end(), claiming.into_end()] {
@@ -312,7 +312,7 @@ fn without_any_failure_the_pause_is_for_a_holder() {
 fn the_end_tells_the_holder_that_the_queue_knew() {
     let told = |last: Option<Failed>, holder: Option<Holder>| {
         let mut acquisition = begun(Rules { contended: true, ..rules() });
-        acquisition.handle_standing(NodeId::new(1), holder);
+        acquisition.handle_queued(NodeId::new(1), holder);
         if let Some(last) = last {
             acquisition.handle_claim_failed(last, at(2_000));
         }
@@ -334,9 +334,9 @@ fn the_end_tells_the_holder_that_the_queue_knew() {
 #[test]
 fn a_queue_that_was_left_tells_nothing() {
     let mut acquisition = queueing();
-    acquisition.handle_standing(NodeId::new(1), Some(holder(7, None)));
+    acquisition.handle_queued(NodeId::new(1), Some(holder(7, None)));
     acquisition.handle_unable(&lost(), 0, at(2_000));
-    acquisition.handle_standing(NodeId::new(1), Some(holder(7, None)));
+    acquisition.handle_queued(NodeId::new(1), Some(holder(7, None)));
     acquisition.handle_timeout(at(3_000));
     acquisition.handle_failure(contended(), 0, at(7_000));
     assert_eq!(acquisition.into_end().holder, None);
@@ -346,7 +346,7 @@ fn a_queue_that_was_left_tells_nothing() {
 fn looking() -> Acquisition {
     let mut acquisition = begun(rules());
     acquisition.handle_failure(young(), 0, at(1_002));
-    assert_eq!(acquisition.step(), Step::Look);
+    assert_eq!(acquisition.step(), Step::CheckAvailability);
     acquisition
 }
 
@@ -354,14 +354,14 @@ fn looking() -> Acquisition {
 #[test]
 fn a_guard_that_outlasts_the_wait_fails_at_once() {
     let mut acquisition = looking();
-    acquisition.handle_outlook(Outlook::Surely(at(6_001)), 0, at(1_002));
+    acquisition.handle_availability(Availability::Surely(at(6_001)), 0, at(1_002));
     assert_eq!(acquisition.step(), Step::Fail);
     let end = acquisition.into_end();
     assert_eq!((end.waited, end.last.failure), (None, Failure::TooYoung { until: at(3_000) }));
 
     let mut acquisition = looking();
-    acquisition.handle_outlook(Outlook::Surely(at(6_000)), 0, at(1_002));
-    assert_eq!(slept(&acquisition, at(1_002)), LOOK_AGAIN);
+    acquisition.handle_availability(Availability::Surely(at(6_000)), 0, at(1_002));
+    assert_eq!(slept(&acquisition, at(1_002)), RECHECK_INTERVAL);
 }
 
 /// Until enough nodes count, the acquisition looks again every 250 ms, or sooner if the moment is known; then it asks at
@@ -369,19 +369,19 @@ fn a_guard_that_outlasts_the_wait_fails_at_once() {
 #[test]
 fn guarded_nodes_are_looked_at_again_and_again() {
     let mut acquisition = looking();
-    acquisition.handle_outlook(Outlook::Perhaps, 0, at(1_002));
+    acquisition.handle_availability(Availability::Perhaps, 0, at(1_002));
     assert_eq!(acquisition.step(), Step::Sleep(at(1_252)));
     acquisition.handle_timeout(at(1_251));
     assert_eq!(acquisition.step(), Step::Sleep(at(1_252)), "too early");
     acquisition.handle_timeout(at(1_252));
-    assert_eq!(acquisition.step(), Step::Look);
-    acquisition.handle_outlook(Outlook::Surely(at(9_000)), 0, at(1_252));
+    assert_eq!(acquisition.step(), Step::CheckAvailability);
+    acquisition.handle_availability(Availability::Surely(at(9_000)), 0, at(1_252));
     assert_eq!(acquisition.step(), Step::Sleep(at(1_502)));
     acquisition.handle_timeout(at(1_502));
-    acquisition.handle_outlook(Outlook::Surely(at(1_600)), 0, at(1_502));
+    acquisition.handle_availability(Availability::Surely(at(1_600)), 0, at(1_502));
     assert_eq!(acquisition.step(), Step::Sleep(at(1_600)));
     acquisition.handle_timeout(at(1_600));
-    acquisition.handle_outlook(Outlook::Open, 0, at(1_600));
+    acquisition.handle_availability(Availability::Open, 0, at(1_600));
     assert_eq!(acquisition.step(), SET);
 }
 
@@ -389,10 +389,10 @@ fn guarded_nodes_are_looked_at_again_and_again() {
 #[test]
 fn a_guarded_wait_ends_with_an_attempt() {
     let mut acquisition = looking();
-    acquisition.handle_outlook(Outlook::Perhaps, 0, at(5_900));
+    acquisition.handle_availability(Availability::Perhaps, 0, at(5_900));
     assert_eq!(acquisition.step(), Step::Sleep(at(6_000)));
     acquisition.handle_timeout(at(6_000));
-    acquisition.handle_outlook(Outlook::Perhaps, 0, at(6_000));
+    acquisition.handle_availability(Availability::Perhaps, 0, at(6_000));
     assert_eq!(acquisition.step(), SET);
 }
 
@@ -403,22 +403,22 @@ fn a_claim_that_failed_by_the_delay_waits_for_its_end() {
     let claimed = || {
         let mut acquisition = queueing();
         acquisition.handle_claim_failed(young(), at(1_010));
-        assert_eq!(acquisition.step(), Step::Look);
+        assert_eq!(acquisition.step(), Step::CheckAvailability);
         acquisition
     };
     let mut acquisition = claimed();
-    acquisition.handle_outlook(Outlook::Surely(at(6_001)), 0, at(1_010));
+    acquisition.handle_availability(Availability::Surely(at(6_001)), 0, at(1_010));
     assert_eq!(acquisition.step(), Step::Fail);
     assert_eq!(acquisition.into_end().waited, None);
 
     let mut acquisition = claimed();
-    acquisition.handle_outlook(Outlook::Surely(at(1_100)), 0, at(1_010));
+    acquisition.handle_availability(Availability::Surely(at(1_100)), 0, at(1_010));
     assert_eq!(acquisition.step(), Step::Sleep(at(1_100)));
     acquisition.handle_timeout(at(1_100));
-    acquisition.handle_outlook(Outlook::Perhaps, 0, at(1_100));
+    acquisition.handle_availability(Availability::Perhaps, 0, at(1_100));
     assert_eq!(acquisition.step(), Step::Sleep(at(1_350)));
     acquisition.handle_timeout(at(1_350));
-    acquisition.handle_outlook(Outlook::Open, 0, at(1_350));
+    acquisition.handle_availability(Availability::Open, 0, at(1_350));
     assert_eq!(acquisition.step(), QUEUE);
 
     let mut acquisition = queueing();
@@ -428,9 +428,9 @@ fn a_claim_that_failed_by_the_delay_waits_for_its_end() {
 
 /// Nodes that count by the time of the first look, or too few of which are known, are asked after a pause.
 #[test]
-fn an_open_outlook_is_paused_for() {
+fn an_open_availability_is_paused_for() {
     let mut acquisition = looking();
-    acquisition.handle_outlook(Outlook::Open, 0, at(1_002));
+    acquisition.handle_availability(Availability::Open, 0, at(1_002));
     assert_eq!(slept(&acquisition, at(1_002)), ms(10));
 }
 
@@ -440,7 +440,7 @@ fn events_of_other_steps_change_nothing() {
     let mut acquisition = begun(rules());
     acquisition.handle_claim_failed(spent(), at(9_000));
     acquisition.handle_unable(&Reply::QueueFull, 0, at(9_000));
-    acquisition.handle_outlook(Outlook::Surely(at(9_000)), 0, at(9_000));
+    acquisition.handle_availability(Availability::Surely(at(9_000)), 0, at(9_000));
     acquisition.handle_timeout(at(9_000));
     assert_eq!(acquisition.step(), SET);
     let mut acquisition = queueing();
@@ -448,27 +448,27 @@ fn events_of_other_steps_change_nothing() {
     assert_eq!(acquisition.step(), QUEUE);
 }
 
-/// The outlook of three nodes at 100 ms: what the second of them to count says, if so many are connected.
+/// The availability of three nodes at 100 ms: what the second of them to count says, if so many are connected.
 #[test]
-fn the_outlook_is_that_of_a_quorum() {
-    let from = |millis: u64| Standing::CountsFrom(at(millis));
-    let never = Standing::CountsFrom(Instant::FAR_FUTURE);
-    let same = Standing::SameAs(NodeId::new(0));
-    let cases: [(&[Standing], Outlook); 10] = [
-        (&[from(0), from(100), from(900)], Outlook::Open),
-        (&[from(900), from(101), from(0)], Outlook::Surely(at(101))),
-        (&[from(900), from(101)], Outlook::Perhaps),
-        (&[from(900)], Outlook::Open),
-        (&[], Outlook::Open),
-        (&[from(0), from(300), Standing::Replica], Outlook::Perhaps),
-        (&[from(0), Standing::Replica, same], Outlook::Open),
-        (&[from(0), never, never], Outlook::Perhaps),
-        (&[from(300), from(400), never], Outlook::Surely(at(400))),
-        (&[from(0), from(0), Standing::Replica], Outlook::Open),
+fn the_availability_is_that_of_a_quorum() {
+    let from = |millis: u64| Eligibility::CountsFrom(at(millis));
+    let never = Eligibility::CountsFrom(Instant::FAR_FUTURE);
+    let same = Eligibility::SameAs(NodeId::new(0));
+    let cases: [(&[Eligibility], Availability); 10] = [
+        (&[from(0), from(100), from(900)], Availability::Open),
+        (&[from(900), from(101), from(0)], Availability::Surely(at(101))),
+        (&[from(900), from(101)], Availability::Perhaps),
+        (&[from(900)], Availability::Open),
+        (&[], Availability::Open),
+        (&[from(0), from(300), Eligibility::Replica], Availability::Perhaps),
+        (&[from(0), Eligibility::Replica, same], Availability::Open),
+        (&[from(0), never, never], Availability::Perhaps),
+        (&[from(300), from(400), never], Availability::Surely(at(400))),
+        (&[from(0), from(0), Eligibility::Replica], Availability::Open),
     ];
-    for (standings, outlook) in cases {
-        let connected = standings.iter().copied().enumerate();
-        let connected = connected.map(|(index, standing)| (NodeId::new(index), standing));
-        assert_eq!(Outlook::of(three(), connected, at(100)), outlook, "{standings:?}");
+    for (eligibilities, availability) in cases {
+        let connected = eligibilities.iter().copied().enumerate();
+        let connected = connected.map(|(index, eligibility)| (NodeId::new(index), eligibility));
+        assert_eq!(Availability::of(three(), connected, at(100)), availability, "{eligibilities:?}");
     }
 }

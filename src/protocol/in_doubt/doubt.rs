@@ -56,7 +56,7 @@ impl Doubt {
 
     /// A look was handed to a connection, so the owner enters the queue or stays in it. It may get the key at once, for the
     /// length of a hand-over, or later, as long as its entry lives.
-    pub fn looked(&mut self, connection: ConnectionId, now: Instant, hand_over: Ttl, life: Duration) {
+    pub fn polled(&mut self, connection: ConnectionId, now: Instant, hand_over: Ttl, life: Duration) {
         self.wrote(connection, now, hand_over);
         self.stands_until = self.stands_until.max(now.after(life));
     }

@@ -13,9 +13,9 @@
 
 mod extending;
 mod fenced;
-mod patience;
 mod reader;
 mod releasing;
+mod retry_budget;
 #[cfg(test)]
 mod tests;
 
@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use crate::protocol::answer::Answer;
 use crate::protocol::fencing::{Carry, Fence, Fencing};
-use crate::protocol::in_doubt::{Debt, Doubt};
-use crate::protocol::lease::patience::Patience;
+use crate::protocol::in_doubt::{Cleanup, Doubt};
+use crate::protocol::lease::retry_budget::RetryBudget;
 use crate::protocol::message::{CallId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
 use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
@@ -82,7 +82,7 @@ pub struct ToSend {
     pub operation: Operation,
     /// For a release: what is owed if its answer does not settle it. It travels with the command, so that the duty
     /// outlives the lease.
-    pub debt: Option<Debt>,
+    pub cleanup: Option<Cleanup>,
 }
 
 /// Optional settings of a lease, given before its first command.
@@ -122,7 +122,7 @@ pub struct Resumed {
 }
 
 /// The number of an undo's calls. They belong to no round, because the report needs the votes of the failed round. Their
-/// debts handle the outcome.
+/// cleanups handle the outcome.
 pub const UNDO: CallId = CallId(u64::MAX);
 
 /// What happened to a lease.
@@ -191,7 +191,7 @@ pub enum Released {
     Gone,
     /// Most of the nodes that no longer have this owner have another one.
     TakenOver,
-    /// Too few nodes answered. The rest goes on as debts.
+    /// Too few nodes answered. The rest goes on as cleanups.
     Unconfirmed,
 }
 
@@ -255,7 +255,7 @@ pub struct Lease {
     round: Round,
     /// The nodes that must still get the current request.
     unsent: NodeSet,
-    /// The longest TTL that was ever sent: how long a debt may have to live.
+    /// The longest TTL that was ever sent: how long a cleanup may have to live.
     longest: Ttl,
     doubts: PerNode<Doubt>,
     /// The nodes that have had this owner's key ever since a grant that counted, as far as is known.
@@ -277,7 +277,7 @@ pub struct Lease {
     looks: (ConnectionId, u8),
     /// The claim failed. The waiter may take over the doubt of that node.
     surrenders: bool,
-    patience: Option<Box<Patience>>,
+    retry_budget: Option<Box<RetryBudget>>,
     fencing: Option<Box<Fencing>>,
     reader: Option<Box<reader::Reader>>,
     /// The end of the minimum hold.
@@ -327,7 +327,7 @@ impl Lease {
             surrenders: false,
             reader: None,
             hold_until: Instant::default(),
-            patience: patient.map(|_| Box::new(Patience::new(terms.quorum, now, deadline))),
+            retry_budget: patient.map(|_| Box::new(RetryBudget::new(terms.quorum, now, deadline))),
             fencing: options
                 .fence
                 .map(|fence| Box::new(Fencing::new(fence, options.near, options.expected, now))),
@@ -371,12 +371,12 @@ impl Lease {
         if let Some(reader) = &self.reader {
             operation = self.for_reader(reader, operation);
         }
-        let (call, debt) = match self.request {
-            Purpose::Release => (self.call, self.debt(node)),
-            Purpose::Undo => (UNDO, self.debt(node)),
+        let (call, cleanup) = match self.request {
+            Purpose::Release => (self.call, self.cleanup(node)),
+            Purpose::Undo => (UNDO, self.cleanup(node)),
             _ => (self.call, None),
         };
-        Some(ToSend { node, call, operation, debt })
+        Some(ToSend { node, call, operation, cleanup })
     }
 
     /// Whether [`Lease::poll_send`] has a call.
@@ -387,7 +387,7 @@ impl Lease {
     /// Whether a patient claim asks this node for the first time. The node has just been released, and a plain set is
     /// quicker there than a script. If the set is refused nevertheless, the next claim tells the holder.
     fn is_expected_free(&self, node: NodeId) -> bool {
-        self.patience.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
+        self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
     }
 
     fn next_unsent(&mut self) -> Option<NodeId> {
@@ -425,13 +425,13 @@ impl Lease {
     /// extension only asks whether the key is still there. So a node that may have forgotten other locks counts, if it has not
     /// forgotten this one. If it has, the client set the key again, and another client may still rely on this node's vote.
     pub fn weighed(&self, answer: &Answer) -> Reply {
-        let (reply, standing) = (answer.reply.clone(), answer.standing);
+        let (reply, eligibility) = (answer.reply.clone(), answer.eligibility);
         // A token, like a lock, must not rest on a node that has no vote.
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
-            _ if !is_new && self.voters.contains(answer.node) => standing.weigh_extension(reply),
-            _ => standing.weigh(reply, self.round.started()),
+            _ if !is_new && self.voters.contains(answer.node) => eligibility.weigh_extension(reply),
+            _ => eligibility.weigh(reply, self.round.started()),
         }
     }
 
@@ -470,11 +470,13 @@ impl Lease {
         // A refusal that is counted below must not postpone a deadline that has passed.
         let was_due = self.reply_deadline().is_some_and(|deadline| deadline <= now);
         if self.round.verdict() == Verdict::Pending {
-            while let Some(node) = self.patience.as_mut().and_then(|patience| patience.poll_again(now)) {
+            while let Some(node) =
+                self.retry_budget.as_mut().and_then(|retry_budget| retry_budget.poll_again(now))
+            {
                 self.unsent.insert(node);
             }
             while let Some((node, refusal)) =
-                self.patience.as_mut().and_then(|patience| patience.poll_final(now))
+                self.retry_budget.as_mut().and_then(|retry_budget| retry_budget.poll_final(now))
             {
                 self.count(node, refusal, now);
             }
@@ -490,7 +492,7 @@ impl Lease {
     /// When the current round stops waiting for answers, or asks a node again; `None` once it is decided.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let deadline = self.reply_deadline()?;
-        let again = self.patience.as_ref().and_then(|patience| patience.poll_timeout());
+        let again = self.retry_budget.as_ref().and_then(|retry_budget| retry_budget.poll_timeout());
         Some(again.map_or(deadline, |again| again.min(deadline)))
     }
 
@@ -515,7 +517,7 @@ impl Lease {
     /// do grants of earlier rounds. So the caller may sleep through them. `None` if any reply may matter.
     pub fn indecisive_grants(&self) -> Option<(CallId, u8)> {
         let is_plain = matches!(self.request, Purpose::Acquire(_) | Purpose::Release)
-            && self.patience.is_none()
+            && self.retry_budget.is_none()
             && self.fencing.as_ref().is_none_or(|fencing| !fencing.has_doubted());
         Some((self.call, self.round.indecisive_votes().filter(|_| is_plain)?))
     }
@@ -576,7 +578,7 @@ impl Lease {
         self.call = CallId(self.call.0 + 1);
         self.unsent = self.terms.quorum.all();
         self.event = None;
-        self.patience = None;
+        self.retry_budget = None;
         self.round.restart(now);
     }
 
@@ -588,8 +590,10 @@ impl Lease {
         let taken = matches!(reply, Reply::Awaited | Reply::HandedOver);
         let reply = if taken { Reply::Granted } else { reply };
         let reply = self.weigh_raise(node, reply);
-        let reply = match &mut self.patience {
-            Some(patience) if self.round.verdict() == Verdict::Pending => patience.take(node, reply, now),
+        let reply = match &mut self.retry_budget {
+            Some(retry_budget) if self.round.verdict() == Verdict::Pending => {
+                retry_budget.take(node, reply, now)
+            }
             _ => Some(reply),
         };
         if let Some(reply) = reply {

@@ -1,7 +1,7 @@
-//! The end of a lease: release, undo of a failed round, and debts for missing answers. Rules 2 to 4.
+//! The end of a lease: release, undo of a failed round, and cleanups for missing answers. Rules 2 to 4.
 
 use super::{End, Event, Failure, Lease, Phase, Purpose, Released};
-use crate::protocol::in_doubt::{Debt, Doubt};
+use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::message::{NotSent, Reply};
 use crate::protocol::quorum::{NodeId, NodeSet, majority};
 use crate::protocol::round::Verdict;
@@ -90,24 +90,25 @@ impl Lease {
         self.terms.quorum.all().filter(|node| self.doubts[node.index()].is_written()).collect()
     }
 
-    pub(super) fn debt(&self, node: NodeId) -> Option<Debt> {
+    pub(super) fn cleanup(&self, node: NodeId) -> Option<Cleanup> {
         let doubt = *self.doubts.get(node.index())?;
         if doubt.is_clear() {
             return None;
         }
-        let mut debt = Debt::new(node, self.key.clone(), self.owner, doubt, self.longest, self.terms.drift);
-        debt.is_reader = self.reader.is_some();
+        let mut cleanup =
+            Cleanup::new(node, self.key.clone(), self.owner, doubt, self.longest, self.terms.drift);
+        cleanup.is_reader = self.reader.is_some();
         let queues = self.queues.filter(|queues| queues.nodes.contains(node));
         Some(match queues {
-            Some(queues) => debt.in_queue(queues.client, self.hand_over()),
-            None => debt,
+            Some(queues) => cleanup.in_queue(queues.client, self.hand_over()),
+            None => cleanup,
         })
     }
 
     /// Whether nodes that may keep a queue are told to hand over at once.
     ///
     /// The release of a held lock without known waiters deletes the key and asks, which costs the nodes much less. If a client
-    /// does wait, the debt stays open, and what settles it is the hand-over.
+    /// does wait, the cleanup stays open, and what settles it is the hand-over.
     pub(super) fn hands_over_at_once(&self) -> bool {
         self.contended || self.end() != Some(End::Released)
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::protocol::message::{Holder, Uncounted, Unknown};
-use crate::protocol::restart::Standing;
+use crate::protocol::restart::Eligibility;
 
 mod fenced;
 mod joint;
@@ -49,13 +49,13 @@ fn drain(lease: &mut Lease, now: Instant) -> Vec<ToSend> {
 }
 
 fn answer(lease: &mut Lease, send: &ToSend, reply: Reply, now: Instant) {
-    weighed_answer(lease, send, reply, Standing::COUNTS, now);
+    weighed_answer(lease, send, reply, Eligibility::COUNTS, now);
 }
 
 /// The same from a node of this standing.
-fn weighed_answer(lease: &mut Lease, send: &ToSend, reply: Reply, standing: Standing, now: Instant) {
+fn weighed_answer(lease: &mut Lease, send: &ToSend, reply: Reply, eligibility: Eligibility, now: Instant) {
     let (node, call, creates) = (send.node, send.call, send.operation.creates());
-    lease.handle_answer(Answer { node, call, connection: C1, creates, reply, standing, read: now }, now);
+    lease.handle_answer(Answer { node, call, connection: C1, creates, reply, eligibility, read: now }, now);
 }
 
 fn held() -> Reply {
@@ -128,7 +128,7 @@ fn a_short_maximum_hold_is_no_slow_grant() {
     );
 }
 
-/// Rule 3: the undo goes to every node that was written to, the silent and the refusing ones included; a debt
+/// Rule 3: the undo goes to every node that was written to, the silent and the refusing ones included; a cleanup
 /// travels along wherever something of ours may be.
 #[test]
 fn undo_reaches_every_node_written_to() {
@@ -147,7 +147,7 @@ fn undo_reaches_every_node_written_to() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Contended)));
     let undo = drain(&mut lease, at(1));
     assert_eq!(names(&undo), [(0, "release"), (1, "release"), (2, "release"), (3, "release")]);
-    let owed: Vec<_> = undo.iter().map(|send| send.debt.is_some()).collect();
+    let owed: Vec<_> = undo.iter().map(|send| send.cleanup.is_some()).collect();
     assert_eq!(owed, [true, false, false, true], "granted and silent nodes leave a debt");
     assert!(undo.iter().all(|send| send.operation.owner() == sends[0].operation.owner()));
 }
@@ -346,7 +346,7 @@ fn abandoned_lease_releases_once() {
     assert!(untouched.poll_send().is_none());
 }
 
-/// A set that is still unanswered when the lease ends is a debt; one answered "held" is none.
+/// A set that is still unanswered when the lease ends is a cleanup; one answered "held" is none.
 #[test]
 fn calls_to_unknown_nodes_are_ignored() {
     let mut lease = lease(1);
@@ -501,12 +501,12 @@ fn unanswered_sets_are_known() {
 fn guarded_grants_do_not_count_and_are_undone() {
     let mut lease = lease(3);
     let sends = drain(&mut lease, at(0));
-    let standing = |node: usize| match node {
-        0 => Standing::COUNTS,
-        _ => Standing::CountsFrom(at(100 * node as u64)),
+    let eligibility = |node: usize| match node {
+        0 => Eligibility::COUNTS,
+        _ => Eligibility::CountsFrom(at(100 * node as u64)),
     };
     for (node, send) in sends.iter().enumerate() {
-        weighed_answer(&mut lease, send, Reply::Granted, standing(node), at(1));
+        weighed_answer(&mut lease, send, Reply::Granted, eligibility(node), at(1));
     }
 
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::TooYoung { until: at(100) })));
@@ -519,8 +519,8 @@ fn guarded_nodes_count_for_extensions() {
     let mut lease = held_lease(3);
     lease.extend(ttl(10_000), at(2));
     for send in drain(&mut lease, at(2)) {
-        let standing = Standing::CountsFrom(Instant::FAR_FUTURE);
-        weighed_answer(&mut lease, &send, Reply::Granted, standing, at(3));
+        let eligibility = Eligibility::CountsFrom(Instant::FAR_FUTURE);
+        weighed_answer(&mut lease, &send, Reply::Granted, eligibility, at(3));
     }
     assert!(matches!(lease.poll_event(), Some(Event::Extended(_))));
 }
@@ -529,14 +529,14 @@ fn guarded_nodes_count_for_extensions() {
 /// lock on the other nodes. The old validity stays, and nothing is lost.
 #[test]
 fn extensions_count_each_server_once() {
-    for standing in [Standing::SameAs(NodeId::new(0)), Standing::Replica, Standing::Several] {
+    for eligibility in [Eligibility::SameAs(NodeId::new(0)), Eligibility::Replica, Eligibility::Several] {
         let (mut lease, sends) = extending(3, at(2));
         answer(&mut lease, &sends[0], Reply::Granted, at(3));
-        weighed_answer(&mut lease, &sends[2], Reply::Granted, standing, at(3));
-        assert_eq!(lease.poll_event(), None, "{standing:?}");
+        weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(3));
+        assert_eq!(lease.poll_event(), None, "{eligibility:?}");
         answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(4));
 
-        assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)), "{standing:?}");
+        assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)), "{eligibility:?}");
         assert_eq!(lease.validity().map(Validity::until), Some(at(9_898)));
 
         let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([7; 16]));
@@ -544,9 +544,9 @@ fn extensions_count_each_server_once() {
         let mut lease = Lease::resume(terms(3), key, owner, resumed, Options::default(), at(2));
         let sends = drain(&mut lease, at(2));
         answer(&mut lease, &sends[0], Reply::Granted, at(3));
-        weighed_answer(&mut lease, &sends[2], Reply::Granted, standing, at(3));
+        weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(3));
         answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(4));
-        assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)), "{standing:?}");
+        assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)), "{eligibility:?}");
         assert!(drain(&mut lease, at(4)).is_empty(), "the lock is as before");
     }
 }
@@ -555,7 +555,7 @@ fn extensions_count_each_server_once() {
 /// round is still open. So it counts for extensions when it is old enough, as for an acquire.
 #[test]
 fn a_healed_node_counts_when_it_is_old_enough() {
-    let young = Standing::CountsFrom(at(5_000));
+    let young = Eligibility::CountsFrom(at(5_000));
     let (mut lease, sends) = extending(3, at(2));
     weighed_answer(&mut lease, &sends[2], Reply::Absent, young, at(3));
     sends[..2].iter().for_each(|send| answer(&mut lease, send, Reply::Granted, at(3)));
@@ -570,8 +570,8 @@ fn a_healed_node_counts_when_it_is_old_enough() {
         answer(&mut lease, &sends[0], Reply::Granted, at(now));
         answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(now));
         // Once it has counted, a late look does not matter.
-        let standing = if now > 5_000 { Standing::UNSEEN } else { young };
-        weighed_answer(&mut lease, &sends[2], Reply::Granted, standing, at(now));
+        let eligibility = if now > 5_000 { Eligibility::UNSEEN } else { young };
+        weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(now));
         let extended = matches!(lease.poll_event(), Some(Event::Extended(_)));
         assert_eq!((extended, lease.end()), (counts, None), "at {now}");
     }
@@ -580,7 +580,7 @@ fn a_healed_node_counts_when_it_is_old_enough() {
 /// An answer to a release counts whatever the node has forgotten. One to an earlier set is a grant like any other.
 #[test]
 fn only_answers_to_releases_count_without_a_vote() {
-    let young = Standing::CountsFrom(at(5_000));
+    let young = Eligibility::CountsFrom(at(5_000));
     let mut lease = lease(3);
     let set = drain(&mut lease, at(0)).remove(0);
     lease.abandon(at(1));
@@ -592,7 +592,7 @@ fn only_answers_to_releases_count_without_a_vote() {
             connection: C1,
             creates,
             reply: Reply::Granted,
-            standing: young,
+            eligibility: young,
             read: at(2),
         })
     };
@@ -664,7 +664,7 @@ fn least_validity_is_enough() {
     }
 }
 
-/// A release without a driver ends at once. One that was sent may leave a debt at each node.
+/// A release without a driver ends at once. One that was sent may leave a cleanup at each node.
 #[test]
 fn release_of_what_was_never_sent_ends_at_once() {
     let mut unsent = lease(3);
@@ -677,7 +677,7 @@ fn release_of_what_was_never_sent_ends_at_once() {
     assert_eq!(sends.len(), 3);
     for send in &sends {
         assert_eq!(send.call, lease.call(), "its answer is a vote");
-        assert!(send.debt.is_some(), "and without an answer it is repeated");
+        assert!(send.cleanup.is_some(), "and without an answer it is repeated");
     }
 }
 

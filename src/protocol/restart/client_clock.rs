@@ -40,7 +40,7 @@ impl Jump {
 
 /// The client's clock stood still for a while.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct StoodStill {
+pub struct Paused {
     jump: Jump,
     /// The least of the nodes' jumps.
     least: Duration,
@@ -48,7 +48,7 @@ pub struct StoodStill {
     is_certain: bool,
 }
 
-impl StoodStill {
+impl Paused {
     /// For how long.
     pub fn by(self) -> Duration {
         self.jump.by
@@ -94,7 +94,7 @@ impl StoodStill {
 pub struct ClientClock {
     quorum: Quorum,
     jumps: PerNode<Option<Jump>>,
-    stood: Option<StoodStill>,
+    stood: Option<Paused>,
 }
 
 impl ClientClock {
@@ -105,7 +105,7 @@ impl ClientClock {
 
     /// A node's clock jumped ahead. If that makes a majority, returns by how much to put the client's clock forward: once
     /// for each time that it stood still.
-    pub fn handle_jump(&mut self, node: NodeId, jump: Jump) -> Option<StoodStill> {
+    pub fn handle_jump(&mut self, node: NodeId, jump: Jump) -> Option<Paused> {
         *self.jumps.get_mut(node.index())? = Some(jump);
         if self.stood.is_some_and(|stood| stood.jump.is_same(jump)) {
             return None;
@@ -126,17 +126,17 @@ impl ClientClock {
         let within = within.max(by.saturating_sub(shortest));
         let least = same().map(|jump| jump.by).min().unwrap_or(by);
         let jump = Jump { by, within, after, before };
-        self.stood = Some(StoodStill { jump, least, is_certain: self.quorum.all().len() > 1 });
+        self.stood = Some(Paused { jump, least, is_certain: self.quorum.all().len() > 1 });
         self.stood
     }
 
     /// The client's clock was found to have stood still, by the jumps of other nodes, and was put forward.
-    pub fn handle_stood_still(&mut self, stood: StoodStill) {
+    pub fn handle_pause(&mut self, stood: Paused) {
         self.stood = Some(stood);
     }
 
     /// When the client's clock stood still last.
-    pub fn stood_still(&self) -> Option<StoodStill> {
+    pub fn paused(&self) -> Option<Paused> {
         self.stood
     }
 }
@@ -163,7 +163,7 @@ mod tests {
     }
 
     fn handle(clock: &mut ClientClock, node: usize, jump: Jump) -> Option<Duration> {
-        clock.handle_jump(NodeId::new(node), jump).map(StoodStill::by)
+        clock.handle_jump(NodeId::new(node), jump).map(Paused::by)
     }
 
     /// If a majority jumps by the same amount at the same time, it is the client's clock. It is reported once, with the
@@ -175,7 +175,7 @@ mod tests {
         assert_eq!(handle(&mut clock, 3, jump(60_300, 11, 14)), None);
         assert_eq!(handle(&mut clock, 1, jump(59_900, 12, 16)), Some(Duration::from_millis(60_300)));
         assert_eq!(handle(&mut clock, 2, jump(60_100, 9, 13)), None, "told once");
-        let stood = clock.stood_still().unwrap();
+        let stood = clock.paused().unwrap();
         assert_eq!(stood.within(), Duration::from_millis(400), "the least of them may be the right one");
         assert!(stood.is_that(jump(60_100, 9, 13)) && stood.is_that(jump(60_000, 10, 15)));
         assert!(stood.is_certain() && stood.clears(jump(60_300, 11, 14)));
@@ -203,7 +203,7 @@ mod tests {
     fn a_single_node_is_blamed_as_well() {
         let mut clock = clock(1);
         assert_eq!(handle(&mut clock, 0, jump(60_000, 10, 15)), Some(Duration::from_secs(60)));
-        let stood = clock.stood_still().unwrap();
+        let stood = clock.paused().unwrap();
         assert!(!stood.is_certain() && !stood.clears(jump(60_000, 10, 15)));
     }
 
@@ -213,7 +213,7 @@ mod tests {
         let mut clock = clock(3);
         assert_eq!(handle(&mut clock, 1, jump(612_000, 10, 15)), None);
         assert_eq!(handle(&mut clock, 0, jump(600_000, 10, 15)), Some(Duration::from_secs(612)));
-        let stood = clock.stood_still().unwrap();
+        let stood = clock.paused().unwrap();
         for (millis, clears) in [(600_000, true), (601_600, true), (601_601, false), (612_000, false)] {
             assert_eq!(stood.clears(jump(millis, 10, 15)), clears, "{millis} ms");
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Evidence, Standing};
+use super::{Eligibility, Evidence};
 use crate::protocol::time::Instant;
 
 /// Causes that are noticed within this time are one change.
@@ -19,11 +19,11 @@ pub struct Episode {
 impl Episode {
     /// Takes in why the node's grants count later than before, if they do, and what they are worth now. Says whether that is a
     /// change of its own.
-    pub fn handle(&mut self, cause: Option<Evidence>, standing: Standing, now: Instant) -> bool {
+    pub fn handle(&mut self, cause: Option<Evidence>, eligibility: Eligibility, now: Instant) -> bool {
         let stands_aside = now < self.until;
-        self.until = match standing {
-            Standing::CountsFrom(from) => from,
-            Standing::Replica | Standing::SameAs(_) | Standing::Several => Instant::default(),
+        self.until = match eligibility {
+            Eligibility::CountsFrom(from) => from,
+            Eligibility::Replica | Eligibility::SameAs(_) | Eligibility::Several => Instant::default(),
         };
         let Some(cause) = cause else { return false };
         let follows = matches!(
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn one_loss_is_one_change() {
         let mut episode = Episode::default();
-        let mut is_change = |cause, from, now| episode.handle(cause, Standing::CountsFrom(from), at(now));
+        let mut is_change = |cause, from, now| episode.handle(cause, Eligibility::CountsFrom(from), at(now));
         assert!(!is_change(None, at(0), 1));
         assert!(is_change(Some(Evidence::MarkerLost), Instant::FAR_FUTURE, 10));
         assert!(!is_change(Some(Evidence::WentBack), Instant::FAR_FUTURE, 10));

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::eligibility::Eligibility;
 use super::memory::Memory;
-use super::standing::Standing;
 use super::{MarkerSeen, Reading};
 
 /// A marker's date may be this far ahead of the node's time, in microseconds: administrators set clocks back a little.
@@ -46,14 +46,14 @@ impl MarkerPolicy {
     pub fn needs_marker(&self, memory: &Memory, shares_server: bool) -> bool {
         let is_unusable = self.is_undated || (memory.is_marker_outdated() && !shares_server);
         self.is_present == Some(false)
-            || (is_unusable && !self.is_forbidden && memory.standing() != Standing::Replica)
+            || (is_unusable && !self.is_forbidden && memory.eligibility() != Eligibility::Replica)
     }
 
     /// Whether the canary may be loaded. Not on a replica, where it would hide a later promotion, and not beside an outdated
     /// marker, which new clients have to notice.
     pub fn may_leave_canary(&self, memory: &Memory, shares_server: bool) -> bool {
         self.is_present == Some(true)
-            && memory.standing() != Standing::Replica
+            && memory.eligibility() != Eligibility::Replica
             && (shares_server || !memory.is_marker_outdated())
     }
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::beat::{Beat, State};
+use super::probe_counter::{ProbeCounter, State};
 use super::{
-    Evidence, Id, Jump, Marker, MarkerSeen, Reading, RestartDelay, Role, Run, Standing, StoodStill,
+    Eligibility, Evidence, Id, Jump, Marker, MarkerSeen, Paused, Reading, RestartDelay, Role, Run,
     UPTIME_ROUNDING,
 };
 use crate::protocol::time::Instant;
@@ -53,9 +53,9 @@ pub struct Memory {
     replication: Option<Id>,
     role: Option<Role>,
     marker: Option<Marker>,
-    beat: Beat,
+    probe_counter: ProbeCounter,
     /// When the last look began.
-    looked: Option<Instant>,
+    probed: Option<Instant>,
     /// The node's time and the own moments around it.
     time: Option<(u64, Instant, Instant)>,
     /// What the node's clock gained on the client's at the last look, if that was a jump.
@@ -65,7 +65,7 @@ pub struct Memory {
     /// `clock_from` and `set_ahead` from before that jump. They hold again if the jump was the client's.
     before_jump: (Instant, Option<(Id, Instant)>),
     /// When the client's clock last stood still, as far as this node's task has heard.
-    stood: Option<StoodStill>,
+    stood: Option<Paused>,
     /// The marker that is older than a loss which a new client cannot notice.
     outdated: Option<Id>,
     /// The same for a clock that was set ahead, and when that was noticed, until it is clear whose clock it was.
@@ -90,7 +90,7 @@ impl Memory {
             self.before_jump = (self.clock_from, self.set_ahead);
         }
         self.judge_date(before, ahead, &doubts, reading);
-        self.looked = Some(reading.sent);
+        self.probed = Some(reading.sent);
         let delay = self.delay?;
         if ahead {
             self.clock_from = reading.received.after(delay.least);
@@ -102,7 +102,7 @@ impl Memory {
     /// stays or rises. Returns why its grants count later than before, if they do.
     pub fn handle_count(&mut self, count: u64, now: Instant) -> Option<Evidence> {
         let mut doubts = Doubts { least: None, cause: Evidence::WentBack, hidden: true };
-        if self.beat.handle_raised(self.run.and_then(|run| run.id), count) {
+        if self.probe_counter.handle_raised(self.run.and_then(|run| run.id), count) {
             doubts.add(Duration::ZERO, Evidence::WentBack);
             self.outdated = self.marker.map(|marker| marker.id);
         }
@@ -111,7 +111,7 @@ impl Memory {
 
     /// The node refused to raise the count. So the remembered one does not show what was written since.
     pub fn handle_refused_count(&mut self) {
-        self.beat = Beat::default();
+        self.probe_counter = ProbeCounter::default();
     }
 
     fn bar(&mut self, doubts: &Doubts, now: Instant) -> Option<Evidence> {
@@ -144,7 +144,7 @@ impl Memory {
 
     /// The client's clock stood still, and was put forward. What was told before is told on the new clock from then on.
     /// Returns whether the node was blamed for this, and is no longer.
-    pub fn handle_stood_still(&mut self, stood: StoodStill) -> bool {
+    pub fn handle_pause(&mut self, stood: Paused) -> bool {
         if self.stood.replace(stood) != Some(stood) {
             // The clock may be ahead by this much now, and a delay would end too early.
             self.from = self.from.after(stood.within());
@@ -171,7 +171,7 @@ impl Memory {
             self.from = self.from.after(by);
         }
         self.time = self.time.map(|(time, sent, received)| (time, sent.after(by), received.after(by)));
-        self.looked = self.looked.map(|looked| looked.after(by));
+        self.probed = self.probed.map(|probed| probed.after(by));
         cleared
     }
 
@@ -219,7 +219,7 @@ impl Memory {
         let run = reading.run.or(before);
         let restarted = before.is_some_and(|before| changed(before.id, run.and_then(|run| run.id)))
             || self.has_other_start(reading);
-        let state = self.beat.handle_kept(run.and_then(|run| run.id), reading.kept);
+        let state = self.probe_counter.handle_kept(run.and_then(|run| run.id), reading.kept);
         let mut remembered = false;
         if let Some(run) = reading.run {
             self.run = Some(run);
@@ -289,7 +289,7 @@ impl Memory {
     /// replica connected. Marker and counts of a replica are copies, and prove nothing.
     fn is_replaced(&self, run: Run, reading: &Reading) -> bool {
         let ran_before = run.uptime.is_some()
-            && self.looked.is_some_and(|looked| run.latest_start(reading.received) < looked);
+            && self.probed.is_some_and(|probed| run.latest_start(reading.received) < probed);
         ran_before || reading.former.is_some()
     }
 
@@ -297,7 +297,7 @@ impl Memory {
     /// was made after it and put back would seem complete.
     fn is_soon(&self, run: Run, reading: &Reading) -> bool {
         let start = run.latest_start(reading.received);
-        self.looked.is_some_and(|looked| start.since(looked) <= LONGEST_ABSENCE)
+        self.probed.is_some_and(|probed| start.since(probed) <= LONGEST_ABSENCE)
     }
 
     /// A run never returns. If one does, several servers answer in turn.
@@ -362,15 +362,15 @@ impl Memory {
     }
 
     /// What the node's grants are worth.
-    pub fn standing(&self) -> Standing {
+    pub fn eligibility(&self) -> Eligibility {
         if self.role == Some(Role::Replica) {
-            return Standing::Replica;
+            return Eligibility::Replica;
         }
         if self.several {
-            return Standing::Several;
+            return Eligibility::Several;
         }
         let unmarked = self.unmarked && self.delay.is_some();
-        Standing::CountsFrom(if unmarked { Instant::FAR_FUTURE } else { self.from.max(self.clock_from) })
+        Eligibility::CountsFrom(if unmarked { Instant::FAR_FUTURE } else { self.from.max(self.clock_from) })
     }
 }
 

@@ -8,20 +8,20 @@
 //! | --- | --- |
 //! | `memory` | the memory age, drawn from the readings of one node |
 //! | `adoption`, `marker_policy` | whether an unmarked node is new; when a marker is replaced |
-//! | `beat` | what shows that a node did not go back to an older state |
+//! | `probe_counter` | what shows that a node did not go back to an older state |
 //! | `episode` | which causes of standing aside are changes of their own |
 //! | `identity` | which nodes are one server, and which carries another's marker |
 //! | `client_clock` | which jumps in time are the client's own |
-//! | `standing` | what the grants of a node are worth, and how fresh a look must be |
+//! | `eligibility` | what the grants of a node are worth, and how fresh a look must be |
 
 mod adoption;
-mod beat;
 mod client_clock;
+mod eligibility;
 mod episode;
 mod identity;
 mod marker_policy;
 mod memory;
-mod standing;
+mod probe_counter;
 #[cfg(test)]
 mod tests;
 
@@ -29,12 +29,12 @@ use std::fmt;
 use std::time::Duration;
 
 pub use self::adoption::{Adoption, FirstUse};
-pub use self::client_clock::{ClientClock, Jump, StoodStill};
+pub use self::client_clock::{ClientClock, Jump, Paused};
+pub use self::eligibility::{Eligibility, PROBE_INTERVAL, PROBE_VALIDITY};
 pub use self::episode::Episode;
 pub use self::identity::{Double, Identity, double};
 pub use self::marker_policy::{MarkerPolicy, marker_date};
 pub use self::memory::{CLOCK_SETTLES, Memory};
-pub use self::standing::{PROBE_INTERVAL, PROBE_VALIDITY, Standing};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 

@@ -15,7 +15,7 @@ fn at(millis: u64) -> Instant {
 }
 
 /// A look at `millis` at a primary that has run for a day: its time is a day and that long.
-fn look(millis: u64) -> Reading {
+fn probe(millis: u64) -> Reading {
     Reading {
         sent: at(millis),
         received: at(millis),
@@ -36,24 +36,28 @@ fn marker(id: &[u8], since: Duration) -> MarkerSeen {
 
 /// The same on a new connection.
 fn connect(millis: u64, run: &[u8], uptime: Duration, durable: bool) -> Reading {
-    Reading { run: Some(Run { id: Some(Id::of(run)), uptime: Some(uptime), durable }), ..look(millis) }
+    Reading { run: Some(Run { id: Some(Id::of(run)), uptime: Some(uptime), durable }), ..probe(millis) }
 }
 
 fn known(durable: bool) -> Memory {
     let mut memory = Memory::new(Some(delay()));
     assert_eq!(memory.handle_reading(&connect(0, b"run", LONG, durable)), None);
-    assert_eq!(memory.handle_count(BEAT, at(0)), None);
-    assert_eq!(memory.standing().objection(at(0)), None);
+    assert_eq!(memory.handle_count(POLL_INTERVAL, at(0)), None);
+    assert_eq!(memory.eligibility().objection(at(0)), None);
     memory
 }
 
 /// The count of looks that a known node has.
-const BEAT: u64 = 5;
+const POLL_INTERVAL: u64 = 5;
 
 /// A durable node that is back a second after it was started, with what it had at the last look.
 fn back(millis: u64) -> Reading {
     let replication = Some(Id::of(b"another"));
-    Reading { replication, kept: Some(BEAT), ..connect(millis, b"other", Duration::from_secs(1), true) }
+    Reading {
+        replication,
+        kept: Some(POLL_INTERVAL),
+        ..connect(millis, b"other", Duration::from_secs(1), true)
+    }
 }
 
 fn young(until: Instant) -> Option<Uncounted> {
@@ -64,19 +68,20 @@ fn young(until: Instant) -> Option<Uncounted> {
 #[test]
 fn the_guard_is_the_longest_ttl_with_its_drift() {
     assert_eq!(delay().least(), GUARD);
-    let standing = Standing::CountsFrom(at(10));
-    assert_eq!(standing.objection(at(9)), young(at(10)));
-    assert_eq!(standing.objection(at(10)), None);
+    let eligibility = Eligibility::CountsFrom(at(10));
+    assert_eq!(eligibility.objection(at(9)), young(at(10)));
+    assert_eq!(eligibility.objection(at(10)), None);
 }
 
 /// What is left is told if it is known, and only if time is all that has to pass.
 #[test]
 fn the_rest_of_a_delay_is_told() {
-    let from = Standing::CountsFrom(at(10));
+    let from = Eligibility::CountsFrom(at(10));
     assert_eq!(from.remaining(at(7)), Some(Duration::from_millis(3)));
     assert_eq!(from.remaining(at(10)), None);
     assert_eq!(from.remaining(at(11)), None);
-    for unknown in [Standing::UNSEEN, Standing::Replica, Standing::Several, Standing::SameAs(NodeId::new(0))]
+    for unknown in
+        [Eligibility::UNSEEN, Eligibility::Replica, Eligibility::Several, Eligibility::SameAs(NodeId::new(0))]
     {
         assert_eq!(unknown.remaining(at(7)), None, "{unknown:?}");
     }
@@ -89,10 +94,10 @@ fn a_young_node_is_guarded_for_what_its_uptime_lacks() {
     let young = connect(0, b"run", Duration::from_secs(4), false);
 
     assert_eq!(memory.handle_reading(&young), Some(Evidence::Young));
-    assert_eq!(memory.standing(), Standing::CountsFrom(at(10_102 - 3_000)));
+    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(10_102 - 3_000)));
     // Own time goes on, and later looks do not start it anew.
-    assert_eq!(memory.handle_reading(&look(5_000)), None);
-    assert_eq!(memory.standing(), Standing::CountsFrom(at(7_102)));
+    assert_eq!(memory.handle_reading(&probe(5_000)), None);
+    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
 /// A marker younger than the server says that its memory was lost while it ran; one from its future dates nothing, and
@@ -104,10 +109,10 @@ fn the_marker_dates_the_memory() {
         let found = Reading { marker: marker(b"marker", since), ..connect(0, b"run", LONG, true) };
 
         assert_eq!(memory.handle_reading(&found), Some(Evidence::MarkedLately));
-        assert_eq!(memory.standing(), Standing::CountsFrom(at(from)));
-        let again = Reading { marker: marker(b"marker", since), ..look(5_000) };
+        assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(from)));
+        let again = Reading { marker: marker(b"marker", since), ..probe(5_000) };
         assert_eq!(memory.handle_reading(&again), None);
-        assert_eq!(memory.standing(), Standing::CountsFrom(at(from)));
+        assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(from)));
     }
 }
 
@@ -115,7 +120,7 @@ fn the_marker_dates_the_memory() {
 #[test]
 fn changes_start_the_guard() {
     let with = |change: fn(&mut Reading)| {
-        let mut reading = look(20_000);
+        let mut reading = probe(20_000);
         change(&mut reading);
         reading
     };
@@ -123,28 +128,28 @@ fn changes_start_the_guard() {
         (connect(20_000, b"other", Duration::from_secs(1), false), Evidence::Restarted),
         (connect(20_000, b"other", LONG, false), Evidence::Replaced),
         (
-            with(|look| (look.replication, look.former) = (Some(Id::of(b"other")), look.replication)),
+            with(|probe| (probe.replication, probe.former) = (Some(Id::of(b"other")), probe.replication)),
             Evidence::RoleChanged,
         ),
-        (with(|look| look.marker = MarkerSeen::Absent), Evidence::MarkerLost),
-        (with(|look| look.marker = marker(b"other", Duration::ZERO)), Evidence::MarkerChanged),
-        (with(|look| look.time = look.time.map(|time| time + 1_300_000)), Evidence::ClockSet),
-        (with(|look| look.time = look.time.map(|time| time - 1_300_000)), Evidence::ClockSet),
-        (with(|look| look.time = Some(0)), Evidence::ClockSet),
-        (with(|look| look.run = Some(Run::default())), Evidence::Undated),
+        (with(|probe| probe.marker = MarkerSeen::Absent), Evidence::MarkerLost),
+        (with(|probe| probe.marker = marker(b"other", Duration::ZERO)), Evidence::MarkerChanged),
+        (with(|probe| probe.time = probe.time.map(|time| time + 1_300_000)), Evidence::ClockSet),
+        (with(|probe| probe.time = probe.time.map(|time| time - 1_300_000)), Evidence::ClockSet),
+        (with(|probe| probe.time = Some(0)), Evidence::ClockSet),
+        (with(|probe| probe.run = Some(Run::default())), Evidence::Undated),
     ];
     for (reading, cause) in cases {
         let mut memory = known(false);
 
         assert_eq!(memory.handle_reading(&reading), Some(cause));
-        assert!(memory.standing().objection(at(20_000 + 10_101)).is_some(), "{cause:?}");
+        assert!(memory.eligibility().objection(at(20_000 + 10_101)).is_some(), "{cause:?}");
     }
     let mut memory = known(false);
     assert_eq!(memory.handle_reading(&connect(20_000, b"run", LONG, false)), None, "the same run again");
-    let first_replica = with(|look| look.replication = Some(Id::of(b"other")));
+    let first_replica = with(|probe| probe.replication = Some(Id::of(b"other")));
     assert_eq!(known(false).handle_reading(&first_replica), None, "its first replica connected");
     // A fiftieth of a second beside 20 s is drift.
-    let drifted = with(|look| look.time = look.time.map(|time| time + 1_190_000));
+    let drifted = with(|probe| probe.time = probe.time.map(|time| time + 1_190_000));
     assert_eq!(known(false).handle_reading(&drifted), None);
 }
 
@@ -154,21 +159,21 @@ fn an_unmarked_node_waits_for_its_marker() {
     let mut memory = Memory::new(Some(delay()));
     let unmarked = Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", LONG, true) };
     memory.handle_reading(&unmarked);
-    assert_eq!(memory.standing(), Standing::CountsFrom(Instant::FAR_FUTURE));
+    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(Instant::FAR_FUTURE));
 
     let mut adopted = memory;
-    assert_eq!(adopted.handle_reading(&look(1)), None);
-    assert_eq!(adopted.standing().objection(at(1)), None, "dated back to the start of the server");
+    assert_eq!(adopted.handle_reading(&probe(1)), None);
+    assert_eq!(adopted.eligibility().objection(at(1)), None, "dated back to the start of the server");
 
-    let now = Reading { marker: marker(b"marker", LONG + Duration::from_millis(1)), ..look(1) };
+    let now = Reading { marker: marker(b"marker", LONG + Duration::from_millis(1)), ..probe(1) };
     assert_eq!(memory.handle_reading(&now), Some(Evidence::MarkedLately));
-    assert_eq!(memory.standing(), Standing::CountsFrom(at(10_103)));
+    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(10_103)));
 
     // No marker may be set: only the other evidence counts.
     let mut memory = Memory::new(Some(delay()));
     memory.handle_reading(&Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", LONG, false) });
-    memory.handle_reading(&Reading { marker: MarkerSeen::Unread, ..look(1) });
-    assert_eq!(memory.standing().objection(at(1)), None);
+    memory.handle_reading(&Reading { marker: MarkerSeen::Unread, ..probe(1) });
+    assert_eq!(memory.eligibility().objection(at(1)), None);
 }
 
 /// A restart is no evidence if every change was on disk before and after, and the marker shows that it was read back.
@@ -191,8 +196,8 @@ fn a_node_that_writes_before_it_answers_remembers() {
     assert_eq!(known(true).handle_reading(&lax), Some(Evidence::Restarted));
     // A promotion is none of its disk's business.
     let mut promoted = known(true);
-    promoted.handle_reading(&Reading { role: Some(Role::Replica), ..look(10_000) });
-    assert_eq!(promoted.handle_reading(&look(20_000)), Some(Evidence::RoleChanged));
+    promoted.handle_reading(&Reading { role: Some(Role::Replica), ..probe(10_000) });
+    assert_eq!(promoted.handle_reading(&probe(20_000)), Some(Evidence::RoleChanged));
 }
 
 /// A node that lacks what was written at the last look went back to an older state: after a restart, and in the same run as
@@ -201,23 +206,23 @@ fn a_node_that_writes_before_it_answers_remembers() {
 fn an_older_state_is_no_memory() {
     let with = |kept| Reading { kept, ..back(20_000) };
     for (kept, cause) in [
-        (Some(BEAT), None),
-        (Some(BEAT + 3), None),
-        (Some(BEAT - 1), Some(Evidence::WentBack)),
+        (Some(POLL_INTERVAL), None),
+        (Some(POLL_INTERVAL + 3), None),
+        (Some(POLL_INTERVAL - 1), Some(Evidence::WentBack)),
         (Some(0), Some(Evidence::WentBack)),
         (None, Some(Evidence::Restarted)),
     ] {
         let mut memory = known(true);
         assert_eq!(memory.handle_reading(&with(kept)), cause, "{kept:?}");
         let objection = cause.and(young(at(20_000 + 10_102)));
-        assert_eq!(memory.standing().objection(at(20_000)), objection, "{kept:?}");
+        assert_eq!(memory.eligibility().objection(at(20_000)), objection, "{kept:?}");
     }
 
     let mut memory = known(false);
-    let older = Reading { kept: Some(BEAT - 1), ..look(5_000) };
+    let older = Reading { kept: Some(POLL_INTERVAL - 1), ..probe(5_000) };
     assert_eq!(memory.handle_reading(&older), Some(Evidence::WentBack));
-    assert_eq!(known(false).handle_count(BEAT, at(5_000)), Some(Evidence::WentBack));
-    assert_eq!(known(false).handle_count(BEAT + 1, at(5_000)), None);
+    assert_eq!(known(false).handle_count(POLL_INTERVAL, at(5_000)), Some(Evidence::WentBack));
+    assert_eq!(known(false).handle_count(POLL_INTERVAL + 1, at(5_000)), None);
 
     let mut memory = known(false);
     memory.handle_refused_count();
@@ -233,9 +238,9 @@ fn another_server_in_its_place_is_no_restart() {
         reading.run = reading.run.map(|run| Run { uptime: Some(Duration::from_secs(uptime)), ..run });
         reading
     };
-    let known = |looked| {
+    let known = |probed| {
         let mut memory = known(true);
-        memory.handle_reading(&look(looked));
+        memory.handle_reading(&probe(probed));
         memory
     };
     assert_eq!(known(15_000).handle_reading(&up(5)), None, "started at the last look, perhaps");
@@ -279,11 +284,11 @@ fn a_copy_is_known_without_having_met_the_node() {
 fn who_was_away_for_long_does_not_trust_a_restart() {
     for (millis, cause) in [(75_000, None), (75_001, Some(Evidence::Restarted))] {
         let mut memory = known(true);
-        memory.handle_reading(&look(15_000));
+        memory.handle_reading(&probe(15_000));
         assert_eq!(memory.handle_reading(&back(millis)), cause);
     }
     let mut memory = known(true);
-    memory.handle_reading(&look(15_000));
+    memory.handle_reading(&probe(15_000));
     let mut undated = back(75_001);
     undated.run = undated.run.map(|run| Run { uptime: None, ..run });
     assert!(memory.handle_reading(&undated).is_some(), "it may have begun a moment ago");
@@ -295,25 +300,25 @@ fn who_was_away_for_long_does_not_trust_a_restart() {
 fn runs_that_alternate_are_several_servers() {
     let mut memory = known(false);
     assert_eq!(memory.handle_reading(&connect(5_000, b"second", LONG, false)), Some(Evidence::Replaced));
-    assert!(matches!(memory.standing(), Standing::CountsFrom(_)), "once is a restart");
+    assert!(matches!(memory.eligibility(), Eligibility::CountsFrom(_)), "once is a restart");
 
     memory.handle_reading(&connect(10_000, b"run", LONG, false));
 
-    assert_eq!(memory.standing().objection(at(100_000)), Some(Uncounted::SeveralServers));
-    memory.handle_reading(&look(69_999));
-    assert_eq!(memory.standing(), Standing::Several);
-    memory.handle_reading(&look(70_000));
-    assert_eq!(memory.standing().objection(at(70_000)), None);
+    assert_eq!(memory.eligibility().objection(at(100_000)), Some(Uncounted::SeveralServers));
+    memory.handle_reading(&probe(69_999));
+    assert_eq!(memory.eligibility(), Eligibility::Several);
+    memory.handle_reading(&probe(70_000));
+    assert_eq!(memory.eligibility().objection(at(70_000)), None);
 }
 
 /// A marker that was found missing and is there again shows nothing: a restart in between is one.
 #[test]
 fn a_marker_that_was_missing_proves_no_memory() {
     let mut memory = known(true);
-    let gone = Reading { marker: MarkerSeen::Absent, ..look(5_000) };
+    let gone = Reading { marker: MarkerSeen::Absent, ..probe(5_000) };
     assert_eq!(memory.handle_reading(&gone), Some(Evidence::MarkerLost));
     memory.handle_reading(&back(10_000));
-    assert_eq!(memory.standing(), Standing::CountsFrom(at(10_000).after(GUARD)));
+    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(10_000).after(GUARD)));
 }
 
 /// The last eight runs are remembered: more servers than two that answer in turn are noticed as well.
@@ -326,7 +331,7 @@ fn many_runs_are_remembered() {
             memory.handle_reading(&connect(5_000 * (other + 1), run.as_bytes(), LONG, false));
         }
         memory.handle_reading(&connect(100_000, b"run", LONG, false));
-        assert_eq!(memory.standing() == Standing::Several, noticed, "{others} others");
+        assert_eq!(memory.eligibility() == Eligibility::Several, noticed, "{others} others");
     }
 }
 
@@ -336,16 +341,16 @@ fn many_runs_are_remembered() {
 fn a_clock_that_stood_still_blames_nobody() {
     let minute = Duration::from_secs(60);
     let ahead = |millis| {
-        let mut reading = look(millis);
+        let mut reading = probe(millis);
         reading.time = reading.time.map(|time| time + 60_000_000);
         reading
     };
     let mut clock = ClientClock::new(Quorum::of(3).unwrap());
     let mut memories = [known(false), known(false)];
-    memories[0].handle_reading(&Reading { kept: Some(0), ..look(1_000) });
+    memories[0].handle_reading(&Reading { kept: Some(0), ..probe(1_000) });
     let stood = memories.iter_mut().enumerate().find_map(|(node, memory)| {
         assert_eq!(memory.handle_reading(&ahead(5_000)), Some(Evidence::ClockSet));
-        assert!(memory.standing().objection(at(12_000)).is_some());
+        assert!(memory.eligibility().objection(at(12_000)).is_some());
         clock.handle_jump(NodeId::new(node), memory.jump().expect("ahead by a minute"))
     });
     let stood = stood.expect("two of three");
@@ -353,14 +358,14 @@ fn a_clock_that_stood_still_blames_nobody() {
 
     for (node, memory) in memories.iter_mut().enumerate() {
         assert!(memory.is_blamed() && !known(false).is_blamed());
-        assert!(memory.handle_stood_still(stood) && !memory.handle_stood_still(stood));
+        assert!(memory.handle_pause(stood) && !memory.handle_pause(stood));
         let lost = if node == 0 { Some(()) } else { None };
-        let objection = memory.standing().objection(at(6_000));
+        let objection = memory.eligibility().objection(at(6_000));
         assert_eq!(objection.map(|_| ()), lost, "{objection:?}");
         // What is left of a delay that began before is as long as it was.
-        assert_eq!(memory.standing().objection(at(11_000 + 60_000)).map(|_| ()), lost);
+        assert_eq!(memory.eligibility().objection(at(11_000 + 60_000)).map(|_| ()), lost);
         // The next look, on the corrected clock.
-        let next = Reading { time: ahead(10_000).time, ..look(10_000 + stood.by().as_millis() as u64) };
+        let next = Reading { time: ahead(10_000).time, ..probe(10_000 + stood.by().as_millis() as u64) };
         assert_eq!(memory.handle_reading(&next), None);
     }
 }
@@ -370,7 +375,7 @@ fn a_clock_that_stood_still_blames_nobody() {
 #[test]
 fn a_pause_of_the_client_excuses_no_earlier_jump() {
     let ahead = |millis: u64, by: u64| {
-        let mut reading = look(millis);
+        let mut reading = probe(millis);
         reading.time = reading.time.map(|time| time + by * 1_000_000);
         reading
     };
@@ -388,12 +393,12 @@ fn a_pause_of_the_client_excuses_no_earlier_jump() {
 
         let later = pause + stood.by().as_millis() as u64;
         for (node, memory) in memories.iter_mut().enumerate() {
-            assert!(memory.handle_stood_still(stood));
+            assert!(memory.handle_pause(stood));
             let barred = node == 1;
-            assert_eq!(memory.standing().objection(at(15_101)).is_some(), barred, "n{node} after {pause}");
+            assert_eq!(memory.eligibility().objection(at(15_101)).is_some(), barred, "n{node} after {pause}");
             let next = Reading {
                 time: ahead(pause + 1_000, 20 + 60 * u64::from(barred)).time,
-                ..look(later + 1_000)
+                ..probe(later + 1_000)
             };
             assert_eq!(memory.handle_reading(&next), None);
             assert_eq!(memory.is_marker_outdated(), barred, "n{node} after {pause}");
@@ -405,11 +410,11 @@ fn a_pause_of_the_client_excuses_no_earlier_jump() {
 #[test]
 fn replicas_do_not_count() {
     let mut memory = known(false);
-    memory.handle_reading(&Reading { role: Some(Role::Replica), ..look(1_000) });
-    assert_eq!(memory.standing(), Standing::Replica);
+    memory.handle_reading(&Reading { role: Some(Role::Replica), ..probe(1_000) });
+    assert_eq!(memory.eligibility(), Eligibility::Replica);
 
-    memory.handle_reading(&look(2_000));
-    assert_eq!(memory.standing(), Standing::CountsFrom(at(2_000 + 10_102)));
+    memory.handle_reading(&probe(2_000));
+    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(2_000 + 10_102)));
 }
 
 /// Switched off, nothing is too young; replicas do not count all the same.
@@ -418,21 +423,24 @@ fn without_a_guard_every_memory_is_old_enough() {
     let mut memory = Memory::new(None);
     let unmarked = Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", Duration::ZERO, false) };
     assert_eq!(memory.handle_reading(&unmarked), None);
-    assert_eq!(memory.standing().objection(Instant::default()), None);
+    assert_eq!(memory.eligibility().objection(Instant::default()), None);
 
-    memory.handle_reading(&Reading { role: Some(Role::Replica), ..look(1) });
-    assert_eq!(memory.standing().objection(at(1)), Some(Uncounted::Replica));
+    memory.handle_reading(&Reading { role: Some(Role::Replica), ..probe(1) });
+    assert_eq!(memory.eligibility().objection(at(1)), Some(Uncounted::Replica));
 }
 
 /// Only a grant is weighed: who holds the key is worth knowing from any node.
 #[test]
 fn only_grants_are_weighed() {
-    let standing = Standing::CountsFrom(at(1));
-    assert_eq!(standing.weigh(Reply::Granted, at(0)), Reply::Uncounted(Uncounted::TooYoung { until: at(1) }));
-    assert_eq!(standing.weigh(Reply::Granted, at(1)), Reply::Granted);
+    let eligibility = Eligibility::CountsFrom(at(1));
+    assert_eq!(
+        eligibility.weigh(Reply::Granted, at(0)),
+        Reply::Uncounted(Uncounted::TooYoung { until: at(1) })
+    );
+    assert_eq!(eligibility.weigh(Reply::Granted, at(1)), Reply::Granted);
     let held = Reply::Held(Holder::UNNAMED);
-    assert_eq!(standing.weigh(held.clone(), at(0)), held);
-    let same = Standing::SameAs(NodeId::new(0));
+    assert_eq!(eligibility.weigh(held.clone(), at(0)), held);
+    let same = Eligibility::SameAs(NodeId::new(0));
     assert_eq!(same.weigh(Reply::Granted, at(9)), Reply::Uncounted(Uncounted::SameServer(NodeId::new(0))));
 }
 
@@ -445,8 +453,8 @@ fn clocks_may_be_off_by_a_second_and_their_drift() {
         (-1_200_000, None),
         (-1_200_001, Some(Evidence::ClockSet)),
     ] {
-        let look = look(20_000);
-        let off = Reading { time: look.time.and_then(|time| time.checked_add_signed(micros)), ..look };
+        let probe = probe(20_000);
+        let off = Reading { time: probe.time.and_then(|time| time.checked_add_signed(micros)), ..probe };
         assert_eq!(known(false).handle_reading(&off), cause, "{micros}");
     }
 }
@@ -457,7 +465,7 @@ fn clocks_may_be_off_by_a_second_and_their_drift() {
 fn half_a_run_proves_nothing() {
     let run = Some(Run { id: Some(Id::of(b"run")), uptime: None, durable: false });
     let mut memory = Memory::new(Some(delay()));
-    assert_eq!(memory.handle_reading(&Reading { run, ..look(0) }), Some(Evidence::Undated));
+    assert_eq!(memory.handle_reading(&Reading { run, ..probe(0) }), Some(Evidence::Undated));
 
     let (replication, former) = (Some(Id::of(b"other")), Some(Id::of(b"a third")));
     let other = Reading { replication, former, ..connect(20_000, b"run", LONG, true) };
@@ -471,17 +479,17 @@ fn the_same_evidence_is_no_news() {
     let young = |millis| connect(millis, b"run", Duration::from_millis(4_000 + millis), false);
     assert_eq!(memory.handle_reading(&young(0)), Some(Evidence::Young));
     assert_eq!(memory.handle_reading(&young(1_000)), None);
-    assert_eq!(memory.standing(), Standing::CountsFrom(at(7_102)));
+    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
 /// A look says what a grant is worth for two intervals, and no longer; what a replica or a double is worth it says for good.
 #[test]
-fn a_look_goes_out_of_date() {
+fn a_probe_goes_out_of_date() {
     let late = at(10_000).after(Duration::from_nanos(1));
-    assert_eq!(Standing::COUNTS.as_seen(at(0), PROBE_VALIDITY, at(10_000)), Standing::COUNTS);
-    assert_eq!(Standing::COUNTS.as_seen(at(0), PROBE_VALIDITY, late), Standing::UNSEEN);
-    assert_eq!(Standing::Replica.as_seen(at(0), PROBE_VALIDITY, late), Standing::Replica);
-    assert_eq!(Standing::UNSEEN.objection(late), young(Instant::FAR_FUTURE));
+    assert_eq!(Eligibility::COUNTS.as_seen(at(0), PROBE_VALIDITY, at(10_000)), Eligibility::COUNTS);
+    assert_eq!(Eligibility::COUNTS.as_seen(at(0), PROBE_VALIDITY, late), Eligibility::UNSEEN);
+    assert_eq!(Eligibility::Replica.as_seen(at(0), PROBE_VALIDITY, late), Eligibility::Replica);
+    assert_eq!(Eligibility::UNSEEN.objection(late), young(Instant::FAR_FUTURE));
 }
 
 /// A client that notices a loss which a new client could not notice finds the marker too old. One that was set after its last
@@ -490,29 +498,29 @@ fn a_look_goes_out_of_date() {
 fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
     let other = |since| marker(b"other", LONG + Duration::from_millis(since));
     let promoted = Reading { former: Some(Id::of(b"history")), ..back(5_000) };
-    let elsewhere = Reading { kept: Some(BEAT), ..connect(5_000, b"other", LONG, true) };
-    let history = |former| Reading { replication: Some(Id::of(b"another")), former, ..look(5_000) };
+    let elsewhere = Reading { kept: Some(POLL_INTERVAL), ..connect(5_000, b"other", LONG, true) };
+    let history = |former| Reading { replication: Some(Id::of(b"another")), former, ..probe(5_000) };
     for (what, reading, outdated) in [
-        ("nothing", look(5_000), false),
+        ("nothing", probe(5_000), false),
         ("its own restart", back(5_000), false),
         ("another server", promoted, true),
         ("one that ran before the last look", elsewhere, true),
         ("its first replica", history(None), false),
         ("a promotion", history(Some(Id::of(b"a third"))), true),
-        ("an older state", Reading { kept: Some(BEAT - 1), ..look(5_000) }, true),
-        ("other data with an old marker", Reading { marker: other(0), ..look(10_000) }, true),
-        ("a marker of another client", Reading { marker: other(6_000), ..look(10_000) }, false),
+        ("an older state", Reading { kept: Some(POLL_INTERVAL - 1), ..probe(5_000) }, true),
+        ("other data with an old marker", Reading { marker: other(0), ..probe(10_000) }, true),
+        ("a marker of another client", Reading { marker: other(6_000), ..probe(10_000) }, false),
     ] {
         let mut memory = known(true);
         if reading.sent > at(5_000) {
-            memory.handle_reading(&look(5_000));
+            memory.handle_reading(&probe(5_000));
         }
         memory.handle_reading(&reading);
         assert_eq!(memory.is_marker_outdated(), outdated, "{what}");
     }
 
     let mut memory = known(true);
-    memory.handle_count(BEAT, at(1));
+    memory.handle_count(POLL_INTERVAL, at(1));
     assert!(memory.is_marker_outdated(), "a count that did not rise");
 }
 
@@ -521,12 +529,13 @@ fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
 #[test]
 fn each_loss_outdates_one_marker() {
     let mut memory = known(true);
-    let older = |millis, kept| Reading { kept: Some(kept), ..look(millis) };
-    memory.handle_reading(&older(5_000, BEAT - 2));
+    let older = |millis, kept| Reading { kept: Some(kept), ..probe(millis) };
+    memory.handle_reading(&older(5_000, POLL_INTERVAL - 2));
     assert!(memory.is_marker_outdated());
-    for (millis, kept) in [(5_001, BEAT - 2), (5_003, BEAT - 3), (5_005, BEAT - 4)] {
+    for (millis, kept) in [(5_001, POLL_INTERVAL - 2), (5_003, POLL_INTERVAL - 3), (5_005, POLL_INTERVAL - 4)]
+    {
         let new = marker(&[millis as u8], LONG + Duration::from_millis(millis + 1_000));
-        memory.handle_reading(&Reading { marker: new, kept: None, ..look(millis) });
+        memory.handle_reading(&Reading { marker: new, kept: None, ..probe(millis) });
         assert!(!memory.is_marker_outdated(), "{millis}: renewed");
         memory.handle_count(kept + 1, at(millis));
         assert!(!memory.is_marker_outdated(), "{millis}: the count goes on from the older state");
@@ -538,7 +547,7 @@ fn each_loss_outdates_one_marker() {
 /// A clock that was set ahead makes the marker look older than it is. First it has to be clear that it was the node's clock.
 #[test]
 fn a_clock_that_was_set_outdates_the_marker_once_it_is_the_nodes() {
-    let ahead = |millis| Reading { time: look(millis + 20_000).time, ..look(millis) };
+    let ahead = |millis| Reading { time: probe(millis + 20_000).time, ..probe(millis) };
     let mut memory = known(true);
     memory.handle_reading(&ahead(5_000));
     assert!(memory.awaits_clock() && !memory.is_marker_outdated());

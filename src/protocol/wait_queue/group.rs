@@ -6,7 +6,7 @@
 //!
 //! A group stands at one node. If its leader leaves for a worse node, the others follow. If a better node takes work again, the
 //! leader goes there alone, and the others follow once it has a place. They go one after the other, as fast as the node answers
-//! ([`entrance`](crate::protocol::wait_queue::entrance)).
+//! ([`pacer`](crate::protocol::wait_queue::pacer)).
 //!
 //! Knows owners, places and groups; no mailbox, no task and no clock. All of it is advice: a waiter that misses a signal
 //! looks within 1 s.
@@ -14,15 +14,15 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
-use crate::protocol::in_doubt::{Debt, Doubt};
+use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::message::{ClientId, Key, Operation, Owner};
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
-use crate::protocol::wait_queue::entrance::{BURST, Entrance, Errand};
+use crate::protocol::wait_queue::pacer::{BURST, EnqueuePacer, QueueRequest};
 use crate::protocol::wait_queue::rank::QUEUE_LIFE;
 use crate::protocol::wait_queue::signal::Signal;
-use crate::protocol::wait_queue::waiter::{BEAT, Waiter};
+use crate::protocol::wait_queue::waiter::{POLL_INTERVAL, Waiter};
 
 /// The length of a hand-over by a client that only passes a vote on.
 const PASSED_ON: Duration = Duration::from_millis(500);
@@ -70,7 +70,7 @@ pub struct Groups {
     /// Groups with a member. In order, so that the same events give the same signals.
     groups: BTreeMap<GroupName, Group>,
     /// One for each node that had a waiter.
-    entrances: BTreeMap<NodeId, Entrance>,
+    pacers: BTreeMap<NodeId, EnqueuePacer>,
     burst: u32,
     clocks: BTreeMap<NodeId, NodeClock>,
     /// No leader is overdue before.
@@ -158,7 +158,7 @@ struct Group {
     /// By score.
     members: BTreeSet<(u64, Owner)>,
     /// When the member that leads looks next.
-    look: Instant,
+    poll: Instant,
     /// When a member last sent a heartbeat.
     heartbeat: Option<Instant>,
     /// Since when the leader has had this node's vote without a claim.
@@ -176,7 +176,7 @@ impl Group {
 
     /// When the member that leads loses the lead. Another one can lead only if there is one.
     fn overdue(&self) -> Option<Instant> {
-        let acts = self.woken.map_or(self.look, |woken| woken.min(self.look));
+        let acts = self.woken.map_or(self.poll, |woken| woken.min(self.poll));
         (self.members.len() > 1).then(|| acts.after(OVERDUE))
     }
 }
@@ -189,7 +189,7 @@ impl Groups {
             client,
             owners,
             groups,
-            entrances: BTreeMap::new(),
+            pacers: BTreeMap::new(),
             burst: BURST,
             clocks: BTreeMap::new(),
             overdue_from: Instant::FAR_FUTURE,
@@ -205,9 +205,9 @@ impl Groups {
         self.burst = burst;
     }
 
-    fn entrance(&mut self, node: NodeId) -> &mut Entrance {
+    fn pacer(&mut self, node: NodeId) -> &mut EnqueuePacer {
         let burst = self.burst;
-        self.entrances.entry(node).or_insert_with(|| Entrance::new(burst))
+        self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(burst))
     }
 
     /// Listens for wake-ups of `owner`, who waits for `key`, before its first command is sent.
@@ -228,13 +228,13 @@ impl Groups {
     }
 
     /// A node has given its vote to `owner`. If that owner was already released, the vote came too late. Then this returns a
-    /// debt, whose release passes the vote on.
+    /// cleanup, whose release passes the vote on.
     ///
     /// Every user that may publish can send this. So only owners of this client are believed, for the key that they wait
     /// for, or waited for a short time ago. For one owner at one node a wake-up counts again after 100 ms, and for one node
     /// 4 096 in a second. The rest is dropped and [counted](Groups::dropped).
     #[must_use = "the vote is passed on by settling this"]
-    pub fn handle_wake_up(&mut self, node: NodeId, owner: Owner, key: Key, now: Instant) -> Option<Debt> {
+    pub fn handle_wake_up(&mut self, node: NodeId, owner: Owner, key: Key, now: Instant) -> Option<Cleanup> {
         let (since, count) = self.heard.entry(node).or_insert((now, 0));
         if now.since(*since) >= Duration::from_secs(1) {
             (*since, *count) = (now, 0);
@@ -272,8 +272,8 @@ impl Groups {
         }
         *count += 1;
         let life = Ttl::unchecked(QUEUE_LIFE);
-        let debt = Debt::new(node, key, owner, Doubt::named(now, life), life, Drift::default());
-        Some(debt.in_queue(self.client, Ttl::unchecked(PASSED_ON)))
+        let cleanup = Cleanup::new(node, key, owner, Doubt::named(now, life), life, Drift::default());
+        Some(cleanup.in_queue(self.client, Ttl::unchecked(PASSED_ON)))
     }
 
     /// How many wake-ups were not believed.
@@ -288,9 +288,9 @@ impl Groups {
     pub fn stand(&mut self, waiter: &mut Waiter, stand: Stand, now: Instant) {
         let (owner, better) = (waiter.owner(), waiter.better());
         let name = (waiter.node(), waiter.key().clone());
-        let look = waiter.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
-        let leads = self.take_place(&name, (stand.score, owner), look, better, now);
-        waiter.set_leads(leads, look);
+        let poll = waiter.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
+        let leads = self.take_place(&name, (stand.score, owner), poll, better, now);
+        waiter.set_leads(leads, poll);
         if self.stands_still(name.0, stand.time, waiter.asked(), now) {
             if leads {
                 self.signals.push_back((owner, Signal::Useless(name.0)));
@@ -304,7 +304,7 @@ impl Groups {
             }
         }
         if leads && stand.dropped {
-            self.send(&name, Some(owner), (name.0, Errand::Look), now);
+            self.send(&name, Some(owner), (name.0, QueueRequest::Poll), now);
         }
     }
 
@@ -326,8 +326,8 @@ impl Groups {
         if let Some(group) = self.groups.get_mut(&(*node, key.clone())) {
             group.follows = None;
         }
-        self.entrance(*node);
-        let others: Vec<_> = self.entrances.keys().filter(|other| *other != node).copied().collect();
+        self.pacer(*node);
+        let others: Vec<_> = self.pacers.keys().filter(|other| *other != node).copied().collect();
         for other in others {
             let name = (other, key.clone());
             if self.groups.get(&name).is_some_and(|group| group.better.contains(*node)) {
@@ -340,17 +340,17 @@ impl Groups {
     fn follow(&mut self, name: &GroupName, but: Option<Owner>, to: NodeId, now: Instant) {
         let Some(group) = self.groups.get_mut(name) else { return };
         if group.follows.replace(to) != Some(to) {
-            self.send(name, but, (to, Errand::Follow), now);
+            self.send(name, but, (to, QueueRequest::Follow), now);
         }
     }
 
-    /// Gives the same errand to all other members of a group.
-    fn send(&mut self, name: &GroupName, but: Option<Owner>, errand: (NodeId, Errand), now: Instant) {
+    /// Gives the same request to all other members of a group.
+    fn send(&mut self, name: &GroupName, but: Option<Owner>, request: (NodeId, QueueRequest), now: Instant) {
         let members = self.groups.get(name).into_iter().flat_map(|group| &group.members);
-        let (burst, (node, errand)) = (self.burst, errand);
-        let entrance = self.entrances.entry(node).or_insert_with(|| Entrance::new(burst));
+        let (burst, (node, request)) = (self.burst, request);
+        let pacer = self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(burst));
         for (_, owner) in members.filter(|(_, owner)| Some(*owner) != but) {
-            entrance.push(&name.1, *owner, errand);
+            pacer.push(&name.1, *owner, request);
         }
         self.give_turns(now);
     }
@@ -359,10 +359,10 @@ impl Groups {
     /// not, a signal tells it when it is its turn.
     pub fn enter(&mut self, owner: Owner, node: NodeId, now: Instant) -> bool {
         let Some(key) = self.owners.get(&owner).and_then(|place| place.listens.clone()) else { return true };
-        let entrance = self.entrance(node);
-        let at_once = entrance.enter_at_once(now);
+        let pacer = self.pacer(node);
+        let at_once = pacer.enter_at_once(now);
         if !at_once {
-            entrance.push(&key, owner, Errand::Enter);
+            pacer.push(&key, owner, QueueRequest::Enter);
         }
         at_once
     }
@@ -379,24 +379,24 @@ impl Groups {
 
     /// The node took this long for a look. The next ones follow at that pace.
     pub fn took(&mut self, node: NodeId, took: Duration) {
-        self.entrance(node).took(took);
+        self.pacer(node).took(took);
     }
 
-    /// Signals the waiters whose turn has come. An errand that has lost its purpose costs no turn.
+    /// Signals the waiters whose turn has come. A request that has lost its purpose costs no turn.
     fn give_turns(&mut self, now: Instant) {
-        for (node, entrance) in &mut self.entrances {
-            while let Some((owner, errand)) = entrance.pop(now) {
+        for (node, pacer) in &mut self.pacers {
+            while let Some((owner, request)) = pacer.pop(now) {
                 let Some(place) = self.owners.get(&owner) else { continue };
                 let group = place.group.as_ref().and_then(|(name, _)| self.groups.get(name));
-                let (has_purpose, signal) = match errand {
-                    Errand::Enter => (place.listens.is_some(), Signal::Enter(*node)),
-                    Errand::Follow => {
+                let (has_purpose, signal) = match request {
+                    QueueRequest::Enter => (place.listens.is_some(), Signal::Enter(*node)),
+                    QueueRequest::Follow => {
                         (group.is_some_and(|group| group.follows == Some(*node)), Signal::Enter(*node))
                     }
-                    Errand::Look => (group.is_some(), Signal::Nudged),
+                    QueueRequest::Poll => (group.is_some(), Signal::Nudged),
                 };
                 if has_purpose {
-                    entrance.gone(now);
+                    pacer.gone(now);
                     self.signals.push_back((owner, signal));
                 }
             }
@@ -408,7 +408,7 @@ impl Groups {
         &mut self,
         name: &GroupName,
         member: (u64, Owner),
-        look: Instant,
+        poll: Instant,
         better: NodeSet,
         now: Instant,
     ) -> bool {
@@ -422,7 +422,7 @@ impl Groups {
         group.better = better;
         let leads = before.is_none_or(|first| first >= member);
         if leads {
-            (group.look, group.woken) = (look, None);
+            (group.poll, group.woken) = (poll, None);
         }
         if let Some((_, led)) = before.filter(|first| *first > member) {
             self.signals.push_back((led, Signal::Leads(None)));
@@ -464,15 +464,17 @@ impl Groups {
         let led = group.members.first() == Some(&member);
         group.members.remove(&member);
         // The next leader does not repeat a due poll that was already sent.
-        let look =
-            group.heartbeat.filter(|sent| *sent >= group.look).map_or(group.look, |sent| sent.after(BEAT));
+        let poll = group
+            .heartbeat
+            .filter(|sent| *sent >= group.poll)
+            .map_or(group.poll, |sent| sent.after(POLL_INTERVAL));
         if led {
-            group.look = look.max(now);
+            group.poll = poll.max(now);
             group.woken = None;
         }
         match group.members.first() {
             None => _ = self.groups.remove(name),
-            Some((_, next)) if led => self.signals.push_back((*next, Signal::Leads(Some(look)))),
+            Some((_, next)) if led => self.signals.push_back((*next, Signal::Leads(Some(poll)))),
             Some(_) => {}
         }
         self.watch(name);
@@ -494,7 +496,7 @@ impl Groups {
                 continue;
             }
             group.members.pop_first();
-            (group.look, group.woken) = (now, None);
+            (group.poll, group.woken) = (now, None);
             let next = group.leader().into_iter();
             let signals = [Signal::Leads(Some(now)), Signal::Nudged];
             self.signals.extend(next.flat_map(|owner| signals.map(|signal| (owner, signal))));
@@ -503,7 +505,7 @@ impl Groups {
 
     /// When a leader may be overdue, or the next turn is due.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let turns = self.entrances.values().filter_map(Entrance::due);
+        let turns = self.pacers.values().filter_map(EnqueuePacer::due);
         turns.chain([self.overdue_from]).min().filter(|due| *due != Instant::FAR_FUTURE)
     }
 

@@ -2,8 +2,8 @@
 //! together.
 
 pub mod contended_keys;
-pub mod entrance;
 pub mod group;
+pub mod pacer;
 pub mod rank;
 pub mod signal;
 pub mod waiter;

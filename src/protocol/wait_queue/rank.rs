@@ -256,7 +256,7 @@ mod tests {
 
     /// The queues are spread over the nodes. If a quorum is up, a node that may keep the queue is up.
     #[test]
-    fn lines_spread_and_one_is_always_up() {
+    fn queues_spread_and_one_is_always_up() {
         let names = names(5);
         let mut kept = [0; 5];
         for key in 0..5_000u32 {
@@ -269,7 +269,7 @@ mod tests {
 
     /// A node not named yet may be any of the best: a release hands over there, too.
     #[test]
-    fn unnamed_nodes_come_last_and_count_as_lines() {
+    fn unnamed_nodes_come_last_and_count_as_queues() {
         let mut names = names(5);
         let best = ranked(b"k", &names)[0];
         names[best] = None;
@@ -338,7 +338,7 @@ mod tests {
 
     /// Only the best nodes may keep a queue.
     #[test]
-    fn lines_are_kept_at_the_best() {
+    fn queues_are_kept_at_the_best() {
         let quorum = Quorum::of(5).unwrap();
         let ranks = rank(b"invoice:4711", &names(5), quorum);
         let queues = ranks.queues(ClientId::default(), quorum);

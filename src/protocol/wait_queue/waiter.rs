@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 pub use self::claims::ClaimFailure;
-use crate::protocol::in_doubt::{Debt, Doubt};
+use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::message::{
     CallId, ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Place, Reply, Unknown,
 };
@@ -30,7 +30,7 @@ use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::rank::{QUEUE_LIFE, Ranks};
 
 /// Interval between looks of the client's leading waiter, less up to 40 ms at random. It is also the client's sign of life.
-pub const BEAT: Duration = Duration::from_millis(1_050);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(1_050);
 
 /// Interval between looks of a waiter that cannot be woken, times its place in the queue, counted from one.
 const POLL: Duration = Duration::from_millis(50);
@@ -62,7 +62,7 @@ pub struct WaiterSettings {
     pub hand_over: Ttl,
     /// How long an answer is waited for.
     pub reply_timeout: Duration,
-    /// The allowance for clocks, for debts.
+    /// The allowance for clocks, for cleanups.
     pub drift: Drift,
 }
 
@@ -76,7 +76,7 @@ pub struct ToSend {
     /// What to send.
     pub operation: Operation,
     /// What is owed if the answer to a release does not settle it.
-    pub debt: Option<Debt>,
+    pub cleanup: Option<Cleanup>,
     /// Whether the present owner leaves with it. Once it was handed to the node, a wake-up for that owner comes too late and
     /// must be passed on. So the client must stop listening for it.
     pub leaves: bool,
@@ -99,7 +99,7 @@ pub enum Event {
     /// Claim all nodes under [`Waiter::owner`], with this vote behind the claim.
     Claim(QueueVote),
     /// It is in the queue, or has looked again.
-    Standing {
+    Queued {
         /// The place.
         place: Place,
         /// Whether the node had dropped the entry, and took it back.
@@ -120,8 +120,8 @@ enum State {
         renaming: Option<Entry>,
     },
     /// In queue, to look again then.
-    Standing {
-        look: Instant,
+    Queued {
+        poll: Instant,
     },
     /// A claim is under way. The lease has the doubt of the node.
     Claiming,
@@ -164,7 +164,7 @@ impl Entry {
 #[derive(Clone, Debug)]
 pub struct Waiter {
     key: Key,
-    habits: WaiterSettings,
+    settings: WaiterSettings,
     ranks: Ranks,
     /// The rank of its node.
     rank: usize,
@@ -206,10 +206,10 @@ pub struct Waiter {
 
 impl Waiter {
     /// A waiter for `key`, about to enter the queue at the best of `ranks`, which must not be empty. `jitter` is random.
-    pub fn new(key: Key, ranks: Ranks, habits: WaiterSettings, jitter: u64) -> Self {
+    pub fn new(key: Key, ranks: Ranks, settings: WaiterSettings, jitter: u64) -> Self {
         Self {
             key,
-            habits,
+            settings,
             ranks,
             rank: 0,
             since: Instant::default(),
@@ -278,7 +278,7 @@ impl Waiter {
 
     /// The reply timeout for its next requests, since round trips may have changed during a long wait.
     pub fn set_reply_timeout(&mut self, reply_timeout: Duration) {
-        self.habits.reply_timeout = reply_timeout;
+        self.settings.reply_timeout = reply_timeout;
     }
 
     /// Whether it has been at a worse node long enough to try a better one that takes work.
@@ -342,11 +342,11 @@ impl Waiter {
         self.missed.take()
     }
 
-    /// Sets whether this waiter now looks for all waiters of its client at this node, next at `look` at the latest.
-    pub fn set_leads(&mut self, leads: bool, look: Instant) {
+    /// Sets whether this waiter now looks for all waiters of its client at this node, next at `poll` at the latest.
+    pub fn set_leads(&mut self, leads: bool, poll: Instant) {
         self.leads = leads;
-        if let State::Standing { look: own } = &mut self.state {
-            *own = if leads { look.min(*own) } else { Instant::FAR_FUTURE };
+        if let State::Queued { poll: own } = &mut self.state {
+            *own = if leads { poll.min(*own) } else { Instant::FAR_FUTURE };
         }
     }
 
@@ -364,7 +364,7 @@ impl Waiter {
     pub fn handle_sent(&mut self, call: CallId, admitted: Result<ConnectionId, NotSent>, now: Instant) {
         match admitted {
             Ok(connection) if call >= self.first_call => {
-                self.own.doubt.looked(connection, now, self.habits.hand_over, QUEUE_LIFE);
+                self.own.doubt.polled(connection, now, self.settings.hand_over, QUEUE_LIFE);
             }
             Ok(_) => {}
             Err(reason) => {
@@ -412,7 +412,7 @@ impl Waiter {
             Reply::NotSent(NotSent::Backlog) => {
                 // It takes some round trips. Only clients with thousands of waiters see this.
                 self.forget(renaming);
-                self.state = State::Standing { look: now.after(self.beat() / 8) };
+                self.state = State::Queued { poll: now.after(self.poll_interval() / 8) };
             }
             Reply::QueueFull | Reply::Forbidden(_) => {
                 self.forget(renaming);
@@ -431,13 +431,15 @@ impl Waiter {
         }
         match self.state.clone() {
             // The client itself is late, so it may have read no answer in time. If the node is silent, its connection ends.
-            State::Asking { renaming, since, until } if now.since(until) >= self.habits.reply_timeout / 4 => {
-                self.state = State::Asking { renaming, since, until: now.after(self.habits.reply_timeout) };
+            State::Asking { renaming, since, until }
+                if now.since(until) >= self.settings.reply_timeout / 4 =>
+            {
+                self.state = State::Asking { renaming, since, until: now.after(self.settings.reply_timeout) };
             }
             State::Asking { renaming, .. } => {
-                self.missed(renaming, Reply::Unknown(Unknown::Timeout(self.habits.reply_timeout)), now);
+                self.missed(renaming, Reply::Unknown(Unknown::Timeout(self.settings.reply_timeout)), now);
             }
-            State::Standing { .. } => self.ask(None, now),
+            State::Queued { .. } => self.ask(None, now),
             State::KeepAlive { .. } => self.claim(false),
             State::Aside { .. } => {
                 // If a better node answers, the waiter returns its vote and goes there.
@@ -452,8 +454,8 @@ impl Waiter {
     /// When something is due.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.state {
-            State::Standing { look } if look == Instant::FAR_FUTURE => None,
-            State::Standing { look } => Some(look),
+            State::Queued { poll } if poll == Instant::FAR_FUTURE => None,
+            State::Queued { poll } => Some(poll),
             State::KeepAlive { until } | State::Aside { until } | State::Asking { until, .. } => Some(until),
             State::Entering | State::Claiming | State::Wanting(_) | State::Out => None,
         }
@@ -469,7 +471,7 @@ impl Waiter {
     }
 
     fn ask(&mut self, renaming: Option<Entry>, now: Instant) {
-        let WaiterSettings { client, hand_over, .. } = self.habits;
+        let WaiterSettings { client, hand_over, .. } = self.settings;
         let operation = Operation::Queue {
             key: self.key.clone(),
             owner: self.own.owner,
@@ -481,7 +483,7 @@ impl Waiter {
         };
         self.call = CallId(self.call.0 + 1);
         self.asked = now;
-        self.state = State::Asking { since: now, until: now.after(self.habits.reply_timeout), renaming };
+        self.state = State::Asking { since: now, until: now.after(self.settings.reply_timeout), renaming };
         self.push(operation, None);
     }
 
@@ -493,8 +495,9 @@ impl Waiter {
     fn stand(&mut self, place: Place, now: Instant) {
         let dropped = place.entered && self.stood;
         (self.score, self.stood) = (Some(place.score), true);
-        let mut pause = if self.polls { POLL * place.before.saturating_add(1).min(20) } else { BEAT };
-        pause = pause.min(self.beat());
+        let mut pause =
+            if self.polls { POLL * place.before.saturating_add(1).min(20) } else { POLL_INTERVAL };
+        pause = pause.min(self.poll_interval());
         let remaining = place.holder.as_ref().and_then(|holder| holder.remaining);
         if place.before <= 1 {
             // One millisecond more: a server still shows the key in the millisecond in which it ends.
@@ -519,8 +522,8 @@ impl Waiter {
             pause = GO_ON + Duration::from_micros(self.draw(1_000));
         }
         // The caller finds out whether this waiter leads.
-        self.state = State::Standing { look: now.after(pause) };
-        self.event = Some(Event::Standing { place, dropped });
+        self.state = State::Queued { poll: now.after(pause) };
+        self.event = Some(Event::Queued { place, dropped });
     }
 
     /// The node did not answer, could not be asked, or refused for now.
@@ -537,7 +540,7 @@ impl Waiter {
                 self.leave();
                 self.state = State::Aside { until: now.after(GRACE) };
             } else {
-                self.state = State::Standing { look: now.after(GRACE) };
+                self.state = State::Queued { poll: now.after(GRACE) };
             }
             return;
         }
@@ -559,15 +562,15 @@ impl Waiter {
         self.ranks.as_slice().get(self.rank).copied().unwrap_or(NodeId::new(0))
     }
 
-    fn push(&mut self, operation: Operation, debt: Option<Debt>) {
-        // A release belongs to no look. Its debt handles the outcome.
+    fn push(&mut self, operation: Operation, cleanup: Option<Cleanup>) {
+        // A release belongs to no look. Its cleanup handles the outcome.
         let call = if operation.releases() { CallId::default() } else { self.call };
         let leaves = operation.releases() && operation.owner() == Some(self.own.owner);
-        self.sends.push_back(ToSend { node: self.node_now(), call, operation, debt, leaves });
+        self.sends.push_back(ToSend { node: self.node_now(), call, operation, cleanup, leaves });
     }
 
-    fn beat(&mut self) -> Duration {
-        BEAT - Duration::from_millis(self.draw(40))
+    fn poll_interval(&mut self) -> Duration {
+        POLL_INTERVAL - Duration::from_millis(self.draw(40))
     }
 
     /// The next random number, below `limit`.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{NodeTable, lock};
 use crate::protocol::quorum::{NodeId, Quorum};
-use crate::protocol::restart::{ClientClock, Jump, StoodStill};
+use crate::protocol::restart::{ClientClock, Jump, Paused};
 use crate::protocol::time::Instant;
 
 /// The node's clock was never read.
@@ -18,7 +18,7 @@ const UNREAD: i64 = i64::MIN;
 struct Standstills {
     /// Changes when the client's clock was found to have stood still.
     count: AtomicU64,
-    last: Mutex<Option<StoodStill>>,
+    last: Mutex<Option<Paused>>,
 }
 
 #[derive(Debug)]
@@ -81,7 +81,7 @@ impl NodeTable {
         let mut last = lock(&self.clocks.standstills.last);
         if let Some(stood) = *last {
             // Another table of this client may have found it.
-            client.handle_stood_still(stood);
+            client.handle_pause(stood);
         }
         if let Some(stood) = client.handle_jump(node, jump) {
             *last = Some(stood);
@@ -98,7 +98,7 @@ impl NodeTable {
     }
 
     /// When the client's clock stood still last.
-    pub(crate) fn stood_still(&self) -> Option<StoodStill> {
+    pub(crate) fn paused(&self) -> Option<Paused> {
         *lock(&self.clocks.standstills.last)
     }
 }

@@ -7,7 +7,7 @@ use futures::task::AtomicWaker;
 
 use super::NodeTable;
 use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::{Double, PROBE_VALIDITY, Standing};
+use crate::protocol::restart::{Double, Eligibility, PROBE_VALIDITY};
 use crate::protocol::time::Instant;
 
 /// No other node is the same server.
@@ -59,41 +59,41 @@ impl Cell {
 
 impl NodeTable {
     /// What the node's grants are worth at `now`, in answers that were read by then.
-    pub(crate) fn standing(&self, node: NodeId, now: Instant) -> Standing {
-        let Some(cell) = self.cells.get(node.index()) else { return Standing::COUNTS };
+    pub(crate) fn eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
+        let Some(cell) = self.cells.get(node.index()) else { return Eligibility::COUNTS };
         // Written in the opposite order, so that no reader sees the end of a doubt before the delay that follows it.
         if cell.replica.load(Ordering::Acquire) {
-            return Standing::Replica;
+            return Eligibility::Replica;
         }
         if cell.several.load(Ordering::Acquire) {
-            return Standing::Several;
+            return Eligibility::Several;
         }
         match cell.same_as.load(Ordering::Acquire) {
             NONE if cell.settled.load(Ordering::Acquire) != cell.doubts.load(Ordering::Acquire) => {
-                Standing::UNSEEN
+                Eligibility::UNSEEN
             }
             NONE => {
                 let probed = Instant::from_nanos(cell.probed.load(Ordering::Acquire));
                 let from = Instant::from_nanos(cell.from.load(Ordering::Acquire));
-                Standing::CountsFrom(from).as_seen(probed, PROBE_VALIDITY, now)
+                Eligibility::CountsFrom(from).as_seen(probed, PROBE_VALIDITY, now)
             }
-            earlier => Standing::SameAs(NodeId::new(usize::from(earlier))),
+            earlier => Eligibility::SameAs(NodeId::new(usize::from(earlier))),
         }
     }
 
     /// The same as of the last probe, however old. Not for counting a grant.
-    pub(crate) fn last_standing(&self, node: NodeId) -> Standing {
-        self.standing(node, Instant::default())
+    pub(crate) fn last_eligibility(&self, node: NodeId) -> Eligibility {
+        self.eligibility(node, Instant::default())
     }
 
     /// What the node's own memory and role are worth.
-    pub(crate) fn set_standing(&self, node: NodeId, standing: Standing) {
+    pub(crate) fn set_eligibility(&self, node: NodeId, eligibility: Eligibility) {
         let Some(cell) = self.cells.get(node.index()) else { return };
-        if let Standing::CountsFrom(from) = standing {
+        if let Eligibility::CountsFrom(from) = eligibility {
             cell.from.store(from.as_nanos(), Ordering::Release);
         }
-        cell.several.store(standing == Standing::Several, Ordering::Release);
-        cell.replica.store(standing == Standing::Replica, Ordering::Release);
+        cell.several.store(eligibility == Eligibility::Several, Ordering::Release);
+        cell.replica.store(eligibility == Eligibility::Replica, Ordering::Release);
     }
 
     /// The node may have forgotten. Its grants do not count until a probe that begins later. Answers that the node gave after

@@ -1,7 +1,7 @@
 use std::task::Wake;
 
 use super::*;
-use crate::protocol::restart::{Adoption, Id, Jump, Marker, MarkerSeen, Memory, Role, Standing};
+use crate::protocol::restart::{Adoption, Eligibility, Id, Jump, Marker, MarkerSeen, Memory, Role};
 use crate::protocol::time::Instant;
 
 fn found() -> MarkerSeen {
@@ -33,18 +33,18 @@ fn the_later_of_two_does_not_vote() {
     assert_eq!([0, 1, 2].map(|index| node_table.double_of(node(index))), [None; 3]);
     node_table.note(node(0), server_info("a", "z"));
     assert_eq!(node_table.double_of(node(2)), Some(node(0)), "found with the earlier one's connection");
-    assert_eq!(node_table.standing(node(2), at(0)), Standing::SameAs(node(0)));
+    assert_eq!(node_table.eligibility(node(2), at(0)), Eligibility::SameAs(node(0)));
     assert_eq!([0, 1, 2].map(|index| node_table.shares_server(node(index))), [true, false, true]);
     assert_eq!(
-        (node_table.standing(node(0), at(0)), node_table.standing(node(1), at(0))),
-        (Standing::COUNTS, Standing::COUNTS)
+        (node_table.eligibility(node(0), at(0)), node_table.eligibility(node(1), at(0))),
+        (Eligibility::COUNTS, Eligibility::COUNTS)
     );
 
     node_table.note(node(2), server_info("c", "y"));
     assert_eq!(node_table.double_of(node(2)), Some(node(1)), "a copied marker");
     assert!(!node_table.has_copied_marker(node(2)), "nothing shows which of the two is the copy");
     node_table.note(node(2), server_info("c", "w"));
-    assert_eq!(node_table.standing(node(2), at(0)), Standing::COUNTS);
+    assert_eq!(node_table.eligibility(node(2), at(0)), Eligibility::COUNTS);
 }
 
 /// A replica takes no vote from its primary, and after its promotion stands aside with the copied marker until it has
@@ -64,17 +64,17 @@ fn a_promoted_replica_leaves_its_primary_the_vote() {
 
 /// What a node said of its memory holds until a probe that began later, and not until one that was under way.
 #[test]
-fn only_a_later_look_settles_a_doubt() {
+fn only_a_later_probe_settles_a_doubt() {
     let node_table = node_table();
     let before = node_table.doubts(node(0));
     node_table.doubt(node(0));
-    assert_eq!(node_table.standing(node(0), at(0)), Standing::UNSEEN);
-    assert_eq!(node_table.standing(node(1), at(0)), Standing::COUNTS);
+    assert_eq!(node_table.eligibility(node(0), at(0)), Eligibility::UNSEEN);
+    assert_eq!(node_table.eligibility(node(1), at(0)), Eligibility::COUNTS);
 
     node_table.probed(node(0), before, at(0));
     assert!(node_table.is_doubted(node(0)), "that probe began before");
     node_table.probed(node(0), node_table.doubts(node(0)), at(1));
-    assert_eq!(node_table.standing(node(0), at(1)), Standing::COUNTS);
+    assert_eq!(node_table.eligibility(node(0), at(1)), Eligibility::COUNTS);
     assert!(!node_table.is_doubted(node(0)));
 }
 
@@ -113,8 +113,8 @@ fn one_pause_is_corrected_once() {
         next.jumped(node(index), jump(millis), |by| stood.push(by));
     }
     assert_eq!(stood, [Duration::from_millis(5_100)]);
-    assert_eq!((next.stood_still(), next.standstills()), (earlier.stood_still(), 1));
-    assert!(next.stood_still().is_some());
+    assert_eq!((next.paused(), next.standstills()), (earlier.paused(), 1));
+    assert!(next.paused().is_some());
 }
 
 /// What the client knows of a node's memory goes along to its next nodes, to the same node there.
@@ -146,14 +146,14 @@ fn the_foremost_clock_of_earlier_nodes_counts() {
 
 /// A probe holds for two intervals, to the nanosecond.
 #[test]
-fn looks_go_out_of_date() {
+fn probes_go_out_of_date() {
     let node_table = node_table();
     node_table.probed(node(0), 0, at(0));
-    assert_eq!(node_table.standing(node(0), at(10_000)), Standing::COUNTS);
+    assert_eq!(node_table.eligibility(node(0), at(10_000)), Eligibility::COUNTS);
     let later = at(10_000).after(Duration::from_nanos(1));
-    assert_eq!(node_table.standing(node(0), later), Standing::UNSEEN);
+    assert_eq!(node_table.eligibility(node(0), later), Eligibility::UNSEEN);
     node_table.probed(node(0), 0, at(10_000));
-    assert_eq!(node_table.standing(node(0), later), Standing::COUNTS);
+    assert_eq!(node_table.eligibility(node(0), later), Eligibility::COUNTS);
 }
 
 /// Nodes are adopted if all were asked and none had been met before: each once, and only at first.

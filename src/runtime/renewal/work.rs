@@ -347,7 +347,7 @@ impl Work {
                 self.next_bundle = CallId(number.0 + 1);
                 self.bundles.insert(number, calls.clone());
                 let mailbox = self.mailbox.clone();
-                let admitted = door.send(Outgoing { operation, debt: None, mailbox, call: number });
+                let admitted = door.send(Outgoing { operation, cleanup: None, mailbox, call: number });
                 if admitted.is_err() {
                     self.bundles.remove(&number);
                 }

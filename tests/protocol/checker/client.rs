@@ -1,26 +1,26 @@
-//! One client: drives the real `Lease` and `Ledger` by their contracts, as the runtime does.
+//! One client: drives the real `Lease` and `CleanupQueue` by their contracts, as the runtime does.
 //!
 //! It has no policy. What it does next (ask, extend, let go, wait no longer) is chosen by the search, at every moment
 //! at which it could be done.
 
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::fencing::{Carry, Fence, FencingToken, Retention};
-use redquorum::protocol::in_doubt::Ledger;
+use redquorum::protocol::in_doubt::CleanupQueue;
 use redquorum::protocol::lease::{Asking, Lease, Options, Resumed};
 use redquorum::protocol::message::{ConnectionId, NotSent, Operation, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::restart::Standing;
+use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 
+use super::coverage::{Seen, Sights};
 use super::queued::Queued;
 use super::restarts::{Known, Present};
 use super::scope::{Clocks, NODES, Scope, name};
-use super::seen::{Seen, Sights};
-use super::story;
+use super::trace;
 use super::wire::{Call, Purpose};
 use super::witness::Witness;
-use crate::simulation::broken::Switch;
-use crate::simulation::laws::{Finding, Law, require};
+use crate::simulation::bugs::Bug;
+use crate::simulation::invariants::{Finding, Invariant, require};
 
 /// What can befall a client, or be done by it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -59,7 +59,7 @@ pub enum Stimulus {
         node: u8,
         present: Present,
     },
-    /// Time went by: debts are looked at, and a waiter looks at its node.
+    /// Time went by: cleanups are looked at, and a waiter looks at its node.
     Settle,
 }
 
@@ -87,7 +87,7 @@ pub struct Client {
     pub(super) number: u8,
     pub(super) lease: Option<Lease>,
     pub(super) queued: Queued,
-    pub(super) ledger: Ledger,
+    pub(super) cleanup_queue: CleanupQueue,
     /// Settlements that are not answered yet.
     settling: u8,
     doors: [Door; NODES],
@@ -98,7 +98,7 @@ pub struct Client {
     /// What it resumes.
     pub(super) resumed: Option<Parcel>,
     pub(super) witness: Witness,
-    /// Answers that are kept from it while a switch does so.
+    /// Answers that are kept from it while an injected bug does so.
     pub(super) withheld: Vec<Answer>,
     dead: bool,
 }
@@ -110,11 +110,11 @@ pub struct Effects {
     pub sights: Sights,
     /// The token of a lock that is held from now on.
     pub token: Option<u64>,
-    /// The first law that did not hold.
-    pub violation: Option<(Law, String)>,
+    /// The first invariant that did not hold.
+    pub violation: Option<(Invariant, String)>,
     /// What happened, told for people; empty unless it is asked for.
     pub story: Option<Vec<String>>,
-    pub broken: Option<Switch>,
+    pub broken: Option<Bug>,
 }
 
 impl Effects {
@@ -124,17 +124,17 @@ impl Effects {
         }
     }
 
-    pub(super) fn demand(&mut self, law: Law, finding: Finding) {
-        let counts = self.broken.is_none_or(|switch| switch.law() == law);
+    pub(super) fn demand(&mut self, invariant: Invariant, finding: Finding) {
+        let counts = self.broken.is_none_or(|bug| bug.invariant() == invariant);
         if let (Err(detail), None, true) = (finding, &self.violation, counts) {
-            self.violation = Some((law, detail));
+            self.violation = Some((invariant, detail));
         }
     }
 }
 
 /// What the search has to know of a client at a glance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Facts {
+pub struct Summary {
     /// Of the lease that it has, or of its place in the queue.
     pub owner: Option<Owner>,
     /// Until when it may act under it.
@@ -166,7 +166,7 @@ impl Client {
             number,
             lease: None,
             queued: Queued::new(number),
-            ledger: Ledger::default(),
+            cleanup_queue: CleanupQueue::default(),
             settling: 0,
             doors: [door; NODES],
             tries: program.tries,
@@ -186,7 +186,7 @@ impl Client {
         dead
     }
 
-    pub fn facts(&self, scope: &Scope) -> Facts {
+    pub fn summary(&self, scope: &Scope) -> Summary {
         let program = scope.clients[usize::from(self.number)];
         let nodes = |is: &dyn Fn(NodeId) -> bool| {
             let mut set = NodeSet::EMPTY;
@@ -197,7 +197,7 @@ impl Client {
         let held = lease.is_some_and(|lease| lease.validity().is_some());
         let waiter = self.queued.waiter.as_ref();
         let idle = lease.is_none() && waiter.is_none() && self.tries > 0;
-        Facts {
+        Summary {
             owner: lease.map(Lease::owner).or_else(|| self.queued.owner()),
             valid_until: self.witness.acts_until,
             token: lease.and_then(Lease::fencing_token),
@@ -214,10 +214,10 @@ impl Client {
             waits: lease.is_some_and(|lease| lease.poll_timeout().is_some()),
             queues: waiter.is_some(),
             dead: self.dead,
-            settles: self.ledger.poll_timeout().is_some()
+            settles: self.cleanup_queue.poll_timeout().is_some()
                 || waiter.is_some_and(|waiter| waiter.poll_timeout().is_some()),
             connected: nodes(&|node| self.doors[node.index()].open),
-            owes: nodes(&|node| self.ledger.open_on(node) > 0),
+            owes: nodes(&|node| self.cleanup_queue.open_on(node) > 0),
         }
     }
 
@@ -235,7 +235,7 @@ impl Client {
         match stimulus {
             Stimulus::Try if scope.clients[usize::from(self.number)].waits => {
                 self.tries -= 1;
-                self.stand_in_line(scope, effects);
+                self.stand_in_queue(scope, effects);
             }
             Stimulus::Try => self.set_out(scope, now, effects),
             Stimulus::Extend => {
@@ -247,7 +247,7 @@ impl Client {
             Stimulus::Drop => {
                 effects.tell(|| format!("{} lets go", self.name()));
                 self.change(scope, now, Lease::abandon);
-                self.leave_line(scope, now, effects);
+                self.leave_queue(scope, now, effects);
             }
             Stimulus::TimeOut => {
                 effects.tell(|| format!("{} waits for no more answers", self.name()));
@@ -277,15 +277,15 @@ impl Client {
                 door.open = true;
                 door.connection.0 += 1;
                 if let Some(known) = &mut door.known {
-                    known.look(scope, present, door.connection, step);
+                    known.probe(scope, present, door.connection, step);
                 }
-                self.ledger.handle_usable(NodeId::new(usize::from(node)), now);
+                self.cleanup_queue.handle_usable(NodeId::new(usize::from(node)), now);
             }
-            Stimulus::Settle => self.look_again(scope, now),
+            Stimulus::Settle => self.poll_again(scope, now),
         }
         loop {
             self.drain(scope, now, effects);
-            // Its debts see to the answers to its release.
+            // Its cleanups see to the answers to its release.
             if let Some(lease) = self.lease.take_if(|lease| lease.end().is_some()) {
                 self.claim_is_over(lease, now, effects);
             }
@@ -304,7 +304,7 @@ impl Client {
         let hands_over = |(_, call): &(_, Call)| matches!(call.operation, Operation::HandOver { .. });
         let follows = !awaited || effects.sends.iter().any(hands_over);
         effects.demand(
-            Law::ReleaseHandsOver,
+            Invariant::ReleaseHandsOver,
             require(follows, || format!("{} knows of a waiter, and hands nothing over", self.name())),
         );
     }
@@ -378,18 +378,18 @@ impl Client {
         now: Instant,
         effects: &mut Effects,
     ) {
-        effects.tell(|| format!("{} hears of {node}: {}", self.name(), story::of_reply(reply)));
-        if let Some(debt) = call.debt.clone()
-            && let Some(left) = debt.after(call.connection, reply, now)
+        effects.tell(|| format!("{} hears of {node}: {}", self.name(), trace::of_reply(reply)));
+        if let Some(cleanup) = call.cleanup.clone()
+            && let Some(left) = cleanup.after(call.connection, reply, now)
             && !scope.settles_falsely(reply)
         {
-            self.ledger.owe(scope.falsify_debt(left, now), scope.ledger_now(now));
+            self.cleanup_queue.owe(scope.falsify_cleanup(left, now), scope.cleanup_now(now));
         }
         let number = match call.purpose {
             Purpose::Lease(number) => number,
             Purpose::Release => return,
-            Purpose::Look(number) => return self.hear_look(number, call.connection, reply, now),
-            Purpose::Settlement(debt) => {
+            Purpose::Poll(number) => return self.hear_poll(number, call.connection, reply, now),
+            Purpose::Settlement(cleanup) => {
                 self.settling -= 1;
                 let granted = Reply::Granted;
                 // "Deleted" on the connection of everything before.
@@ -397,7 +397,7 @@ impl Client {
                     true => (call.connection, &granted),
                     false => (call.connection, reply),
                 };
-                return self.ledger.handle_reply(debt, connection, reply, scope.ledger_now(now));
+                return self.cleanup_queue.handle_reply(cleanup, connection, reply, scope.cleanup_now(now));
             }
         };
         let Some(lease) = self.lease.as_mut().filter(|lease| Some(lease.owner()) == call.owner()) else {
@@ -409,7 +409,9 @@ impl Client {
             connection: call.connection,
             creates: call.operation.creates(),
             reply: reply.clone(),
-            standing: self.doors[node.index()].known.map_or(Standing::COUNTS, |known| known.standing(scope)),
+            eligibility: self.doors[node.index()]
+                .known
+                .map_or(Eligibility::COUNTS, |known| known.eligibility(scope)),
             read: now,
         };
         let weighed = lease.weighed(&answer);
@@ -438,7 +440,7 @@ impl Client {
             self.see_validity(scope, now, effects);
             let Some(lease) = &mut self.lease else { return };
             if let Some(send) = lease.poll_send() {
-                let (owner, debt) = (lease.owner(), send.debt.clone());
+                let (owner, cleanup) = (lease.owner(), send.cleanup.clone());
                 let releases = send.operation.releases();
                 self.see_send(scope, owner, send.node, send.call, &send.operation, now, effects);
                 if releases && scope.swallows_release(self.witness.granted, send.node) {
@@ -449,12 +451,12 @@ impl Client {
                     connection: ConnectionId::default(),
                     purpose,
                     operation: send.operation,
-                    debt: send.debt,
+                    cleanup: send.cleanup,
                 };
                 self.falsify_send(scope, send.node, &call, now, effects);
                 let admitted = self.send(send.node, call, effects);
-                if let (Err(_), Some(debt), false) = (&admitted, debt, scope.forgets_at_door()) {
-                    self.ledger.owe(debt, scope.ledger_now(now));
+                if let (Err(_), Some(cleanup), false) = (&admitted, cleanup, scope.forgets_at_door()) {
+                    self.cleanup_queue.owe(cleanup, scope.cleanup_now(now));
                 }
                 if admitted.is_err() && self.witness.round == Some(send.call) {
                     self.witness.answered.insert(send.node);
@@ -487,33 +489,33 @@ impl Client {
 
     /// Sends what is owed and due.
     fn settle(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
-        let now = scope.ledger_now(now);
-        let before = self.ledger.settled();
-        while let Some(settlement) = self.ledger.poll_send(now) {
+        let now = scope.cleanup_now(now);
+        let before = self.cleanup_queue.settled();
+        while let Some(settlement) = self.cleanup_queue.poll_send(now) {
             let call = Call {
                 connection: ConnectionId::default(),
-                purpose: Purpose::Settlement(settlement.debt),
+                purpose: Purpose::Settlement(settlement.cleanup),
                 operation: settlement.operation,
-                debt: None,
+                cleanup: None,
             };
             match self.send(settlement.node, call, effects) {
                 Ok(_) => self.settling += 1,
                 Err(reason) => {
                     let reply = Reply::NotSent(reason);
-                    self.ledger.handle_reply(settlement.debt, ConnectionId::default(), &reply, now);
+                    self.cleanup_queue.handle_reply(settlement.cleanup, ConnectionId::default(), &reply, now);
                 }
             }
         }
-        let after = self.ledger.settled();
+        let after = self.cleanup_queue.settled();
         if after.expired > before.expired {
-            effects.sights.add(Seen::DebtLeftToTtl);
+            effects.sights.add(Seen::CleanupLeftToTtl);
         }
         if after.answered > 0 {
-            effects.sights.add(Seen::DebtSettled);
+            effects.sights.add(Seen::CleanupSettled);
         }
-        if self.ledger.open() == 0 && self.settling == 0 {
-            // An empty ledger is as good as new: it only counts what was there.
-            self.ledger = Ledger::default();
+        if self.cleanup_queue.open() == 0 && self.settling == 0 {
+            // An empty cleanup queue is as good as new: it only counts what was there.
+            self.cleanup_queue = CleanupQueue::default();
         }
     }
 }

@@ -1,54 +1,54 @@
-//! Every situation of a scope, the nearest first: so what is found is found by the shortest way.
+//! Every state of a scope, the nearest first: so what is found is found by the shortest way.
 
 use std::time::{Duration, Instant};
 
-use super::judge::Violation;
-use super::situation::{Event, Situation};
-use super::story::joined;
+use super::state::{Event, State};
+use super::state_invariants::Violation;
+use super::trace::joined;
 use super::world::World;
 
-/// No situation.
+/// No state.
 const NONE: u32 = u32::MAX;
 
-/// The situations that were reached, each once, in the order of their distance from the first.
+/// The states that were reached, each once, in the order of their distance from the first.
 #[derive(Debug)]
 struct Reached {
-    situations: Vec<Situation>,
+    states: Vec<State>,
     /// From where each was reached first, and by what.
     ways: Vec<(u32, Event)>,
-    /// Where to look for a situation, by its hash: open addressing, at most half full.
+    /// Where to look for a state, by its hash: open addressing, at most half full.
     places: Vec<u32>,
 }
 
 impl Reached {
     fn new() -> Self {
-        Self { situations: Vec::new(), ways: Vec::new(), places: vec![NONE; 1 << 16] }
+        Self { states: Vec::new(), ways: Vec::new(), places: vec![NONE; 1 << 16] }
     }
 
-    /// Adds a situation, if it is new.
-    fn add(&mut self, situation: Situation, way: (u32, Event)) {
-        if 2 * self.situations.len() >= self.places.len() {
+    /// Adds a state, if it is new.
+    fn add(&mut self, state: State, way: (u32, Event)) {
+        if 2 * self.states.len() >= self.places.len() {
             self.grow();
         }
-        let place = self.place_of(&situation);
+        let place = self.place_of(&state);
         if self.places[place] == NONE {
-            self.places[place] = self.situations.len() as u32;
-            self.situations.push(situation);
+            self.places[place] = self.states.len() as u32;
+            self.states.push(state);
             self.ways.push(way);
         }
     }
 
-    /// Where a situation is, or belongs.
-    fn place_of(&self, situation: &Situation) -> usize {
+    /// Where a state is, or belongs.
+    fn place_of(&self, state: &State) -> usize {
         let last = self.places.len() - 1;
-        let mut place = situation.hash() as usize & last;
-        while self.places[place] != NONE && self.situations[self.places[place] as usize] != *situation {
+        let mut place = state.hash() as usize & last;
+        while self.places[place] != NONE && self.states[self.places[place] as usize] != *state {
             place = (place + 1) & last;
         }
         place
     }
 
-    /// What happened from the first situation to this one, and last.
+    /// What happened from the first state to this one, and last.
     fn way(&self, mut at: u32, last: Event) -> Vec<Event> {
         let mut way = vec![last];
         while self.ways[at as usize].0 != NONE {
@@ -61,8 +61,8 @@ impl Reached {
 
     fn grow(&mut self) {
         self.places = vec![NONE; 2 * self.places.len()];
-        for number in 0..self.situations.len() {
-            let place = self.place_of(&self.situations[number]);
+        for number in 0..self.states.len() {
+            let place = self.place_of(&self.states[number]);
             self.places[place] = number as u32;
         }
     }
@@ -71,7 +71,7 @@ impl Reached {
 /// What a search found.
 #[derive(Debug)]
 pub struct Search {
-    pub situations: usize,
+    pub states: usize,
     pub events: u64,
     /// The longest of all shortest ways.
     pub depth: u32,
@@ -81,13 +81,13 @@ pub struct Search {
     pub violation: Option<Violation>,
     /// After how many events.
     pub length: usize,
-    /// All situations, the nearest first.
-    pub reached: Vec<Situation>,
+    /// All states, the nearest first.
+    pub reached: Vec<State>,
     /// What happened up to the violation.
     pub story: Vec<String>,
 }
 
-/// Searches the whole world, or its nearest `most` situations.
+/// Searches the whole world, or its nearest `most` states.
 pub fn search(world: &mut World, most: usize) -> Search {
     let began = Instant::now();
     let mut reached = Reached::new();
@@ -97,15 +97,15 @@ pub fn search(world: &mut World, most: usize) -> Search {
     let (mut next, mut count, mut depth, mut layer) = (0, 0, 0, 1);
     let mut events = Vec::new();
     let mut found = None;
-    'search: while next < reached.situations.len() && next < most {
+    'search: while next < reached.states.len() && next < most {
         if next == layer {
-            (depth, layer) = (depth + 1, reached.situations.len());
+            (depth, layer) = (depth + 1, reached.states.len());
         }
-        let situation = reached.situations[next];
-        world.events(&situation, &mut events);
+        let state = reached.states[next];
+        world.events(&state, &mut events);
         for event in &events {
             count += 1;
-            match world.happen(&situation, *event) {
+            match world.happen(&state, *event) {
                 Ok(after) => reached.add(world.fold(&after).0, (next as u32, *event)),
                 Err(violation) => {
                     found = Some((violation, *event));
@@ -116,7 +116,7 @@ pub fn search(world: &mut World, most: usize) -> Search {
         next += 1;
     }
     let took = began.elapsed();
-    let exhausted = next == reached.situations.len();
+    let exhausted = next == reached.states.len();
     let (violation, story, length) = match found {
         Some((violation, last)) => {
             let way = reached.way(next as u32, last);
@@ -125,22 +125,22 @@ pub fn search(world: &mut World, most: usize) -> Search {
         }
         None => (None, Vec::new(), 0),
     };
-    let situations = reached.situations.len();
-    let reached = reached.situations;
-    Search { situations, events: count, depth, exhausted, took, violation, length, reached, story }
+    let states = reached.states.len();
+    let reached = reached.states;
+    Search { states, events: count, depth, exhausted, took, violation, length, reached, story }
 }
 
 /// What happened on the way to a violation, told.
 fn tell(world: &mut World, way: Vec<Event>) -> Vec<String> {
     world.works.story = Some(Vec::new());
-    let mut situation = world.first();
+    let mut state = world.first();
     for event in way {
-        // The way leads over situations that stand for others: told is one history, with one name for each.
-        let (_, turn) = world.fold(&situation);
+        // The way leads over states that stand for others: told is one history, with one name for each.
+        let (_, turn) = world.fold(&state);
         let event = world.turn_back(event, turn);
-        match world.happen(&situation, event) {
-            Ok(after) => situation = after,
-            Err((law, detail)) => world.works.tell(|| format!("{law:?} is broken: {detail}")),
+        match world.happen(&state, event) {
+            Ok(after) => state = after,
+            Err((invariant, detail)) => world.works.tell(|| format!("{invariant:?} is broken: {detail}")),
         }
     }
     joined(world.works.story.take().unwrap_or_default())

@@ -1,43 +1,43 @@
 //! A model checker: the shipped protocol in every order of events that a small scope has.
 //!
 //! The simulation draws histories, and finds what is likely. Here nothing is drawn: the search tries whatever can
-//! happen next, in each situation, the nearest situations first. What holds then, holds in all of the scope; and the
-//! history that breaks a law is a shortest one.
+//! happen next, in each state, the nearest states first. What holds then, holds in all of the scope; and the
+//! history that breaks an invariant is a shortest one.
 //!
 //! `docs/testing.md` says how to run it and what the scopes leave out.
 
-mod calm;
 mod client;
+mod coverage;
 mod explore;
-mod falsify;
-mod fold;
-mod judge;
+mod inject;
+mod interning;
 mod node;
-mod parts;
-mod queue_laws;
+mod queue_invariants;
 mod queued;
+mod reduction;
 mod restarts;
 mod scope;
 mod scopes;
-mod seen;
-mod situation;
-mod story;
+mod state;
+mod state_invariants;
+mod symmetry;
+mod trace;
+mod transitions;
 mod wire;
 mod witness;
-mod works;
 mod world;
 
 use std::collections::BTreeSet;
 
 use explore::{Search, search};
 use scope::Scope;
-use scopes::{Size, scopes, switches};
+use scopes::{Size, bugs, scopes};
 use world::World;
 
-/// So many situations of each scope are searched: all of a small one, and the nearest of a full one.
+/// So many states of each scope are searched: all of a small one, and the nearest of a full one.
 const MOST: usize = 2_000_000;
 
-/// Searches the scopes, and fails with the story if a law does not hold.
+/// Searches the scopes, and fails with the story if an invariant does not hold.
 fn search_all(size: Size) {
     let mut all = 0;
     let only = std::env::var("REDQUORUM_SCOPE").unwrap_or_default();
@@ -45,13 +45,13 @@ fn search_all(size: Size) {
         let mut world = World::new(scope);
         let found = search(&mut world, MOST);
         assert!(found.violation.is_none(), "{}: {}", scope.name, found.story.join("\n"));
-        let Search { situations, events, depth, took, exhausted, .. } = found;
+        let Search { states, events, depth, took, exhausted, .. } = found;
         let reached = if exhausted { "all of it," } else { "up to" };
         println!(
-            "{:<28} {situations:>10} situations {events:>10} events, {reached} {depth} deep {took:>8.1?}",
+            "{:<28} {states:>10} states {events:>10} events, {reached} {depth} deep {took:>8.1?}",
             scope.name
         );
-        all += situations;
+        all += states;
         if !exhausted {
             assert_eq!(size, Size::Full, "{}: not all of it was searched", scope.name);
             // What has to be seen may be further away. The small scopes show it.
@@ -60,35 +60,35 @@ fn search_all(size: Size) {
         let missing: Vec<_> = must_see.into_iter().filter(|seen| !world.sights.has(*seen)).collect();
         assert!(missing.is_empty(), "{}: never seen: {missing:?}, only {:?}", scope.name, world.sights);
     }
-    println!("{all} situations");
+    println!("{all} states");
 }
 
-/// Every law holds in every situation of each scope, and what has to be possible happens.
+/// Every invariant holds in every state of each scope, and what has to be possible happens.
 #[test]
-fn every_law_holds_in_every_order() {
+fn every_invariant_holds_in_every_order() {
     search_all(Size::Small);
 }
 
 /// The same for the scopes in full: minutes, and some gigabytes.
 #[test]
 #[ignore = "takes minutes: make soak"]
-fn every_law_holds_in_every_order_of_the_full_scopes() {
+fn every_invariant_holds_in_every_order_of_the_full_scopes() {
     search_all(Size::Full);
 }
 
-/// Each rule that a scope can express, broken on purpose, is found by the law that watches over it.
+/// Each rule that a scope can express, broken on purpose, is found by the invariant that watches over it.
 #[test]
 fn every_broken_rule_has_a_shortest_story() {
     let mut unnoticed = Vec::new();
-    for (switch, scope) in switches() {
-        let scope = Scope { broken: Some(switch), ..scope };
+    for (bug, scope) in bugs() {
+        let scope = Scope { broken: Some(bug), ..scope };
         let found = search(&mut World::new(scope), MOST);
         match found.violation {
-            Some((law, _)) => {
-                println!("\n{}, by {law:?}, after {} events:", switch.name(), found.length);
+            Some((invariant, _)) => {
+                println!("\n{}, by {invariant:?}, after {} events:", bug.name(), found.length);
                 found.story.iter().for_each(|line| println!("  {line}"));
             }
-            None => unnoticed.push(switch.name()),
+            None => unnoticed.push(bug.name()),
         }
     }
     assert!(unnoticed.is_empty(), "not found: {unnoticed:?}");
@@ -119,14 +119,13 @@ fn what_is_left_out_makes_no_difference() {
             let mut world = World::new(Scope { plain, steps: 0, ..scope });
             let found = search(&mut world, MOST);
             assert!(found.exhausted, "{}", scope.name);
-            let outside: BTreeSet<_> =
-                found.reached.iter().map(|situation| world.outside(situation)).collect();
-            (outside, world.sights, found.situations)
+            let outside: BTreeSet<_> = found.reached.iter().map(|state| world.outside(state)).collect();
+            (outside, world.sights, found.states)
         };
         let (short, long) = (seen(false), seen(true));
 
         assert_eq!(short.1, long.1);
-        assert!(long.2 > 10 * short.2, "{} and {} situations", short.2, long.2);
+        assert!(long.2 > 10 * short.2, "{} and {} states", short.2, long.2);
         assert_eq!(short.0, long.0);
     }
 }

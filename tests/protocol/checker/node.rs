@@ -6,12 +6,12 @@ use redquorum::node::store::Store;
 use redquorum::protocol::message::{ClientId, HolderValue, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
 
-use super::judge::Violation;
-use super::queue_laws;
+use super::queue_invariants;
 use super::restarts::Present;
 use super::scope::Scope;
-use crate::simulation::laws::{self, Law};
-use crate::simulation::line_witness::Change;
+use super::state_invariants::Violation;
+use crate::simulation::invariants::{self, Invariant};
+use crate::simulation::queue_witness::Change;
 
 #[derive(Clone, Debug, Default)]
 pub struct Node {
@@ -34,7 +34,7 @@ pub struct Holding {
 }
 
 impl Node {
-    /// Executes an operation. `late` says that it was on its way for more than a step. Tells the law that it broke, if
+    /// Executes an operation. `late` says that it was on its way for more than a step. Tells the invariant that it broke, if
     /// any: a command of one owner touches no other's key, and takes no life from its own.
     pub fn execute(
         &mut self,
@@ -45,7 +45,7 @@ impl Node {
     ) -> (Reply, Option<Violation>) {
         let now = scope.node_moment(step);
         let (before, left) = self.value(scope, now);
-        let turn = scope.queue.then(|| queue_laws::whose_turn(self, scope, operation, now));
+        let turn = scope.queue.then(|| queue_invariants::whose_turn(self, scope, operation, now));
         let reply =
             self.execute_falsely(scope, operation, now).unwrap_or_else(|| self.store.execute(operation, now));
         let (after, remains) = self.value(scope, now);
@@ -64,24 +64,25 @@ impl Node {
         let extends = !operation.creates() && !operation.releases();
         let made = before.is_none() && after.is_some() && extends;
         let change = Change { before: before.clone(), after: after.clone() };
-        let lives = if before == after { laws::lives_only_grow(operation, left, remains) } else { Ok(()) };
+        let lives =
+            if before == after { invariants::lives_only_grow(operation, left, remains) } else { Ok(()) };
         let asked_for_waiters = !scope.queue
-            || queue_laws::hears_of_waiters(self, scope, operation, before.is_some(), &reply, now);
+            || queue_invariants::hears_of_waiters(self, scope, operation, before.is_some(), &reply, now);
         let turn = turn.flatten().and_then(|turn| turn.broken_by(after.as_ref()));
         let asks =
-            laws::require(asked_for_waiters, || "a holder released, and did not hear who waits".into());
+            invariants::require(asked_for_waiters, || "a holder released, and did not hear who waits".into());
         let findings = [
-            (Law::OthersAreUntouched, laws::others_are_untouched(owner, operation, &change)),
-            (Law::LivesOnlyGrow, lives),
-            (Law::ReleaseHandsOver, asks),
-            (Law::StillHeldByQuorum, laws::require(!made, || "an extension made a key".into())),
+            (Invariant::OthersAreUntouched, invariants::others_are_untouched(owner, operation, &change)),
+            (Invariant::LivesOnlyGrow, lives),
+            (Invariant::ReleaseHandsOver, asks),
+            (Invariant::StillHeldByQuorum, invariants::require(!made, || "an extension made a key".into())),
         ];
-        let asked = |law| scope.broken.is_none_or(|switch| switch.law() == law);
+        let asked = |invariant| scope.broken.is_none_or(|bug| bug.invariant() == invariant);
         let broken = findings
             .into_iter()
-            .filter_map(|(law, finding)| Some((law, finding.err()?)))
+            .filter_map(|(invariant, finding)| Some((invariant, finding.err()?)))
             .chain(turn)
-            .find(|(law, _)| asked(*law));
+            .find(|(invariant, _)| asked(*invariant));
         (reply, broken)
     }
 

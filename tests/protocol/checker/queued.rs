@@ -15,10 +15,10 @@ use redquorum::protocol::wait_queue::signal::Signals;
 use redquorum::protocol::wait_queue::waiter::{Event, Waiter, WaiterSettings};
 
 use super::client::{Client, Effects};
+use super::coverage::Seen;
 use super::scope::{NODES, Scope, number_of};
-use super::seen::Seen;
 use super::wire::{Call, Purpose};
-use crate::simulation::laws::{Law, require};
+use crate::simulation::invariants::{Invariant, require};
 
 /// A client's part in the queue.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ impl Queued {
 
 impl Client {
     /// Enters the queue.
-    pub(super) fn stand_in_line(&mut self, scope: &Scope, effects: &mut Effects) {
+    pub(super) fn stand_in_queue(&mut self, scope: &Scope, effects: &mut Effects) {
         effects.tell(|| format!("{} enters the queue", self.name()));
         let settings = WaiterSettings {
             client: Scope::client_id(self.number),
@@ -116,7 +116,7 @@ impl Client {
                     self.lease = Some(claim);
                     return true;
                 }
-                Some(Event::Standing { place, dropped }) => {
+                Some(Event::Queued { place, dropped }) => {
                     let stand =
                         Stand { score: place.score, dropped, time: place.time, usable: Default::default() };
                     self.queued.groups.get().stand(waiter, stand, now);
@@ -158,7 +158,7 @@ impl Client {
             let retired = self.witness.released & (1 << number_of(owner)) != 0;
             let name = send.operation.name();
             effects.demand(
-                Law::OwnerIsRetired,
+                Invariant::OwnerIsRetired,
                 require(releases || !retired, || format!("{} sends {name} after its release", self.name())),
             );
             if releases {
@@ -169,9 +169,9 @@ impl Client {
             }
             let call = Call {
                 connection: ConnectionId::default(),
-                purpose: if releases { Purpose::Release } else { Purpose::Look(send.call) },
+                purpose: if releases { Purpose::Release } else { Purpose::Poll(send.call) },
                 operation: send.operation,
-                debt: send.debt,
+                cleanup: send.cleanup,
             };
             let admitted = self.send(send.node, call, effects);
             if send.leaves {
@@ -198,7 +198,7 @@ impl Client {
     }
 
     /// The answer to a look. While the waiter claims, it reads none.
-    pub(super) fn hear_look(&mut self, call: CallId, connection: ConnectionId, reply: &Reply, now: Instant) {
+    pub(super) fn hear_poll(&mut self, call: CallId, connection: ConnectionId, reply: &Reply, now: Instant) {
         if let (Some(waiter), None) = (&mut self.queued.waiter, &self.lease) {
             self.queued.found = *reply == Reply::Voted;
             waiter.handle_reply(call, connection, reply.clone(), now);
@@ -219,23 +219,23 @@ impl Client {
         let owed = owed.filter(|_| !scope.ignores_stale_wake_ups());
         let released = self.witness.released & (1 << number_of(owner)) != 0;
         effects.demand(
-            Law::StaleWakeUpIsAnswered,
+            Invariant::StaleWakeUpIsAnswered,
             require(!released || owed.is_some() || self.queued.answered == Some((owner, now)), || {
                 format!("{} keeps a vote that it cannot use", self.name())
             }),
         );
-        if let Some(debt) = owed {
+        if let Some(cleanup) = owed {
             effects.sights.add(Seen::StaleWakeUp);
             self.queued.answered = Some((owner, now));
-            self.ledger.owe(debt, now);
+            self.cleanup_queue.owe(cleanup, now);
         }
         self.queued.found = false;
         self.take_signals(now);
     }
 
     /// Time went by: the waiter looks again, if it is to.
-    pub(super) fn look_again(&mut self, scope: &Scope, now: Instant) {
-        if scope.never_looks() {
+    pub(super) fn poll_again(&mut self, scope: &Scope, now: Instant) {
+        if scope.never_polls() {
             return;
         }
         self.queued.groups.get().handle_timeout(now);
@@ -246,7 +246,7 @@ impl Client {
     }
 
     /// The future is dropped: the waiter leaves.
-    pub(super) fn leave_line(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
+    pub(super) fn leave_queue(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         if let Some(waiter) = &mut self.queued.waiter {
             waiter.give_up();
             let owner = waiter.owner();

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use redquorum::protocol::message::ConnectionId;
 use redquorum::protocol::restart::{
-    Id, Marker, MarkerSeen, Memory, Reading, RestartDelay, Role, Run, Standing,
+    Eligibility, Id, Marker, MarkerSeen, Memory, Reading, RestartDelay, Role, Run,
 };
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::{Drift, Ttl};
 
 use super::scope::Scope;
-use crate::simulation::broken::Switch;
+use crate::simulation::bugs::Bug;
 
 /// A node's present run, and what it remembers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -44,18 +44,18 @@ impl Known {
     /// From before the search, if any node is restarted in it.
     pub fn new(scope: &Scope) -> Option<Self> {
         let longest = match scope.broken {
-            Some(Switch::RestartDelayTooShort) => Ttl::unchecked(Duration::from_millis(1)),
+            Some(Bug::RestartDelayTooShort) => Ttl::unchecked(Duration::from_millis(1)),
             _ => scope.ttl(),
         };
         let memory = Memory::new(Some(RestartDelay::new(longest, Drift::default())));
         let mut known = Self { memory, seen: Present::default() };
-        known.look(scope, Present::default(), ConnectionId(1), 0);
+        known.probe(scope, Present::default(), ConnectionId(1), 0);
         (scope.restarts + scope.wipes > 0).then_some(known)
     }
 
     /// The client looks at the node on this new connection. Each look raises a count there. The node writes to disk
     /// before it answers. If its marker was gone, another client has set a new one at once.
-    pub fn look(&mut self, scope: &Scope, node: Present, connection: ConnectionId, step: u8) {
+    pub fn probe(&mut self, scope: &Scope, node: Present, connection: ConnectionId, step: u8) {
         let (origin, now) = (Instant::default(), scope.moment(step));
         let moment = |step: Option<u8>| step.map_or(origin, |step| scope.moment(step));
         let micros = |moment: Instant| moment.as_nanos() / 1_000;
@@ -82,10 +82,10 @@ impl Known {
     }
 
     /// What the node's grants are worth.
-    pub fn standing(&self, scope: &Scope) -> Standing {
+    pub fn eligibility(&self, scope: &Scope) -> Eligibility {
         match scope.broken {
-            Some(Switch::MemoryLossUnguarded | Switch::CountersLost) => Standing::COUNTS,
-            _ => self.memory.standing(),
+            Some(Bug::MemoryLossUnguarded | Bug::CountersLost) => Eligibility::COUNTS,
+            _ => self.memory.eligibility(),
         }
     }
 }

@@ -8,8 +8,8 @@ use redquorum::protocol::quorum::{NodeId, Quorum};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::{Drift, Ttl};
 
-use super::fold::Turn;
-use crate::simulation::broken::Switch;
+use super::symmetry::Turn;
+use crate::simulation::bugs::Bug;
 
 /// Nodes of every scope: the fewest of which one may be away.
 pub const NODES: usize = 3;
@@ -77,7 +77,7 @@ pub struct Scope {
     /// Tries each order, also where it makes no difference, and folds nothing: to compare with.
     pub plain: bool,
     /// What is broken on purpose.
-    pub broken: Option<Switch>,
+    pub broken: Option<Bug>,
 }
 
 impl Scope {
@@ -129,7 +129,7 @@ impl Scope {
 
     /// The owner of a client's try.
     pub fn owner(&self, client: u8, number: u8) -> Owner {
-        let number = if self.broken == Some(Switch::OwnerReused) { 0 } else { number };
+        let number = if self.broken == Some(Bug::OwnerReused) { 0 } else { number };
         let mut bytes = [0; 16];
         bytes[..2].copy_from_slice(&[client, number]);
         Owner::from_bytes(bytes)
@@ -151,8 +151,7 @@ impl Scope {
 
     /// Whether these two clients may do the same, and would go on in the same way.
     pub fn is_alike(&self, client: usize, other: usize) -> bool {
-        let clocks_differ =
-            self.fenced || matches!(self.broken, Some(Switch::WallClock | Switch::ClockSleeps));
+        let clocks_differ = self.fenced || matches!(self.broken, Some(Bug::WallClock | Bug::ClockSleeps));
         client == other || (self.clients[client] == self.clients[other] && !clocks_differ)
     }
 

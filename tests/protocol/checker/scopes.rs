@@ -1,8 +1,8 @@
-//! The scopes that are searched, and where each switch is found.
+//! The scopes that are searched, and where each injected bug is found.
 
+use super::coverage::Seen;
 use super::scope::{Clocks, Program, Scope};
-use super::seen::Seen;
-use crate::simulation::broken::Switch;
+use crate::simulation::bugs::Bug;
 
 /// How much of a scope is searched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,7 +50,7 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
         (Scope { name: "two lists", joint: true, ..CALM }, vec![Held, Contended]),
         (
             Scope { name: "a connection ends", steps: either(1, 2), cuts: &[(0, 0)], ..CALM },
-            vec![Held, Contended, Unavailable, Exhausted, Expired, DebtSettled, StraySet],
+            vec![Held, Contended, Unavailable, Exhausted, Expired, CleanupSettled, StraySet],
         ),
         (
             Scope {
@@ -61,7 +61,7 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
                 wipes: 1,
                 ..CALM
             },
-            vec![Held, Contended, YoungNode, DebtSettled],
+            vec![Held, Contended, YoungNode, CleanupSettled],
         ),
         (
             Scope {
@@ -109,7 +109,7 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
                 life: 2,
                 ..CALM
             },
-            vec![Held, HandedOn, Resumed, Healed, DebtSettled],
+            vec![Held, HandedOn, Resumed, Healed, CleanupSettled],
         ),
         (
             Scope {
@@ -130,7 +130,7 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
                 cuts: &[(0, 0)],
                 ..CALM
             },
-            vec![Held, Extended, Healed, StraySet, DebtSettled],
+            vec![Held, Extended, Healed, StraySet, CleanupSettled],
         ),
         (
             Scope {
@@ -141,7 +141,7 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
                 wipes: 1,
                 ..CALM
             },
-            vec![Held, YoungNode, DebtSettled],
+            vec![Held, YoungNode, CleanupSettled],
         ),
         (
             Scope { name: "extended twice", clients: &[EXTENDS_TWICE], steps: 2, life: 2, ..CALM },
@@ -160,7 +160,7 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
         ),
         (
             Scope { name: "silent for long", clients: &[ONCE], steps: 3, cuts: &[(0, 0)], ..CALM },
-            vec![Held, StraySet, DebtSettled, DebtLeftToTtl],
+            vec![Held, StraySet, CleanupSettled, CleanupLeftToTtl],
         ),
         (
             Scope { name: "raised later", clients: &[ONCE, ONCE], steps: 2, life: 2, fenced: true, ..CALM },
@@ -190,9 +190,9 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
     ]
 }
 
-/// Where each switch is found, if a scope can express it.
-pub fn switches() -> Vec<(Switch, Scope)> {
-    use Switch::*;
+/// Where each injected bug is found, if a scope can express it.
+pub fn bugs() -> Vec<(Bug, Scope)> {
+    use Bug::*;
     let later = Scope { steps: 2, life: 2, ..CALM };
     let cut = Scope { cuts: &[(0, 0)], ..CALM };
     let wiped = Scope { wipes: 1, ..later };
@@ -200,7 +200,7 @@ pub fn switches() -> Vec<(Switch, Scope)> {
     let alone = Scope { clients: &[EXTENDS], steps: 4, life: 3, ..CALM };
     let fenced = Scope { clients: &[ONCE, TWICE], steps: 0, fenced: true, ..CALM };
     let queue = Scope { clients: &[ONCE, WAITS, WAITS], life: 2, queue: true, steps: 0, ..CALM };
-    let mut switches = vec![
+    let mut bugs = vec![
         (QuorumLessOne, CALM),
         (DriftBeyondBound, later),
         (ServerClockSteps, later),
@@ -213,7 +213,7 @@ pub fn switches() -> Vec<(Switch, Scope)> {
         (ValidityUnchecked, CALM),
         (OwnerReused, Scope { clients: &[TWICE, ONCE], ..CALM }),
         (UndoOnlyGrants, cut),
-        (DebtForgottenAtDoor, cut),
+        (CleanupForgottenAtDoor, cut),
         (DenialSettles, cut),
         (OrderNotKept, CALM),
         (BlindDelete, CALM),
@@ -230,7 +230,7 @@ pub fn switches() -> Vec<(Switch, Scope)> {
         (ExtensionFromReplies, alone),
         (AsksTwice, CALM),
         (WaitsForAll, CALM),
-        (DebtsEndEarly, cut),
+        (CleanupsEndEarly, cut),
         (KeysOutliveTtl, Scope { steps: 2, ..cut }),
         (NoRaise, fenced),
         (CountersLost, Scope { wipes: 1, steps: 0, clients: &[ONCE, ONCE], ..fenced }),
@@ -243,10 +243,10 @@ pub fn switches() -> Vec<(Switch, Scope)> {
         ReleasesWithoutHandOver,
         HandOverForgotten,
         StaleWakeUpIgnored,
-        NeverWokenNorLooking,
-        LinesAreNotLeft,
+        NeverWokenNorPolling,
+        QueuesAreNotLeft,
     ];
-    switches.push((WakeUpIsGrant, Scope { steps: 1, ..queue }));
-    switches.extend(of_queues.map(|switch| (switch, queue)));
-    switches
+    bugs.push((WakeUpIsGrant, Scope { steps: 1, ..queue }));
+    bugs.extend(of_queues.map(|bug| (bug, queue)));
+    bugs
 }

@@ -1,6 +1,6 @@
 //! What is on its way between one client and one node.
 
-use redquorum::protocol::in_doubt::{Debt, DebtId};
+use redquorum::protocol::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::message::{CallId, ConnectionId, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
 
@@ -11,17 +11,17 @@ pub struct Call {
     pub purpose: Purpose,
     pub operation: Operation,
     /// What is owed if its answer does not settle it.
-    pub debt: Option<Debt>,
+    pub cleanup: Option<Cleanup>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     Lease(CallId),
     /// Of a waiter, at the queue.
-    Look(CallId),
-    /// An undo or release: only its debt waits for the answer.
+    Poll(CallId),
+    /// An undo or release: only its cleanup waits for the answer.
     Release,
-    Settlement(DebtId),
+    Settlement(CleanupId),
 }
 
 impl Call {
@@ -30,15 +30,15 @@ impl Call {
         self.operation.owner()
     }
 
-    /// The same without its debt, if the answer settles that whatever it is.
-    pub fn without_debt(&self) -> Option<Self> {
-        let debt = self.debt.clone()?;
+    /// The same without its cleanup, if the answer settles that whatever it is.
+    pub fn without_cleanup(&self) -> Option<Self> {
+        let cleanup = self.cleanup.clone()?;
         if matches!(self.operation, Operation::Release { asks: true, .. }) {
             // "A client waits" settles nothing.
             return None;
         }
-        let settled = debt.after(self.connection, &Reply::NotOurs, Instant::default()).is_none();
-        settled.then(|| Self { debt: None, ..self.clone() })
+        let settled = cleanup.after(self.connection, &Reply::NotOurs, Instant::default()).is_none();
+        settled.then(|| Self { cleanup: None, ..self.clone() })
     }
 
     /// Whether it is the repetition of a release that was not settled.

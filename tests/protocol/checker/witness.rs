@@ -1,4 +1,4 @@
-//! What really happened to a client's lease, and the laws that are checked by it. The laws are those of the simulation.
+//! What really happened to a client's lease, and the invariants that are checked by it. The invariants are those of the simulation.
 
 use redquorum::protocol::lease::{Event, Failure, Lease, NotExtended};
 use redquorum::protocol::message::{CallId, Operation, Owner};
@@ -7,10 +7,10 @@ use redquorum::protocol::round::Verdict;
 use redquorum::protocol::time::Instant;
 
 use super::client::{Client, Effects};
+use super::coverage::Seen;
 use super::scope::{Scope, name, number_of};
-use super::seen::Seen;
-use super::story;
-use crate::simulation::laws::{self, Law, require};
+use super::trace;
+use crate::simulation::invariants::{self, Invariant, require};
 
 /// What really happened to a client's lease, beside its own books.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +31,7 @@ pub struct Witness {
 }
 
 impl Client {
-    /// The laws of what a lease sends.
+    /// The invariants of what a lease sends.
     #[allow(clippy::too_many_arguments, reason = "all of them belong to the send")]
     pub(super) fn see_send(
         &mut self,
@@ -53,32 +53,38 @@ impl Client {
         }
         if operation.releases() {
             witness.released |= 1 << number_of(owner);
-            effects.demand(Law::SilentBeforeRelease, laws::silent_before_release(now, witness.acts_until));
+            effects.demand(
+                Invariant::SilentBeforeRelease,
+                invariants::silent_before_release(now, witness.acts_until),
+            );
             return;
         }
         let who = name(self.number.into());
         let not_after =
             |holds: bool| require(holds, || format!("{who} sends {} after its release", operation.name()));
         if operation.creates() {
-            effects.demand(Law::OwnerIsRetired, not_after(!retired));
+            effects.demand(Invariant::OwnerIsRetired, not_after(!retired));
         } else {
-            effects.demand(Law::NothingFollowsRelease, not_after(!retired));
+            effects.demand(Invariant::NothingFollowsRelease, not_after(!retired));
         }
-        let finding = laws::extension_covers_validity(operation, now, witness.acts_until);
-        effects.demand(Law::ExtensionNeverShortens, finding);
+        let finding = invariants::extension_covers_validity(operation, now, witness.acts_until);
+        effects.demand(Invariant::ExtensionNeverShortens, finding);
         if heals {
             effects.sights.add(Seen::Healed);
-            effects.demand(Law::HealsOnlyWhileValid, laws::heals_only_while_valid(now, witness.acts_until));
+            effects.demand(
+                Invariant::HealsOnlyWhileValid,
+                invariants::heals_only_while_valid(now, witness.acts_until),
+            );
             let confirmed = witness.confirmed.len();
             let enough = confirmed >= scope.quorum().fewest();
             effects.demand(
-                Law::HealsAfterQuorum,
+                Invariant::HealsAfterQuorum,
                 require(enough, || format!("{who} heals when {confirmed} nodes have confirmed")),
             );
             return;
         }
         let asked = if same_round { witness.asked } else { NodeSet::EMPTY };
-        effects.demand(Law::AskedOnce, laws::asked_once(asked, node, operation));
+        effects.demand(Invariant::AskedOnce, invariants::asked_once(asked, node, operation));
         witness.asked.insert(node);
     }
 
@@ -103,7 +109,7 @@ impl Client {
         let open = if asks_again { scope.quorum().all() } else { scope.quorum().all() - witness.answered };
         let certain = scope.quorum().is_reached_by(granted) || !scope.quorum().is_reached_by(granted | open);
         effects.demand(
-            Law::DecidedAtOnce,
+            Invariant::DecidedAtOnce,
             require(raises || !certain, || {
                 format!("undecided with grants of {granted:?}, and {open:?} to answer")
             }),
@@ -118,13 +124,13 @@ impl Client {
         if let (Some(old), Some(new)) = (old, new)
             && old != new
         {
-            effects.demand(Law::ExpiredIsNotExtended, laws::expired_is_not_extended(now, old));
-            effects.demand(Law::ExtensionNeverShortens, laws::extension_never_shortens(old, new));
+            effects.demand(Invariant::ExpiredIsNotExtended, invariants::expired_is_not_extended(now, old));
+            effects.demand(Invariant::ExtensionNeverShortens, invariants::extension_never_shortens(old, new));
         }
     }
 
     pub(super) fn happened(&mut self, scope: &Scope, event: Event, now: Instant, effects: &mut Effects) {
-        effects.tell(|| format!("  {} {}", self.name(), story::of_event(&event)));
+        effects.tell(|| format!("  {} {}", self.name(), trace::of_event(&event)));
         let needed = scope.quorum().fewest();
         let sight = match event {
             Event::Held(validity) => {
@@ -132,14 +138,20 @@ impl Client {
                 let resumed = scope.clients[usize::from(self.number)].resumes;
                 let votes = if resumed { self.witness.confirmed } else { self.witness.granted }.len();
                 effects.demand(
-                    Law::OnlyGrantsCount,
+                    Invariant::OnlyGrantsCount,
                     require(votes >= needed, || format!("{} holds by {votes} grants", self.name())),
                 );
                 if let Some(before) = self.resumed.and_then(|parcel| parcel.before) {
-                    effects.demand(Law::ExpiredIsNotExtended, laws::expired_is_not_extended(now, before));
+                    effects.demand(
+                        Invariant::ExpiredIsNotExtended,
+                        invariants::expired_is_not_extended(now, before),
+                    );
                 }
                 let millis = scope.ttl().as_millis();
-                effects.demand(Law::MinimumValidity, laws::minimum_validity(now, validity.until(), millis));
+                effects.demand(
+                    Invariant::MinimumValidity,
+                    invariants::minimum_validity(now, validity.until(), millis),
+                );
                 let lease = self.lease.as_ref();
                 let token = lease.and_then(Lease::fencing_token).map(|token| token.as_u64());
                 effects.token = token.filter(|_| !resumed);
@@ -156,7 +168,7 @@ impl Client {
                 let confirmed = self.witness.confirmed.len();
                 let enough = confirmed >= needed;
                 effects.demand(
-                    Law::StillHeldByQuorum,
+                    Invariant::StillHeldByQuorum,
                     require(enough, || format!("{} extends by {confirmed} nodes", self.name())),
                 );
                 Seen::Extended

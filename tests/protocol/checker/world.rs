@@ -1,32 +1,32 @@
-//! The whole world of a scope: what can happen next in a situation, and what comes of it.
+//! The whole world of a scope: what can happen next in a state, and what comes of it.
 
 use std::collections::HashSet;
 
 use redquorum::protocol::quorum::NodeId;
 
-use super::client::{Facts, Stimulus};
-use super::fold::Images;
-use super::judge::Violation;
+use super::client::{Stimulus, Summary};
+use super::coverage::{Seen, Sights};
 use super::scope::{NODES, Scope, client_of, name};
-use super::seen::{Seen, Sights};
-use super::situation::{CLIENTS, Event, MAY_DIE, Rest, Situation, WORDS};
+use super::state::{CLIENTS, Event, MAY_DIE, Rest, State, WORDS};
+use super::state_invariants::Violation;
+use super::symmetry::Images;
+use super::transitions::{Taken, Transitions};
 use super::wire::Wire;
-use super::works::{Taken, Works};
-use crate::simulation::laws::Law;
+use crate::simulation::invariants::Invariant;
 
 #[derive(Debug)]
 pub struct World {
-    pub works: Works,
+    pub works: Transitions,
     images: Images,
     pub sights: Sights,
-    /// Situations from which every waiter is known to get the lock.
-    pub(super) served: HashSet<Situation>,
+    /// States from which every waiter is known to get the lock.
+    pub(super) served: HashSet<State>,
 }
 
 impl World {
     pub fn new(scope: Scope) -> Self {
         let images = Images::new(&scope);
-        Self { works: Works::new(scope), images, sights: Sights::default(), served: HashSet::new() }
+        Self { works: Transitions::new(scope), images, sights: Sights::default(), served: HashSet::new() }
     }
 
     pub(super) fn scope(&self) -> &Scope {
@@ -38,8 +38,8 @@ impl World {
     }
 
     /// The beginning.
-    pub fn first(&mut self) -> Situation {
-        let mut first = Situation::default();
+    pub fn first(&mut self) -> State {
+        let mut first = State::default();
         let (node, idle) = (self.works.new_node(), self.works.wires.number(Wire::default()));
         first.words[..NODES].fill(node);
         first.words[NODES + CLIENTS..WORDS - 1].fill(idle);
@@ -50,44 +50,44 @@ impl World {
         let may_die = if self.scope().queue { MAY_DIE } else { 0 };
         let cuts = ((1 << cuts.len()) - 1) | may_die;
         first.set_rest(Rest { step: 0, cuts, crashes: restarts | wipes << 4, token: 0 });
-        if self.scope().queue { self.line_up(first) } else { first }
+        if self.scope().queue { self.queue_up(first) } else { first }
     }
 
-    pub(super) fn facts(&self, situation: &Situation, client: usize) -> &Facts {
-        self.works.facts(situation.client(client))
+    pub(super) fn summary(&self, state: &State, client: usize) -> &Summary {
+        self.works.summary(state.client(client))
     }
 
-    pub(super) fn wire(&self, situation: &Situation, client: usize, node: usize) -> &Wire {
-        self.works.wires.get(situation.wire(client, node))
+    pub(super) fn wire(&self, state: &State, client: usize, node: usize) -> &Wire {
+        self.works.wires.get(state.wire(client, node))
     }
 
-    /// The one of all situations with other names that stands for them, and the turn that leads to it.
-    pub fn fold(&mut self, situation: &Situation) -> (Situation, usize) {
+    /// The one of all states with other names that stands for them, and the turn that leads to it.
+    pub fn fold(&mut self, state: &State) -> (State, usize) {
         if self.scope().plain {
-            return (*situation, 0);
+            return (*state, 0);
         }
         let story = self.works.story.take();
         let turns = 0..self.images.turns.len();
-        let least = turns.map(|turn| (self.turn(situation, turn), turn)).min();
+        let least = turns.map(|turn| (self.turn(state, turn), turn)).min();
         self.works.story = story;
-        least.unwrap_or((*situation, 0))
+        least.unwrap_or((*state, 0))
     }
 
-    fn turn(&mut self, situation: &Situation, turn: usize) -> Situation {
-        let mut image = *situation;
+    fn turn(&mut self, state: &State, turn: usize) -> State {
+        let mut image = *state;
         if turn == 0 {
             return image;
         }
         for node in 0..NODES {
             let there = usize::from(self.images.turns[turn].nodes[node]);
-            image.words[there] = self.images.node(&mut self.works, situation.words[node], turn);
+            image.words[there] = self.images.node(&mut self.works, state.words[node], turn);
         }
         for client in 0..self.clients() {
             let there = usize::from(self.images.turns[turn].clients[client]);
-            image.words[NODES + there] = self.images.client(&mut self.works, situation.client(client), turn);
+            image.words[NODES + there] = self.images.client(&mut self.works, state.client(client), turn);
             for node in 0..NODES {
-                let place = Situation::wire_place(there, self.images.turns[turn].nodes[node].into());
-                image.words[place] = self.images.wire(&mut self.works, situation.wire(client, node), turn);
+                let place = State::wire_place(there, self.images.turns[turn].nodes[node].into());
+                image.words[place] = self.images.wire(&mut self.works, state.wire(client, node), turn);
             }
         }
         image
@@ -98,7 +98,7 @@ impl World {
         self.images.check(&mut self.works)
     }
 
-    /// An event of a situation that was turned, as it was called before.
+    /// An event of a state that was turned, as it was called before.
     pub fn turn_back(&mut self, event: Event, turn: usize) -> Event {
         let back = self.images.back[turn];
         let turn = self.images.turns[back].clone();
@@ -130,29 +130,28 @@ impl World {
     }
 
     /// All that can happen next.
-    pub fn events(&self, situation: &Situation, events: &mut Vec<Event>) {
+    pub fn events(&self, state: &State, events: &mut Vec<Event>) {
         events.clear();
-        let rest = situation.rest();
+        let rest = state.rest();
         let mut begun = false;
         for client in 0..self.clients() {
-            let (facts, name) = (self.facts(situation, client), client as u8);
-            begun |= facts.begun;
+            let (summary, name) = (self.summary(state, client), client as u8);
+            begun |= summary.begun;
             let can = [
-                (facts.can_try, Event::Try(name)),
-                (facts.can_extend, Event::Extend(name)),
-                (facts.owner.is_some(), Event::Drop(name)),
-                (facts.waits, Event::TimeOut(name)),
-                (facts.can_hand_on, Event::HandOn(name)),
-                (rest.cuts & MAY_DIE != 0 && !facts.dead, Event::Die(name)),
+                (summary.can_try, Event::Try(name)),
+                (summary.can_extend, Event::Extend(name)),
+                (summary.owner.is_some(), Event::Drop(name)),
+                (summary.waits, Event::TimeOut(name)),
+                (summary.can_hand_on, Event::HandOn(name)),
+                (rest.cuts & MAY_DIE != 0 && !summary.dead, Event::Die(name)),
             ];
             events.extend(can.iter().filter(|(can, _)| *can).map(|(_, event)| *event));
-            if facts.can_resume {
-                let parcels =
-                    (0..self.clients()).filter(|from| self.facts(situation, *from).parcel.is_some());
+            if summary.can_resume {
+                let parcels = (0..self.clients()).filter(|from| self.summary(state, *from).parcel.is_some());
                 events.extend(parcels.map(|from| Event::Resume(name, from as u8)));
             }
             for node in 0..NODES {
-                let (wire, place) = (self.wire(situation, client, node), node as u8);
+                let (wire, place) = (self.wire(state, client, node), node as u8);
                 if !wire.requests.is_empty() {
                     events.push(Event::Execute(name, place));
                 }
@@ -163,11 +162,11 @@ impl World {
                     events.push(Event::Wake(name, place));
                 }
                 events.extend(wire.strays.iter().map(|(call, cut)| Event::Stray(name, place, *call, *cut)));
-                let idle = wire.requests.is_empty() && wire.replies.is_empty() && facts.owner.is_none();
-                if facts.dead {
+                let idle = wire.requests.is_empty() && wire.replies.is_empty() && summary.owner.is_none();
+                if summary.dead {
                     continue;
                 }
-                if !facts.connected.contains(NodeId::new(node)) {
+                if !summary.connected.contains(NodeId::new(node)) {
                     events.push(Event::Connect(name, place));
                 } else if !idle && self.cut(name, place) & rest.cuts != 0 {
                     events.push(Event::Cut(name, place));
@@ -190,7 +189,7 @@ impl World {
     }
 
     /// What comes of an event.
-    pub fn happen(&mut self, before: &Situation, event: Event) -> Result<Situation, Violation> {
+    pub fn happen(&mut self, before: &State, event: Event) -> Result<State, Violation> {
         let next = self.go_on(before, event)?;
         if self.scope().queue {
             self.serves_all(next)?;
@@ -198,7 +197,7 @@ impl World {
         Ok(next)
     }
 
-    pub(super) fn go_on(&mut self, before: &Situation, event: Event) -> Result<Situation, Violation> {
+    pub(super) fn go_on(&mut self, before: &State, event: Event) -> Result<State, Violation> {
         let mut next = *before;
         let mut rest = next.rest();
         match event {
@@ -208,7 +207,7 @@ impl World {
             Event::TimeOut(client) => self.stimulate(&mut next, client, Stimulus::TimeOut)?,
             Event::HandOn(client) => self.stimulate(&mut next, client, Stimulus::HandOn)?,
             Event::Resume(client, from) => {
-                if let Some(parcel) = self.facts(&next, from.into()).parcel {
+                if let Some(parcel) = self.summary(&next, from.into()).parcel {
                     self.stimulate(&mut next, from, Stimulus::Forget)?;
                     self.stimulate(&mut next, client, Stimulus::Resume(parcel))?;
                 }
@@ -299,17 +298,17 @@ impl World {
     }
 
     /// Time goes on to this step.
-    fn pass(&mut self, next: &mut Situation, step: u8) -> Result<(), Violation> {
+    fn pass(&mut self, next: &mut State, step: u8) -> Result<(), Violation> {
         self.works.tell(|| format!("a step later ({step})"));
         for node in 0..NODES {
             next.words[node] = self.works.pass(next.words[node], step);
         }
         for client in 0..self.clients() {
-            let facts = *self.facts(next, client);
-            if facts.valid_until.is_some_and(|until| until <= self.scope().moment(step)) {
+            let summary = *self.summary(next, client);
+            if summary.valid_until.is_some_and(|until| until <= self.scope().moment(step)) {
                 self.sights.add(Seen::Expired);
             }
-            if facts.settles {
+            if summary.settles {
                 self.stimulate(next, client as u8, Stimulus::Settle)?;
             }
         }
@@ -317,7 +316,7 @@ impl World {
     }
 
     /// A client takes something in, and its calls go out.
-    fn stimulate(&mut self, next: &mut Situation, client: u8, stimulus: Stimulus) -> Result<(), Violation> {
+    fn stimulate(&mut self, next: &mut State, client: u8, stimulus: Stimulus) -> Result<(), Violation> {
         let place = usize::from(client);
         let case = (next.client(place), stimulus, next.rest().step);
         let Taken { client: changed, sends, sights, token, violation } = self.works.take(case);
@@ -344,7 +343,7 @@ impl World {
     }
 
     /// Tokens rise from holder to holder.
-    fn hand_out(&mut self, next: &mut Situation, token: u64) -> Result<(), Violation> {
+    fn hand_out(&mut self, next: &mut State, token: u64) -> Result<(), Violation> {
         let mut rest = next.rest();
         let tokens = &mut self.works.tokens;
         let last = rest.token.checked_sub(1).map(|last| tokens[usize::from(last)]);
@@ -354,19 +353,19 @@ impl World {
         }
         rest.token = u8::try_from(number + 1).expect("few tokens");
         next.set_rest(rest);
-        self.demand(Law::TokensRise, || match last {
+        self.demand(Invariant::TokensRise, || match last {
             Some(last) if token <= last => Err(format!("token {token} follows {last}")),
             _ => Ok(()),
         })
     }
 
-    pub(super) fn set_wire(&mut self, next: &mut Situation, client: u8, node: u8, wire: Wire) {
-        next.words[Situation::wire_place(client.into(), node.into())] = self.works.wires.number(wire);
+    pub(super) fn set_wire(&mut self, next: &mut State, client: u8, node: u8, wire: Wire) {
+        next.words[State::wire_place(client.into(), node.into())] = self.works.wires.number(wire);
     }
 
     pub(super) fn execute(
         &mut self,
-        next: &mut Situation,
+        next: &mut State,
         node: u8,
         call: u32,
         late: bool,
@@ -386,14 +385,14 @@ impl World {
             }
         }
         match self.works.node_violations.get(&case).cloned() {
-            Some((law, detail)) => self.demand(law, || Err(detail)).map(|()| reply),
+            Some((invariant, detail)) => self.demand(invariant, || Err(detail)).map(|()| reply),
             None => Ok(reply),
         }
     }
 
-    fn disconnect_all(&mut self, next: &mut Situation, node: u8) -> Result<(), Violation> {
+    fn disconnect_all(&mut self, next: &mut State, node: u8) -> Result<(), Violation> {
         for client in 0..self.clients() {
-            if self.facts(next, client).connected.contains(NodeId::new(node.into())) {
+            if self.summary(next, client).connected.contains(NodeId::new(node.into())) {
                 self.disconnect(next, client as u8, node, Wire::vanish)?;
             }
         }
@@ -403,7 +402,7 @@ impl World {
     /// A connection ends, and its client learns that nothing which it has not heard of is certain.
     fn disconnect(
         &mut self,
-        next: &mut Situation,
+        next: &mut State,
         client: u8,
         node: u8,
         end: fn(&mut Wire, u8) -> Vec<u32>,

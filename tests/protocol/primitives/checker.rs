@@ -164,7 +164,7 @@ impl State {
                     key: lease.key().clone(),
                     request: Auxiliary::Revoke(lease.owner().to_hex().into()),
                 };
-                let send = ToSend { node: NodeId::new(node), call: CallId(0), operation, debt: None };
+                let send = ToSend { node: NodeId::new(node), call: CallId(0), operation, cleanup: None };
                 self.change_node(node, |node| node.execute(&send, ConnectionId(1), bug, now));
             }
             Event::Tick => (self.now, self.scope.tick) = (now.after(TICK), false),

@@ -348,7 +348,7 @@ impl<'w> Client<'w> {
         for node in self.quorum().all() {
             self.world().send(
                 self.id,
-                ToSend { node, call: CallId(0), operation: operation.clone(), debt: None },
+                ToSend { node, call: CallId(0), operation: operation.clone(), cleanup: None },
                 &inbox,
             );
         }

@@ -33,7 +33,7 @@ enum Invariant {
     RightHolder,
     /// Each leader's term is above the earlier ones.
     TermsRise,
-    /// Once its debts are settled, a released reader is on no node.
+    /// Once its cleanups are settled, a released reader is on no node.
     Cleanup,
 }
 
@@ -44,7 +44,7 @@ enum Bug {
     ReaderDeletesSharedKey,
     ReaderExtendsWithoutMembership,
     ReaderCountsRestartedNode,
-    ReaderDebtIsExclusive,
+    ReaderCleanupIsExclusive,
     RevocationDeletesKey,
     WaitsHoldingLaterKey,
     CloseReleasesMinimumHold,
@@ -56,7 +56,7 @@ const BUGS: [(Bug, Invariant); 9] = [
     (Bug::ReaderDeletesSharedKey, Invariant::Exclusion),
     (Bug::ReaderExtendsWithoutMembership, Invariant::Exclusion),
     (Bug::ReaderCountsRestartedNode, Invariant::Exclusion),
-    (Bug::ReaderDebtIsExclusive, Invariant::Cleanup),
+    (Bug::ReaderCleanupIsExclusive, Invariant::Cleanup),
     (Bug::RevocationDeletesKey, Invariant::Exclusion),
     (Bug::WaitsHoldingLaterKey, Invariant::NoDeadlock),
     (Bug::CloseReleasesMinimumHold, Invariant::MinimumHold),

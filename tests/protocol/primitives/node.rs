@@ -6,7 +6,7 @@ use redquorum::protocol::lease::ToSend;
 use redquorum::protocol::message::{
     Auxiliary, ConnectionId, Data, Holder, HolderValue, Key, Operation, Owner, ReaderAction, Reply,
 };
-use redquorum::protocol::restart::Standing;
+use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 
 use super::{Bug, MAX_TTL};
@@ -54,7 +54,7 @@ impl Node {
         now: Instant,
     ) -> Answer {
         let ToSend { node, call, ref operation, .. } = *send;
-        let (key, mut standing) = (operation.key(), Standing::CountsFrom(self.votes_from));
+        let (key, mut eligibility) = (operation.key(), Eligibility::CountsFrom(self.votes_from));
         let mut reply = self.store.execute(operation, now);
         match (bug, operation, &reply) {
             (
@@ -87,10 +87,10 @@ impl Node {
                 }
             }
             (Some(Bug::ReaderCountsRestartedNode), Operation::Reader { .. }, _) => {
-                standing = Standing::COUNTS
+                eligibility = Eligibility::COUNTS
             }
             _ => {}
         }
-        Answer { node, call, connection, creates: operation.creates(), reply, standing, read: now }
+        Answer { node, call, connection, creates: operation.creates(), reply, eligibility, read: now }
     }
 }

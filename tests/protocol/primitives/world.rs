@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::task::{Context, Waker};
 
 use redquorum::protocol::answer::Answer;
-use redquorum::protocol::in_doubt::Debt;
+use redquorum::protocol::in_doubt::Cleanup;
 use redquorum::protocol::lease::ToSend;
 use redquorum::protocol::message::{CallId, ConnectionId, Key, Owner};
 use redquorum::protocol::quorum::Quorum;
@@ -29,7 +29,7 @@ struct Link {
     breaks: u64,
     silent_until: Instant,
     requests: VecDeque<(ToSend, Inbox)>,
-    replies: VecDeque<(Answer, Option<Debt>, Inbox)>,
+    replies: VecDeque<(Answer, Option<Cleanup>, Inbox)>,
 }
 
 pub struct World {
@@ -120,17 +120,22 @@ impl World {
         self.broken.map_or(Ok(()), Err)
     }
 
-    /// Loses all requests and replies in flight. Their debts are retried on the next connection.
+    /// Loses all requests and replies in flight. Their cleanups are retried on the next connection.
     fn disconnect(&mut self, client: usize, node: usize) {
         let link = &mut self.links[client][node];
         link.breaks += 1;
         link.silent_until = self.now.after(ms(self.draw.spread(1, 100)));
-        let requests = link.requests.drain(..).filter_map(|(send, _)| send.debt);
-        let debts: Vec<_> = requests.chain(link.replies.drain(..).filter_map(|(_, debt, _)| debt)).collect();
-        for mut debt in debts {
-            debt.is_reader &= self.bug != Some(Bug::ReaderDebtIsExclusive);
-            let send =
-                ToSend { node: debt.node, call: CallId(0), operation: debt.operation(), debt: Some(debt) };
+        let requests = link.requests.drain(..).filter_map(|(send, _)| send.cleanup);
+        let cleanups: Vec<_> =
+            requests.chain(link.replies.drain(..).filter_map(|(_, cleanup, _)| cleanup)).collect();
+        for mut cleanup in cleanups {
+            cleanup.is_reader &= self.bug != Some(Bug::ReaderCleanupIsExclusive);
+            let send = ToSend {
+                node: cleanup.node,
+                call: CallId(0),
+                operation: cleanup.operation(),
+                cleanup: Some(cleanup),
+            };
             self.send(client, send, &Inbox::default());
         }
     }
@@ -141,8 +146,8 @@ impl World {
             return;
         }
         while !link.replies.is_empty() && self.draw.chance(600) {
-            let (answer, debt, inbox) = link.replies.pop_front().unwrap();
-            if debt.is_some_and(|debt| node.store.readers(&debt.key, now).contains(&debt.owner)) {
+            let (answer, cleanup, inbox) = link.replies.pop_front().unwrap();
+            if cleanup.is_some_and(|cleanup| node.store.readers(&cleanup.key, now).contains(&cleanup.owner)) {
                 self.broken = Some(Invariant::Cleanup);
             }
             inbox.borrow_mut().push(answer);
@@ -151,7 +156,7 @@ impl World {
             let (send, inbox) = link.requests.pop_front().unwrap();
             link.replies.push_back((
                 node.execute(&send, ConnectionId(link.breaks + 1), self.bug, now),
-                send.debt,
+                send.cleanup,
                 inbox,
             ));
         }

@@ -1,12 +1,12 @@
 //! One client: drives the real `Lease`s as their contract says, on a clock of its own.
 //!
-//! It decides only what the runtime would: it takes outputs, hands them to a node, and feeds back the results. Its debts are
-//! in `debts.rs`.
+//! It decides only what the runtime would: it takes outputs, hands them to a node, and feeds back the results. Its cleanups are
+//! in `cleanups.rs`.
 
 use std::time::Duration;
 
 use redquorum::protocol::answer::Answer;
-use redquorum::protocol::in_doubt::{Debt, Ledger};
+use redquorum::protocol::in_doubt::{Cleanup, CleanupQueue};
 use redquorum::protocol::lease::{End, Event as LeaseEvent, Lease, ToSend};
 use redquorum::protocol::message::{ClientId, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
@@ -15,15 +15,15 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::contended_keys::ContendedKeys;
 use redquorum::protocol::wait_queue::group::Groups;
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::clock::{Clock, TrueTime};
 use super::counters::Seen;
-use super::laws::{self, Law};
-use super::line_laws;
+use super::invariants::{self, Invariant};
 use super::network::{Purpose, connection_id};
+use super::queue_invariants;
 use super::trace::note;
 use super::wakeups::client_id;
-use super::witness::{DebtWitness, RoundKind, RoundWitness};
+use super::witness::{CleanupWitness, RoundKind, RoundWitness};
 use super::world::{Event, World};
 
 /// One client.
@@ -31,7 +31,7 @@ use super::world::{Event, World};
 pub struct Client {
     /// The clock that goes on while the client stands still.
     pub clock: Clock,
-    /// How far its wall clock is from that clock. This matters only if a switch makes it matter.
+    /// How far its wall clock is from that clock. This matters only if an injected bug makes it matter.
     pub wall_shift: i64,
     /// How long it has stood still in all.
     pub slept: u64,
@@ -56,13 +56,13 @@ pub struct Client {
     pub contended_keys: ContendedKeys,
     /// The longest recent round trip.
     pub pace: Duration,
-    pub ledger: Ledger,
-    /// The time for which the ledger's timer is set.
-    pub ledger_timer: TrueTime,
+    pub cleanup_queue: CleanupQueue,
+    /// The time for which the cleanup queue's timer is set.
+    pub cleanup_timer: TrueTime,
     pub groups_timer: TrueTime,
-    /// Every debt ever owed, by its number in the ledger.
-    pub debts: Vec<DebtWitness>,
-    /// The debts that neither an answer nor their end has closed.
+    /// Every cleanup ever owed, by its number in the cleanup queue.
+    pub cleanups: Vec<CleanupWitness>,
+    /// The cleanups that neither an answer nor their end has closed.
     pub pending_cleanups: Vec<usize>,
 }
 
@@ -87,10 +87,10 @@ impl Client {
             groups,
             contended_keys: ContendedKeys::default(),
             pace: Duration::ZERO,
-            ledger: Ledger::default(),
-            ledger_timer: TrueTime::MAX,
+            cleanup_queue: CleanupQueue::default(),
+            cleanup_timer: TrueTime::MAX,
             groups_timer: TrueTime::MAX,
-            debts: Vec::new(),
+            cleanups: Vec::new(),
             pending_cleanups: Vec::new(),
         }
     }
@@ -123,7 +123,7 @@ pub struct Tenure {
     /// It goes on with sends that it decided before its client stood still.
     pub resuming: bool,
     timer: TrueTime,
-    /// Answers that a switch keeps from it.
+    /// Answers that an injected bug keeps from it.
     pub withheld: Vec<Answer>,
 }
 
@@ -165,7 +165,7 @@ impl World {
         loop {
             self.see_validity(tenure);
             while let Some(send) = self.tenures[tenure].lease.poll_send() {
-                if self.broken == Some(Switch::AsksTwice) {
+                if self.broken == Some(Bug::AsksTwice) {
                     self.hand_over(tenure, send.clone());
                 }
                 self.hand_over(tenure, send);
@@ -206,7 +206,7 @@ impl World {
         true
     }
 
-    /// The future or guard is dropped: open requests become debts, and no task listens to the lease.
+    /// The future or guard is dropped: open requests become cleanups, and no task listens to the lease.
     pub fn abandon(&mut self, tenure: usize) {
         note!(self, "o{} is abandoned", self.tenures[tenure].owner);
         self.note_queues(tenure);
@@ -216,7 +216,7 @@ impl World {
         if let Some(waiter) = self.tenures[tenure].waiter
             && self.waiters[waiter].claim == Some(tenure)
         {
-            self.leave_line(waiter);
+            self.leave_queue(waiter);
         }
         if let Some(task) = self.tenures[tenure].task.take() {
             self.forget_lease(task);
@@ -248,12 +248,15 @@ impl World {
             // If a vote was given back, the waiter still has to leave the queue. That request follows when the waiter is
             // gone.
             if !gave_back {
-                self.demand(Law::ReleaseReachesEveryWrite, laws::release_reaches_every_write(record));
+                self.demand(
+                    Invariant::ReleaseReachesEveryWrite,
+                    invariants::release_reaches_every_write(record),
+                );
             }
         } else if !holder.dropped && holder.round.kind != RoundKind::Release {
             self.demand(
-                Law::DecidedAtOnce,
-                laws::decided_at_once(&holder.round, self.plan.quorums[holder.client]),
+                Invariant::DecidedAtOnce,
+                invariants::decided_at_once(&holder.round, self.plan.quorums[holder.client]),
             );
         }
     }
@@ -291,36 +294,39 @@ impl World {
 
     /// Makes one call of a lease.
     fn hand_over(&mut self, tenure: usize, send: ToSend) {
-        let ToSend { node, call, mut operation, debt } = send;
+        let ToSend { node, call, mut operation, cleanup } = send;
         let Tenure { client, owner, .. } = self.tenures[tenure];
         self.witness_call(tenure, node, call, &operation);
-        let finding = laws::extension_covers_validity(
+        let finding = invariants::extension_covers_validity(
             &operation,
             self.lease_now(tenure),
             self.tenures[tenure].valid_until,
         );
-        self.demand(Law::ExtensionNeverShortens, finding);
+        self.demand(Invariant::ExtensionNeverShortens, finding);
         if self.skips_raise(&operation) {
             return self.grant_falsely(tenure, node);
         }
         let releases = operation.releases();
         if releases {
-            self.witness_release(tenure, node, debt.as_ref());
+            self.witness_release(tenure, node, cleanup.as_ref());
             self.falsify_release_in_queue(tenure, &mut operation);
             if let (Some(waiter), Some(End::Released)) =
                 (self.tenures[tenure].waiter, self.tenures[tenure].lease.end())
                 && self.waiters[waiter].waiter.node() == node
             {
-                self.demand(Law::OwnQueueIsServed, line_laws::own_queue_is_served(&operation, node));
+                self.demand(
+                    Invariant::OwnQueueIsServed,
+                    queue_invariants::own_queue_is_served(&operation, node),
+                );
             }
             self.falsify_undo(tenure, &mut operation);
             if self.swallows_release(owner, node) {
                 return;
             }
         }
-        let owed = debt.clone();
+        let owed = cleanup.clone();
         let purpose = Purpose::Lease { tenure, call };
-        let admitted = self.send(client, node.index(), owner, operation, purpose, debt);
+        let admitted = self.send(client, node.index(), owner, operation, purpose, cleanup);
         let (now, went) = (self.lease_now(tenure), admitted.is_ok());
         self.tenures[tenure].lease.handle_sent(node, call, admitted, now);
         if releases {
@@ -331,17 +337,17 @@ impl World {
         }
     }
 
-    /// A release that was sent carries its debt with it. If a release was not sent, the ledger gets the debt (rule 3: "a
-    /// debt, never NotSent"). A release without a debt had nothing to clear.
+    /// A release that was sent carries its cleanup with it. If a release was not sent, the cleanup queue gets the cleanup (rule 3: "a
+    /// cleanup, never NotSent"). A release without a cleanup had nothing to clear.
     pub fn release_went(
         &mut self,
         client: usize,
         owner: usize,
         node: NodeId,
-        owed: Option<Debt>,
+        owed: Option<Cleanup>,
         went: bool,
     ) {
-        let Some(debt) = owed else {
+        let Some(cleanup) = owed else {
             self.owners[owner].nodes[node.index()].released = true;
             return self.settle(owner, node.index());
         };
@@ -350,23 +356,23 @@ impl World {
             return;
         }
         self.counters.add(Seen::ReleaseNotSent);
-        if self.broken != Some(Switch::DebtForgottenAtDoor) {
-            self.owe(client, owner, debt);
+        if self.broken != Some(Bug::CleanupForgottenAtDoor) {
+            self.owe(client, owner, cleanup);
         }
     }
 
-    /// Feeds the result of a call back: first to its debt, which lives longer than the lease, then to the lease.
+    /// Feeds the result of a call back: first to its cleanup, which lives longer than the lease, then to the lease.
     pub fn deliver(&mut self, client: usize, node: usize, call: usize, reply: Reply) {
         let connection = connection_id(self.calls[call].connection);
         let owner = self.calls[call].owner;
         let operation = self.calls[call].operation.name();
         note!(self, "c{client} ← {}: {operation} o{owner}: {reply:?}", NodeId::new(node));
-        if let Some(debt) = self.calls[call].debt.take() {
-            self.release_answered(client, call, debt, &reply);
+        if let Some(cleanup) = self.calls[call].cleanup.take() {
+            self.release_answered(client, call, cleanup, &reply);
         }
-        self.note_line(client, node, call, &reply);
+        self.note_queue(client, node, call, &reply);
         match self.calls[call].purpose {
-            Purpose::Settlement { debt } => self.settlement_answered(client, debt, connection, reply),
+            Purpose::Settlement { cleanup } => self.settlement_answered(client, cleanup, connection, reply),
             Purpose::Lease { tenure, .. } => self.feed(tenure, node, call, reply),
             Purpose::Line { waiter, .. } => self.feed_waiter(waiter, call, reply),
             Purpose::Nobody => {}
@@ -383,7 +389,7 @@ impl World {
             connection: connection_id(self.calls[call].connection),
             creates: self.calls[call].operation.creates(),
             reply,
-            standing: self.standing(client, node),
+            eligibility: self.eligibility(client, node),
             read: self.client_now(client),
         };
         let weighed = self.tenures[tenure].lease.weighed(&answer);
@@ -423,13 +429,16 @@ impl World {
         match before {
             None => self.holders.push(tenure),
             Some(old) => {
-                self.demand(Law::ExpiredIsNotExtended, laws::expired_is_not_extended(now, old));
-                self.demand(Law::ExtensionNeverShortens, laws::extension_never_shortens(old, until));
+                self.demand(Invariant::ExpiredIsNotExtended, invariants::expired_is_not_extended(now, old));
+                self.demand(
+                    Invariant::ExtensionNeverShortens,
+                    invariants::extension_never_shortens(old, until),
+                );
             }
         }
-        let finding = laws::validity_is_covered(self, tenure, until);
-        self.demand(Law::ValidityIsCovered, finding);
-        self.demand(Law::MutualExclusion, laws::mutual_exclusion(self, tenure));
+        let finding = invariants::validity_is_covered(self, tenure, until);
+        self.demand(Invariant::ValidityIsCovered, finding);
+        self.demand(Invariant::MutualExclusion, invariants::mutual_exclusion(self, tenure));
     }
 
     /// Compares the verdict of a round with the nodes' real answers.
@@ -441,19 +450,22 @@ impl World {
         match event {
             LeaseEvent::Held(validity) => {
                 let now = self.client_now(holder.client);
-                let finding = laws::minimum_validity(now, validity.until(), holder.ttl_millis);
-                self.demand(Law::MinimumValidity, finding);
-                self.demand(Law::OnlyGrantsCount, laws::only_grants_count(&round, quorum));
+                let finding = invariants::minimum_validity(now, validity.until(), holder.ttl_millis);
+                self.demand(Invariant::MinimumValidity, finding);
+                self.demand(Invariant::OnlyGrantsCount, invariants::only_grants_count(&round, quorum));
                 let owner = self.tenures[tenure].owner;
-                let finding = line_laws::not_held_when_released(&self.owners[owner], owner);
-                self.demand(Law::OwnerIsRetired, finding);
+                let finding = queue_invariants::not_held_when_released(&self.owners[owner], owner);
+                self.demand(Invariant::OwnerIsRetired, finding);
                 self.judge_token(tenure);
             }
             LeaseEvent::Failed(_) if holder.raises => self.counters.add(Seen::RaiseFailed),
             LeaseEvent::Extended(_) => {
                 self.judge_carried_token(tenure);
-                self.demand(Law::StillHeldByQuorum, laws::still_held_by_quorum(&round, quorum));
-                self.demand(Law::ForgottenVotesEnd, laws::forgotten_votes_end(self, &round, quorum));
+                self.demand(Invariant::StillHeldByQuorum, invariants::still_held_by_quorum(&round, quorum));
+                self.demand(
+                    Invariant::ForgottenVotesEnd,
+                    invariants::forgotten_votes_end(self, &round, quorum),
+                );
             }
             _ => {}
         }

@@ -60,17 +60,17 @@ counters! {
     AskedForWhatIsLeft,
     /// An extension was replaced before its verdict.
     ExtensionReplaced,
-    /// A node's answer to a release settled its debt at once.
-    DebtSettledByRelease,
-    /// A debt was settled by the answer to a repeated release.
-    DebtSettledByRepetition,
-    /// A debt was settled on another connection than that of its set.
-    DebtSettledElsewhere,
-    /// "Not yours" on another connection left a debt open.
-    DebtKeptOpen,
-    /// A debt was left to the TTL.
-    DebtEndedByTtl,
-    /// A release was not sent, and its debt went to the ledger.
+    /// A node's answer to a release settled its cleanup at once.
+    CleanupSettledByRelease,
+    /// A cleanup was settled by the answer to a repeated release.
+    CleanupSettledByRepetition,
+    /// A cleanup was settled on another connection than that of its set.
+    CleanupSettledElsewhere,
+    /// "Not yours" on another connection left a cleanup open.
+    CleanupKeptOpen,
+    /// A cleanup was left to the TTL.
+    CleanupEndedByTtl,
+    /// A release was not sent, and its cleanup went to the cleanup queue.
     ReleaseNotSent,
     /// Nothing was sent: too many requests were waiting.
     RefusedByBacklog,
@@ -123,7 +123,7 @@ counters! {
     /// A client heard from a node that it may have forgotten.
     ToldOfLoss,
     /// A look was sent before a command, since the last one was out of date.
-    LookedFirst,
+    ProbedFirst,
     /// A node came back with an older state of itself.
     Restored,
     /// Another server took a node's place.
@@ -131,13 +131,13 @@ counters! {
     /// Clients knew different lists of nodes, one step of a change apart.
     NodesChanged,
     /// A client found that its clock had stood still.
-    ClockStoodStill,
+    ClockPaused,
     /// An acquire waited in the queue.
-    StoodInLine,
+    WaitedInQueue,
     /// An acquire waited in the queue at once, since the last release had found a waiter.
-    HintedIntoLine,
+    HintedIntoQueue,
     /// No queue could be used, and the waiter polled.
-    NoLine,
+    NoQueue,
     /// A waiter waited for its turn to enter a queue.
     WaitedForTurn,
     /// A key was handed over.
@@ -145,7 +145,7 @@ counters! {
     /// A release that asked found a waiter.
     ReleaseAwaited,
     /// A look found the key free, and it went to somebody who stands before.
-    HandedOverByLook,
+    HandedOverByPoll,
     /// A waiter's claim was granted.
     HandOverClaimed,
     /// A node that had refused granted, asked again within the round.
@@ -173,7 +173,7 @@ counters! {
     /// A wake-up came for an owner without a listener, and was answered by a release.
     StaleWakeUpAnswered,
     /// An owner that was already released entered the queue again, by a look that was executed late.
-    DeadOwnerInLine,
+    DeadOwnerInQueue,
     /// The first waiter kept its vote after a failed claim.
     VoteKept,
     /// A new owner took over entry and vote, and no trace of the earlier one was left.
@@ -185,7 +185,7 @@ counters! {
     /// The first waiter gave up its vote, after it had kept it for long without success.
     GaveWay,
     /// Two nodes kept a queue for one key at once.
-    TwoLines,
+    TwoQueues,
     /// A waiter moved to a better node.
     MovedToBetterNode,
     /// A waiter was given its place back by a node that had dropped it.
@@ -203,7 +203,7 @@ counters! {
     /// A wait ended while the vote was on its way.
     WaitOverAtHandOver,
     /// A waiter was dropped.
-    DroppedInLine,
+    DroppedInQueue,
     /// A waiter was dropped while the vote was on its way.
     DroppedAtHandOver,
     /// A waiter was dropped during its claim.
@@ -213,7 +213,7 @@ counters! {
     /// A client of another kind held the key at the queue's node.
     ForeignWaitedFor,
     /// A waiter looked.
-    Looked,
+    Polled,
     /// Another of a client's waiters became its leader.
     LeadPassedOn,
     /// A fencing token was handed out.

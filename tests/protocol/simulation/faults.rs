@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::in_doubt::Ledger;
+use redquorum::protocol::in_doubt::CleanupQueue;
 use redquorum::protocol::quorum::NodeId;
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::clock::MILLI;
 use super::counters::Seen;
 use super::draw::Draw;
-use super::laws::{self, Law};
+use super::invariants::{self, Invariant};
 use super::node::{Mood, Presence};
 use super::task::State;
 use super::trace::note;
@@ -52,7 +52,7 @@ pub enum Fault {
     Flush,
     /// A client's wall clock steps. Harmless, since the protocol never reads it.
     WallStep,
-    /// A node's clock jumps ahead. The protocol does not promise to survive that, so it comes only while its switch is on.
+    /// A node's clock jumps ahead. The protocol does not promise to survive that, so it comes only while its injected bug is on.
     ServerStep,
 }
 
@@ -91,12 +91,12 @@ impl World {
             return;
         }
         let fault = match self.broken {
-            Some(Switch::ServerClockSteps) if self.draw.chance(200) => Fault::ServerStep,
-            Some(Switch::WallClock) if self.draw.chance(200) => Fault::WallStep,
-            Some(switch) if switch.is_about_moving() && self.draw.chance(800) => {
+            Some(Bug::ServerClockSteps) if self.draw.chance(200) => Fault::ServerStep,
+            Some(Bug::WallClock) if self.draw.chance(200) => Fault::WallStep,
+            Some(bug) if bug.is_about_moving() && self.draw.chance(800) => {
                 self.draw.pick(&[Fault::Stall, Fault::Mute, Fault::Foreign])
             }
-            Some(Switch::ClockSleeps) if self.draw.chance(200) => Fault::Pause,
+            Some(Bug::ClockSleeps) if self.draw.chance(200) => Fault::Pause,
             _ if self.plan.evictions && self.draw.chance(300) => {
                 self.draw.pick(&[Fault::Evict, Fault::Evict, Fault::Evict, Fault::Flush])
             }
@@ -137,12 +137,12 @@ impl World {
             Fault::Flush => {
                 self.nodes[node].forget();
                 self.fencing.counters_lost();
-                self.forget_lines(node);
+                self.forget_queues(node);
                 self.counters.add(Seen::Flushed);
             }
             Fault::Foreign if self.draw.chance(500) => {
                 let key = self.draw.below(self.keys.len() as u64) as usize;
-                let longer = if self.broken.is_some_and(Switch::is_about_moving) { 4 } else { 1 };
+                let longer = if self.broken.is_some_and(Bug::is_about_moving) { 4 } else { 1 };
                 (0..self.nodes.len()).for_each(|node| self.put_foreign(node, key, longer * duration));
             }
             Fault::Foreign => {
@@ -242,7 +242,7 @@ impl World {
         self.counters.add(Seen::MemoryLost);
         self.nodes[node].forget();
         self.fencing.counters_lost();
-        self.forget_lines(node);
+        self.forget_queues(node);
         self.nodes[node].lost_memory = Some(self.now);
     }
 
@@ -296,7 +296,7 @@ impl World {
         for record in self.owners.iter_mut().filter(|record| record.client == client) {
             record.nodes.iter_mut().for_each(|node| node.left_to_ttl = true);
         }
-        self.clients[client].ledger = Ledger::default();
+        self.clients[client].cleanup_queue = CleanupQueue::default();
         self.clients[client].pending_cleanups.clear();
     }
 
@@ -315,8 +315,8 @@ impl World {
         self.clients[client].wall_shift += if self.draw.chance(500) { size } else { -size };
         self.fencing.step(client);
         for place in 0..self.holders.len() {
-            let finding = laws::mutual_exclusion(self, self.holders[place]);
-            self.demand(Law::MutualExclusion, finding);
+            let finding = invariants::mutual_exclusion(self, self.holders[place]);
+            self.demand(Invariant::MutualExclusion, finding);
         }
     }
 

@@ -14,11 +14,11 @@ use redquorum::protocol::message::{HolderValue, Key, Operation, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::time::Instant;
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::clock::{MILLI, TrueTime};
 use super::counters::Seen;
 use super::draw::Draw;
-use super::laws::{Finding, Law, require};
+use super::invariants::{Finding, Invariant, require};
 use super::network::{Call, Purpose};
 use super::node::Node;
 use super::plan::Plan;
@@ -65,14 +65,14 @@ pub struct Fencing {
 }
 
 impl Fencing {
-    pub fn draw(seed: u64, plan: &Plan, broken: Option<Switch>) -> Self {
+    pub fn draw(seed: u64, plan: &Plan, broken: Option<Bug>) -> Self {
         let mut draw = Draw::new(seed ^ 0x6665_6e63_696e_6721);
         let share = draw.pick(&[0, 0, 0, 500, 1_000]);
-        let always = broken.is_some_and(|switch| switch.is_about_tokens());
+        let always = broken.is_some_and(|bug| bug.is_about_tokens());
         let (guard, tame) = (plan.guard() / 1_000, draw.chance(500));
         let tame = match broken {
-            Some(Switch::CandidateUncapped | Switch::AnyNumberCounts) => false,
-            Some(Switch::CountersLost | Switch::ClocksApart | Switch::CappedByEachNode) => true,
+            Some(Bug::CandidateUncapped | Bug::AnyNumberCounts) => false,
+            Some(Bug::CountersLost | Bug::ClocksApart | Bug::CappedByEachNode) => true,
             _ => tame,
         };
         // Less than the restart delay, or than the retention, by a round.
@@ -90,19 +90,19 @@ impl Fencing {
             lost: false,
             spends: false,
             next_node: 0,
-            behind: broken == Some(Switch::CappedByEachNode),
+            behind: broken == Some(Bug::CappedByEachNode),
             unmet,
             liar: None,
         };
-        if broken == Some(Switch::ClocksApart) {
+        if broken == Some(Bug::ClocksApart) {
             fencing.tame = Some(50 * guard);
         }
         (0..plan.clients).for_each(|client| fencing.step(client));
-        let lies = broken == Some(Switch::AnyNumberCounts) || fencing.draw.chance(200);
+        let lies = broken == Some(Bug::AnyNumberCounts) || fencing.draw.chance(200);
         // Of one or two nodes, none can contradict the other.
         let least = plan.quorums.iter().copied().map(least_list).min().unwrap_or(0);
         fencing.liar = (lies && least >= 3).then(|| fencing.draw.below(plan.nodes as u64) as usize);
-        fencing.spends = broken == Some(Switch::GoesOnAfterTheEnd) || fencing.draw.chance(100);
+        fencing.spends = broken == Some(Bug::GoesOnAfterTheEnd) || fencing.draw.chance(100);
         fencing
     }
 
@@ -161,12 +161,12 @@ impl World {
         let lie = self.fencing.liar.and(self.fencing.tame).map(|_| END);
         let expected =
             fencing::most_expected(wall, met.iter().copied().chain(lie), self.plan.quorums[client]);
-        let expected = expected.filter(|_| self.broken != Some(Switch::AnyNumberCounts));
+        let expected = expected.filter(|_| self.broken != Some(Bug::AnyNumberCounts));
         let mut candidate = fencing::candidate(wall, met.iter().copied());
         if candidate < wall {
             self.counters.add(Seen::CandidateCapped);
         }
-        if self.broken == Some(Switch::CandidateUncapped) {
+        if self.broken == Some(Bug::CandidateUncapped) {
             candidate = wall;
         }
         let retention = Retention::new(self.fencing.retention);
@@ -238,18 +238,18 @@ impl World {
         let highest = self.nodes.iter().map(|node| micros(node.clock.at(self.now))).max().unwrap_or(0);
         self.counters.add(Seen::TokenHandedOut);
         let finding = token_stands_at_quorum(&round, token, self.plan.quorums[client]);
-        self.demand(Law::TokenStandsAtQuorum, finding);
-        self.demand(Law::TokensAreBounded, tokens_are_bounded(token, highest));
+        self.demand(Invariant::TokenStandsAtQuorum, finding);
+        self.demand(Invariant::TokensAreBounded, tokens_are_bounded(token, highest));
         let last = self.fencing.last[key].replace((token, owner));
         // The wall clock stands still together with the steady one.
         let actor = &self.clients[client];
-        let stood = actor.client_clock.stood_still().is_some();
+        let stood = actor.client_clock.paused().is_some();
         // A client whose clock stood still cannot know before its next look that its grant is long over.
         if actor.stood.is_none() && self.clocks_may_tell(began, stood) {
             if self.fencing.lost {
                 self.counters.add(Seen::TokenAfterLoss);
             }
-            self.demand(Law::TokensRise, tokens_rise(last, token));
+            self.demand(Invariant::TokensRise, tokens_rise(last, token));
         }
     }
 
@@ -258,7 +258,7 @@ impl World {
         let holder = &self.tenures[tenure];
         let Some(token) = holder.lease.fencing_token() else { return };
         let finding = token_stands_at_quorum(&holder.round, token, self.plan.quorums[holder.client]);
-        self.demand(Law::TokenStandsAtQuorum, finding);
+        self.demand(Invariant::TokenStandsAtQuorum, finding);
     }
 
     /// Whether tokens must rise. Either no counter was lost. Or all clocks differ by less than the restart delay minus the
@@ -266,7 +266,7 @@ impl World {
     /// nothing.
     fn clocks_may_tell(&self, began: TrueTime, stood: bool) -> bool {
         let expire = self.fencing.retention < Duration::from_secs(3_600);
-        if !self.fencing.lost && !expire || self.broken == Some(Switch::ClocksApart) {
+        if !self.fencing.lost && !expire || self.broken == Some(Bug::ClocksApart) {
             return true;
         }
         let guard = self.plan.guard().min(self.fencing.retention.as_nanos() as u64) / 1_000;
@@ -276,18 +276,18 @@ impl World {
         !stood && self.fencing.tame.is_some_and(|bound| 2 * bound + took + rates + CLAIMS < guard)
     }
 
-    /// While the switch is on, a node loses its counters at times, and no restart delay protects the tokens.
+    /// While the injected bug is on, a node loses its counters at times, and no restart delay protects the tokens.
     pub fn lose_counters(&mut self, node: usize) {
-        if self.broken == Some(Switch::CountersLost) {
+        if self.broken == Some(Bug::CountersLost) {
             for key in &self.keys {
                 self.nodes[node].store.remove_counter(key);
             }
         }
     }
 
-    /// Whether a switch leaves a raise out, and says that it was done.
+    /// Whether an injected bug leaves a raise out, and says that it was done.
     pub fn skips_raise(&self, operation: &Operation) -> bool {
-        self.broken == Some(Switch::NoRaise) && matches!(operation, Operation::Raise { .. })
+        self.broken == Some(Bug::NoRaise) && matches!(operation, Operation::Raise { .. })
     }
 
     /// Counts that a lease needs a second round for its token.
@@ -322,9 +322,9 @@ fn tokens_are_bounded(token: FencingToken, highest: u64) -> Finding {
     require(token.as_u64() <= most, || format!("token {token} at {highest} by the foremost node's clock"))
 }
 
-/// What a node does to its counters instead while a switch is on. `None` if it does the usual.
+/// What a node does to its counters instead while an injected bug is on. `None` if it does the usual.
 pub fn count_falsely(
-    switch: Option<Switch>,
+    bug: Option<Bug>,
     node: &mut Node,
     operation: &Operation,
     local: Instant,
@@ -333,10 +333,10 @@ pub fn count_falsely(
         let raise = Operation::Raise { key: key.clone(), owner, carry };
         node.store.execute(&raise, local)
     };
-    match (switch?, operation) {
+    match (bug?, operation) {
         // As in an earlier version of the client: each node holds the candidate back by its own clock.
         (
-            Switch::CappedByEachNode,
+            Bug::CappedByEachNode,
             Operation::Claim { key, owner, ttl, fence: Some(Fence::Advance { candidate, retention }) },
         ) => {
             let capped = (*candidate).min(micros(local) + MOST_AHEAD.as_micros() as u64);
@@ -345,17 +345,17 @@ pub fn count_falsely(
             Some(node.store.execute(&claim, local))
         }
         // A raise counts only on nodes that granted the claim, so a node that lies must have lied before.
-        (Switch::TokenOfAllNodes, Operation::SetFenced { candidate, .. }) => {
+        (Bug::TokenOfAllNodes, Operation::SetFenced { candidate, .. }) => {
             let reply = node.store.execute(operation, local);
             let refused = matches!(reply, Reply::Held(_));
             Some(if refused { Reply::Fenced(FencingToken::new(*candidate)) } else { reply })
         }
-        (Switch::TokenOfAllNodes, Operation::Claim { fence: Some(Fence::Advance { candidate, .. }), .. }) => {
+        (Bug::TokenOfAllNodes, Operation::Claim { fence: Some(Fence::Advance { candidate, .. }), .. }) => {
             let reply = node.store.execute(operation, local);
             let refused = matches!(reply, Reply::Held(_));
             Some(if refused { Reply::Fenced(FencingToken::new(*candidate)) } else { reply })
         }
-        (Switch::TokenOfAllNodes, Operation::Raise { key, carry, .. }) => {
+        (Bug::TokenOfAllNodes, Operation::Raise { key, carry, .. }) => {
             let reply = node.store.execute(operation, local);
             let holder = node.store.holder(key, local).map(|holder| holder.value);
             if let Some(HolderValue::Owner(holder)) = holder {
@@ -363,11 +363,11 @@ pub fn count_falsely(
             }
             Some(if reply.is_an_answer() { Reply::Granted } else { reply })
         }
-        (Switch::CounterLeftBehind, Operation::Claim { key, owner, ttl, fence: Some(Fence::Carry(_)) }) => {
+        (Bug::CounterLeftBehind, Operation::Claim { key, owner, ttl, fence: Some(Fence::Carry(_)) }) => {
             let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence: None };
             Some(node.store.execute(&claim, local))
         }
-        (Switch::CounterLeftBehind, Operation::Extend { key, owner, ttl, carry: Some(_) }) => {
+        (Bug::CounterLeftBehind, Operation::Extend { key, owner, ttl, carry: Some(_) }) => {
             let extend = Operation::Extend { key: key.clone(), owner: *owner, ttl: *ttl, carry: None };
             Some(node.store.execute(&extend, local))
         }

@@ -3,7 +3,7 @@
 
 use redquorum::protocol::quorum::NodeId;
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::clock::MILLI;
 use super::counters::Seen;
 use super::network::connection_id;
@@ -30,7 +30,7 @@ impl World {
         }
         let forgotten = !self.may_be_read(client, node, connection);
         let answers = self.nodes[node].answers() && !line.mute && !line.stalled;
-        if answers && (forgotten || self.broken == Some(Switch::ForgottenTooSoon)) {
+        if answers && (forgotten || self.broken == Some(Bug::ForgottenTooSoon)) {
             let way = self.way(connection);
             let line = &mut self.connections[connection];
             line.last_reply = line.last_reply.max(self.now + way);
@@ -73,28 +73,32 @@ impl World {
         let (client, node) = (line.client, line.node);
         note!(self, "c{client}: {} has forgotten all before #{connection}", NodeId::new(node));
         self.counters.add(Seen::EarlierForgotten);
-        let (link, now) = (self.link_of(client, node), self.ledger_now(client));
+        let (link, now) = (self.link_of(client, node), self.cleanup_now(client));
         self.links[link].left = false;
-        self.clients[client].ledger.handle_forgotten(NodeId::new(node), connection_id(connection), now);
-        self.see_debts_change(client, node);
-        self.drive_ledger(client);
+        self.clients[client].cleanup_queue.handle_forgotten(
+            NodeId::new(node),
+            connection_id(connection),
+            now,
+        );
+        self.see_cleanups_change(client, node);
+        self.drive_cleanup_queue(client);
     }
 
     /// A client finds nobody at a node's address.
     pub fn nobody_listens(&mut self, client: usize, node: usize) {
         self.counters.add(Seen::NobodyListened);
-        let now = self.ledger_now(client);
-        self.clients[client].ledger.handle_gone(NodeId::new(node), now);
-        self.see_debts_change(client, node);
+        let now = self.cleanup_now(client);
+        self.clients[client].cleanup_queue.handle_gone(NodeId::new(node), now);
+        self.see_cleanups_change(client, node);
     }
 
-    /// The debts to a node may end at other moments now.
-    fn see_debts_change(&mut self, client: usize, node: usize) {
+    /// The cleanups to a node may end at other moments now.
+    fn see_cleanups_change(&mut self, client: usize, node: usize) {
         let actor = &mut self.clients[client];
         for number in &actor.pending_cleanups {
-            let witness = &mut actor.debts[*number];
+            let witness = &mut actor.cleanups[*number];
             if witness.node == node {
-                witness.ends = actor.ledger.ends(super::debts::id(*number)).unwrap_or(witness.ends);
+                witness.ends = actor.cleanup_queue.ends(super::cleanups::id(*number)).unwrap_or(witness.ends);
             }
         }
     }

@@ -100,7 +100,7 @@ impl World {
         }
         let (node, (memory, policy)) = (&mut self.nodes[index], &self.clients[client].views[index]);
         node.has_canary |= policy.may_leave_canary(memory, false);
-        let votes = memory.standing().objection(self.now).is_none();
+        let votes = memory.eligibility().objection(self.now).is_none();
         (!votes || node.unsafe_until <= self.now).then_some(votes)
     }
 

@@ -1,11 +1,11 @@
-//! Simulation of the protocol: the real leases and debts over the real stores, in a world that one seed draws.
+//! Simulation of the protocol: the real leases and cleanups over the real stores, in a world that one seed draws.
 //!
 //! There is no real clock, socket or task, only a queue of events in true time, which no client or node can read. Each
-//! history begins with faults, and the laws of `laws.rs` are checked at every step. Then all faults end, and every task must
-//! make progress. `docs/testing.md` says how to replay a seed and how to add a law.
+//! history begins with faults, and the invariants of `invariants.rs` are checked at every step. Then all faults end, and every task must
+//! make progress. `docs/testing.md` says how to replay a seed and how to add an invariant.
 //!
 //! - `REDQUORUM_SEEDS`: the number of seeds of the ordinary run. `REDQUORUM_FROM`: the first of them.
-//! - `REDQUORUM_SEED`: replays this one seed with its trace, with `REDQUORUM_BROKEN` under that switch.
+//! - `REDQUORUM_SEED`: replays this one seed with its trace, with `REDQUORUM_BROKEN` under that injected bug.
 //!
 //! The model must respect these points, or it reports violations that the protocol does not have:
 //!
@@ -16,25 +16,25 @@
 //! - A node between the two commands of a fenced set has not closed that connection.
 //! - No client can notice a foreign delete between those two commands.
 
-pub mod broken;
+pub mod bugs;
+mod cleanups;
 mod client;
 mod clock;
 pub mod counters;
-mod debts;
 pub mod draw;
-mod falsify;
-mod falsify_line;
 mod faults;
 mod fencing;
 mod forgotten;
-pub mod laws;
-mod line_laws;
-pub mod line_witness;
-mod looks;
+mod inject;
+mod inject_queue;
+pub mod invariants;
 mod markers;
 mod network;
 mod node;
 mod plan;
+mod probes;
+mod queue_invariants;
+pub mod queue_witness;
 pub mod runner;
 mod steps;
 mod task;
@@ -53,9 +53,9 @@ use world::World;
 /// Seeds of the ordinary run.
 const SEEDS: u64 = 20_000;
 
-/// Every law is true in every history, under all faults that the protocol must survive. All interesting things happen.
+/// Every invariant is true in every history, under all faults that the protocol must survive. All interesting things happen.
 #[test]
-fn every_law_holds_under_every_seed() {
+fn every_invariant_holds_under_every_seed() {
     if let Some(seed) = env_number("REDQUORUM_SEED") {
         return replay(seed);
     }
@@ -71,15 +71,17 @@ fn every_law_holds_under_every_seed() {
     assert!(count < 1_000 || missing.is_empty(), "never seen in {count} histories: {missing:#?}");
 }
 
-/// Each assumption and rule, broken on purpose, is noticed by the checker of its law.
+/// Each assumption and rule, broken on purpose, is noticed by the checker of its invariant.
 #[test]
 fn every_broken_rule_is_found() {
     const MOST_SEEDS: u64 = 2_000;
     let mut unnoticed = Vec::new();
-    for (switch, name, what) in broken::ALL {
-        let run = run_seeds(0..MOST_SEEDS, Some(*switch));
+    for (bug, name, what) in bugs::ALL {
+        let run = run_seeds(0..MOST_SEEDS, Some(*bug));
         match run.failure {
-            Some(failure) => println!("{:>6} seeds  {name}: {what}, by {:?}", failure.seed + 1, switch.law()),
+            Some(failure) => {
+                println!("{:>6} seeds  {name}: {what}, by {:?}", failure.seed + 1, bug.invariant())
+            }
             None => unnoticed.push(*name),
         }
     }

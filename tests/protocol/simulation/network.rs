@@ -3,19 +3,19 @@
 
 use std::collections::VecDeque;
 
-use redquorum::protocol::in_doubt::{Debt, DebtId};
+use redquorum::protocol::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::message::{CallId, ConnectionId, NotSent, Operation, Reply, Unknown};
 use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::restart::{Memory, Standing};
+use redquorum::protocol::restart::{Eligibility, Memory};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::rank::NodeName;
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::clock::{MILLI, TrueTime};
 use super::counters::Seen;
-use super::laws::{self, Law};
-use super::looks::Looked;
+use super::invariants::{self, Invariant};
 use super::node::Presence;
+use super::probes::Probed;
 use super::trace::note;
 use super::world::{Event, World};
 
@@ -36,7 +36,7 @@ pub struct Link {
     /// What is known of the node's memory.
     pub memory: Memory,
     /// What the client's looks at the node showed.
-    pub looked: Looked,
+    pub probed: Probed,
     /// An earlier connection ended with something unanswered, and the node has not said that it forgot it.
     pub left: bool,
 }
@@ -82,7 +82,7 @@ pub enum Purpose {
         call: CallId,
     },
     Settlement {
-        debt: DebtId,
+        cleanup: CleanupId,
     },
     Line {
         waiter: usize,
@@ -103,7 +103,7 @@ pub struct Call {
     pub owner: usize,
     pub operation: Operation,
     pub purpose: Purpose,
-    pub debt: Option<Debt>,
+    pub cleanup: Option<Cleanup>,
     /// The node's answer, once executed.
     pub reply: Option<Reply>,
     /// The node really gave its vote: it set the key, or lengthened a key that was there.
@@ -149,13 +149,13 @@ impl World {
         owner: usize,
         operation: Operation,
         purpose: Purpose,
-        debt: Option<Debt>,
+        cleanup: Option<Cleanup>,
     ) -> Result<ConnectionId, NotSent> {
         let connection = self.admit(client, node, operation.creates())?;
         if operation.creates() {
-            self.look_first(client, node);
+            self.probe_first(client, node);
         }
-        self.demand(Law::OwnerIsRetired, laws::owner_is_retired(&self.owners[owner], &operation));
+        self.demand(Invariant::OwnerIsRetired, invariants::owner_is_retired(&self.owners[owner], &operation));
         self.witness_healing(purpose, &operation);
         self.witness_take_over(node, &operation);
         self.witness_send(client, node, owner, connection, &operation);
@@ -175,7 +175,7 @@ impl World {
             owner,
             operation,
             purpose,
-            debt,
+            cleanup,
             reply,
             truly_granted: false,
         });
@@ -190,7 +190,7 @@ impl World {
     /// Whether a request may be sent. Requests that clear keys have twice the room of those that set them, so that undoing
     /// is never slower than doing.
     fn admit(&mut self, client: usize, node: usize, creates: bool) -> Result<usize, NotSent> {
-        let narrow = creates || self.broken == Some(Switch::FullNodeWaits);
+        let narrow = creates || self.broken == Some(Bug::FullNodeWaits);
         let most = if narrow { self.plan.backlog } else { 2 * self.plan.backlog };
         let link = &self.links[self.link_of(client, node)];
         let refusal = match link.connection {
@@ -220,7 +220,7 @@ impl World {
         let line = &mut self.connections[self.calls[call].connection];
         let at = self.now + way;
         line.last_arrival = line.last_arrival.max(at);
-        let at = if self.broken == Some(Switch::OrderNotKept) { at } else { line.last_arrival };
+        let at = if self.broken == Some(Bug::OrderNotKept) { at } else { line.last_arrival };
         self.schedule(at, Event::Arrive(call));
     }
 
@@ -285,7 +285,7 @@ impl World {
     /// Any answer clears suspicion.
     fn becomes_usable(&mut self, client: usize, node: usize) {
         let link = self.link_of(client, node);
-        if self.links[link].suspect && self.broken != Some(Switch::SuspectForEver) {
+        if self.links[link].suspect && self.broken != Some(Bug::SuspectForEver) {
             self.links[link].suspect = false;
             note!(self, "c{client}: {} is usable again", NodeId::new(node));
             self.node_is_usable(client, node);
@@ -387,7 +387,7 @@ impl World {
         self.links[link].connection = Some(connection);
         self.name_node(link, client, node);
         self.subscribe(connection);
-        if self.broken != Some(Switch::SuspectForEver) {
+        if self.broken != Some(Bug::SuspectForEver) {
             self.links[link].suspect = false;
         }
         note!(self, "c{client}: connected to {} by #{connection}", NodeId::new(node));
@@ -402,23 +402,23 @@ impl World {
         let (client, node) = (link / self.nodes.len(), link % self.nodes.len());
         if self.draw.chance(100) {
             self.links[link].memory = self.plan.new_memory(self.broken);
-            self.links[link].looked.beat = None;
-            self.links[link].looked.known_since = self.now;
+            self.links[link].probed.probe_counter = None;
+            self.links[link].probed.known_since = self.now;
         }
         let read = self.client_now(client);
-        let known = self.links[link].looked.beat.map(|(run, _)| run);
+        let known = self.links[link].probed.probe_counter.map(|(run, _)| run);
         let readings = self.nodes[node].reading(self.now, read, known);
         self.take_readings(link, readings, self.now);
-        let raised = self.nodes[node].raise_beat();
-        self.take_beat(link, raised, read);
-        self.links[link].looked.settle(read);
+        let raised = self.nodes[node].raise_probe_counter();
+        self.take_probe_counter(link, raised, read);
+        self.links[link].probed.settle(read);
     }
 
     /// What a node's grants are worth to a client.
-    pub fn standing(&self, client: usize, node: usize) -> Standing {
+    pub fn eligibility(&self, client: usize, node: usize) -> Eligibility {
         match self.broken {
-            Some(Switch::MemoryLossUnguarded) => Standing::COUNTS,
-            _ => self.seen(client, node, self.links[self.link_of(client, node)].memory.standing()),
+            Some(Bug::MemoryLossUnguarded) => Eligibility::COUNTS,
+            _ => self.seen(client, node, self.links[self.link_of(client, node)].memory.eligibility()),
         }
     }
 

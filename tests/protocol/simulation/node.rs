@@ -11,14 +11,14 @@ use redquorum::protocol::restart::{Id, Marker, MarkerSeen, Reading, Run};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::rank::NodeName;
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::clock::{Clock, MILLI, TrueTime};
 use super::counters::Seen;
-use super::falsify::{execute_falsely, give_life_falsely};
-use super::falsify_line::keep_line_falsely;
 use super::fencing::count_falsely;
-use super::laws::{self, Law};
-use super::line_witness::Change;
+use super::inject::{execute_falsely, give_life_falsely};
+use super::inject_queue::keep_queue_falsely;
+use super::invariants::{self, Invariant};
+use super::queue_witness::Change;
 use super::trace::note;
 use super::world::{Event, World};
 
@@ -59,7 +59,7 @@ pub struct Node {
     /// How often it was started.
     run: u64,
     /// How often looks were counted, by run.
-    beats: BTreeMap<u64, u64>,
+    probe_counters: BTreeMap<u64, u64>,
     /// It writes every change to disk before it answers, and says so.
     durable: bool,
     number: usize,
@@ -88,7 +88,7 @@ impl Node {
             marked: Some(0),
             started: None,
             run: 0,
-            beats: BTreeMap::new(),
+            probe_counters: BTreeMap::new(),
             durable,
             deletes_natively: number.is_multiple_of(2),
             forbids_wake_ups,
@@ -116,7 +116,7 @@ impl Node {
     /// All its data is gone, the marker too.
     pub fn forget(&mut self) {
         self.store.wipe();
-        self.beats.clear();
+        self.probe_counters.clear();
         self.marker += 1;
         self.marked = None;
     }
@@ -144,7 +144,7 @@ impl Node {
             Run { id: Some(id(self.run)), uptime: Some(Duration::from_secs(uptime)), durable: self.durable };
         let found = |since| MarkerSeen::Found(Marker { id: id(self.marker), since });
         let marker = self.marked.map_or(MarkerSeen::Absent, found);
-        let kept = known.map(|run| self.beats.get(&run).copied().unwrap_or_default());
+        let kept = known.map(|run| self.probe_counters.get(&run).copied().unwrap_or_default());
         // Until then new clients find the marker of clients that this server has not served, and give it another one.
         let is_copy = now < self.is_replaced_until;
         let first = Reading {
@@ -167,16 +167,16 @@ impl Node {
     }
 
     /// A client raises the count of looks in this run.
-    pub fn raise_beat(&mut self) -> u64 {
-        let count = self.beats.entry(self.run).or_default();
+    pub fn raise_probe_counter(&mut self) -> u64 {
+        let count = self.probe_counters.entry(self.run).or_default();
         *count += 1;
         *count
     }
 
     /// Its state is older than the state that each client remembers, by run and count.
-    pub fn lower_beats(&mut self, looked: &[(u64, u64)]) {
-        for (run, remembered) in looked {
-            let count = self.beats.entry(*run).or_default();
+    pub fn lower_probe_counters(&mut self, probed: &[(u64, u64)]) {
+        for (run, remembered) in probed {
+            let count = self.probe_counters.entry(*run).or_default();
             *count = (*count).min(remembered - 1);
         }
     }
@@ -260,20 +260,20 @@ impl World {
     /// Whether a request is two commands, and others' may come between them.
     fn is_divided(&self, node: usize, call: usize) -> bool {
         match self.calls[call].operation {
-            Operation::SetFenced { .. } => self.broken != Some(Switch::TokenOfAllNodes),
+            Operation::SetFenced { .. } => self.broken != Some(Bug::TokenOfAllNodes),
             Operation::Release { asks: true, .. } => self.nodes[node].deletes_natively,
             _ => false,
         }
     }
 
-    /// Deletes the key, and asks a moment later whether a client waits; a switch turns that around. Or sets the key, and raises
+    /// Deletes the key, and asks a moment later whether a client waits; an injected bug turns that around. Or sets the key, and raises
     /// its fencing counter a moment later.
     fn first_command(&mut self, node: usize, call: usize) {
         let reply = match self.calls[call].operation.clone() {
             Operation::SetFenced { key, owner, ttl, .. } => {
                 self.execute_instead(node, call, Operation::Set { key, owner, ttl })
             }
-            _ if self.broken == Some(Switch::AsksBeforeDeleting) => self.ask(node, call),
+            _ if self.broken == Some(Bug::AsksBeforeDeleting) => self.ask(node, call),
             _ => self.execute(node, call),
         };
         self.calls[call].reply = Some(reply);
@@ -291,7 +291,7 @@ impl World {
             self.count(node, call, first)
         } else {
             let (deleted, asked) = match first {
-                asked if self.broken == Some(Switch::AsksBeforeDeleting) => (self.execute(node, call), asked),
+                asked if self.broken == Some(Bug::AsksBeforeDeleting) => (self.execute(node, call), asked),
                 deleted => (deleted, self.ask(node, call)),
             };
             let was_ours = matches!(deleted, Reply::Granted | Reply::Awaited);
@@ -319,7 +319,7 @@ impl World {
         let place = &mut self.nodes[node];
         let taken = place.store.meet(&key, candidate, retention, place.clock.at(self.now));
         let taken = match self.broken {
-            Some(Switch::CandidateAlwaysTaken) => Some(Reply::Fenced(FencingToken::new(candidate))),
+            Some(Bug::CandidateAlwaysTaken) => Some(Reply::Fenced(FencingToken::new(candidate))),
             _ => taken,
         };
         match taken {
@@ -371,12 +371,12 @@ impl World {
             place.store.holder(key, local).map(|holder| (holder.value, holder.remaining)).unzip();
         let operation = &self.calls[call].operation;
         let released = match self.broken {
-            Some(Switch::HandsOverToReleased) => self.retired_before(owner),
+            Some(Bug::HandsOverToReleased) => self.retired_before(owner),
             _ => None,
         };
         let place = &mut self.nodes[node];
         let falsely = execute_falsely(self.broken, place, operation, local)
-            .or_else(|| keep_line_falsely(self.broken, place, operation, released, local))
+            .or_else(|| keep_queue_falsely(self.broken, place, operation, released, local))
             .or_else(|| count_falsely(self.broken, place, operation, local))
             .or_else(|| give_life_falsely(self.broken, &self.plan.ttls, place, operation, local));
         let reply = falsely.unwrap_or_else(|| place.store.execute(operation, local));
@@ -390,21 +390,27 @@ impl World {
         let creates = operation.creates();
         let change = Change { before, after };
         self.calls[call].truly_granted = reply.is_granted() && (creates || carried);
-        self.demand(Law::OthersAreUntouched, laws::others_are_untouched(subject, &operation, &change));
+        self.demand(
+            Invariant::OthersAreUntouched,
+            invariants::others_are_untouched(subject, &operation, &change),
+        );
         if carries && carried {
             self.demand(
-                Law::LivesOnlyGrow,
-                laws::lives_only_grow(&operation, life.flatten(), left.flatten()),
+                Invariant::LivesOnlyGrow,
+                invariants::lives_only_grow(&operation, life.flatten(), left.flatten()),
             );
         }
         if matches!(&operation, Operation::Extend { ttl, .. } if !self.plan.ttls.contains(ttl)) {
             self.counters.add(Seen::AskedForWhatIsLeft);
         }
         if carries {
-            self.demand(Law::SettledStaysClear, laws::settled_stays_clear(&self.owners[owner], node));
+            self.demand(
+                Invariant::SettledStaysClear,
+                invariants::settled_stays_clear(&self.owners[owner], node),
+            );
         }
         self.witness_execution(node, call, creates && carries && !carried, carries && carried);
-        self.witness_line(node, owner, &operation, &reply, &change);
+        self.witness_queue(node, owner, &operation, &reply, &change);
         self.witness_counter(node, call, &reply);
         self.publish(node, wake_ups);
         reply

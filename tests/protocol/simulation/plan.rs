@@ -8,7 +8,7 @@ use redquorum::protocol::restart::{Memory, RestartDelay};
 use redquorum::protocol::timeout::Timeouts;
 use redquorum::protocol::validity::{Drift, Ttl};
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::clock::MILLI;
 use super::draw::Draw;
 use super::faults::Fault;
@@ -52,7 +52,7 @@ pub struct Plan {
     pub deaf: u64,
     pub forbidden: u64,
     /// Per mille of wake-ups that are lost, late or doubled.
-    pub wake_trouble: u64,
+    pub wake_faults: u64,
     /// Per mille of nodes that a client knows under a marker of its own, as after a marker was lost while some of the
     /// clients were connected.
     pub other_markers: u64,
@@ -60,7 +60,7 @@ pub struct Plan {
     pub bad_timing: u64,
     /// Per mille of nodes that write every change to disk before they answer: they count at once after a crash.
     pub durable: u64,
-    /// Another client deletes keys of locks. Laws that cannot be true then are not checked.
+    /// Another client deletes keys of locks. Invariants that cannot be true then are not checked.
     pub evictions: bool,
     /// Per mille of sets whose connection has a fault at that moment.
     pub ambush: u64,
@@ -112,7 +112,7 @@ impl Plan {
             wait: draw.spread(20 * MILLI, 8_000 * MILLI),
             deaf: draw.pick(&[0, 0, 200]),
             forbidden: draw.pick(&[0, 0, 0, 200]),
-            wake_trouble: draw.pick(&[0, 100, 400]),
+            wake_faults: draw.pick(&[0, 100, 400]),
             bad_timing: draw.pick(&[0, 50, 200]),
             other_markers: draw.pick(&[0, 0, 0, 300]),
         };
@@ -126,7 +126,7 @@ impl Plan {
     fn calmed(mut self, draw: &mut Draw) -> Self {
         self.calm = true;
         (self.slow, self.ambush, self.most_faults, self.backlog) = (0, 0, 0, 100);
-        (self.in_queue, self.deaf, self.forbidden, self.wake_trouble) = (1_000, 0, 0, 0);
+        (self.in_queue, self.deaf, self.forbidden, self.wake_faults) = (1_000, 0, 0, 0);
         (self.evictions, self.other_markers) = (false, 0);
         let longest = draw.spread(16 * self.latency / MILLI + 200, 2_000);
         self.ttls = [longest / 2, longest * 3 / 4, longest].map(ttl);
@@ -162,11 +162,11 @@ impl Plan {
         self.ttls[2]
     }
 
-    /// What a client that was just started knows of a node's memory. With one switch it believes that the shortest TTL is
+    /// What a client that was just started knows of a node's memory. With one injected bug it believes that the shortest TTL is
     /// the longest.
-    pub fn new_memory(&self, broken: Option<Switch>) -> Memory {
+    pub fn new_memory(&self, broken: Option<Bug>) -> Memory {
         let longest =
-            if broken == Some(Switch::RestartDelayTooShort) { self.ttls[0] } else { self.longest_ttl() };
+            if broken == Some(Bug::RestartDelayTooShort) { self.ttls[0] } else { self.longest_ttl() };
         Memory::new(Some(RestartDelay::new(longest, Drift::default())))
     }
 

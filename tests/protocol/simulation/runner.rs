@@ -5,19 +5,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::clock::TrueTime;
 use super::counters::Counters;
-use super::laws::Violation;
+use super::invariants::Violation;
 use super::trace::Trace;
 use super::world::World;
 
-/// A seed whose history broke a law.
+/// A seed whose history broke an invariant.
 #[derive(Debug)]
 pub struct Failure {
     pub seed: u64,
     pub violation: Violation,
-    pub broken: Option<Switch>,
+    pub broken: Option<Bug>,
 }
 
 /// The results of many seeds.
@@ -35,7 +35,7 @@ pub struct Run {
 }
 
 /// Runs these seeds on all cores, up to the first that fails.
-pub fn run_seeds(seeds: Range<u64>, broken: Option<Switch>) -> Run {
+pub fn run_seeds(seeds: Range<u64>, broken: Option<Bug>) -> Run {
     let began = Instant::now();
     let next = AtomicU64::new(seeds.start);
     let end = AtomicU64::new(seeds.end);
@@ -53,7 +53,7 @@ pub fn run_seeds(seeds: Range<u64>, broken: Option<Switch>) -> Run {
 
 /// Takes seeds in turn. A failure ends the run for all higher seeds. So the lowest failing seed is always found, however the
 /// cores share the work.
-fn work(next: &AtomicU64, end: &AtomicU64, broken: Option<Switch>) -> Run {
+fn work(next: &AtomicU64, end: &AtomicU64, broken: Option<Bug>) -> Run {
     let mut run = Run::default();
     loop {
         let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -107,17 +107,16 @@ impl Run {
 }
 
 impl Failure {
-    /// The trace, the broken law, and the command that repeats the history.
+    /// The trace, the broken invariant, and the command that repeats the history.
     pub fn explain(&self) -> String {
         const LINES: usize = 150;
         let mut world = World::new(self.seed, self.broken, Trace::new(true));
         world.run();
-        let switch =
-            self.broken.map(|switch| format!("REDQUORUM_BROKEN={} ", switch.name())).unwrap_or_default();
-        let Violation { law, at, detail } = &self.violation;
+        let bug = self.broken.map(|bug| format!("REDQUORUM_BROKEN={} ", bug.name())).unwrap_or_default();
+        let Violation { invariant, at, detail } = &self.violation;
         format!(
-            "{}\nseed {}: {law:?} is broken at {at} ns of true time: {detail}\nreplay: REDQUORUM_SEED={} {switch}\
-             cargo test --release -p redquorum-protocol-tests every_law -- --nocapture",
+            "{}\nseed {}: {invariant:?} is broken at {at} ns of true time: {detail}\nreplay: REDQUORUM_SEED={} {bug}\
+             cargo test --release -p redquorum-protocol-tests every_invariant -- --nocapture",
             world.trace.tail(LINES),
             self.seed,
             self.seed,
@@ -125,11 +124,10 @@ impl Failure {
     }
 }
 
-/// One seed with its whole trace, under a switch if one is named.
+/// One seed with its whole trace, under an injected bug if one is named.
 pub fn replay(seed: u64) {
     let broken = std::env::var("REDQUORUM_BROKEN").ok();
-    let broken =
-        broken.map(|name| Switch::named(&name).unwrap_or_else(|| panic!("no switch is called {name}")));
+    let broken = broken.map(|name| Bug::named(&name).unwrap_or_else(|| panic!("no switch is called {name}")));
     let mut world = World::new(seed, broken, Trace::new(true));
     let violation = world.run();
     for line in world.trace.lines() {

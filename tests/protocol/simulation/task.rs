@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::acquire::{Acquisition, Failed, Outlook, Rules, Step, Wait};
+use redquorum::protocol::acquire::{Acquisition, Availability, Failed, Rules, Step, Wait};
 use redquorum::protocol::backoff::Backoff;
 use redquorum::protocol::lease::{
     Asking, Event as LeaseEvent, Failure, Lease, NotExtended, Options, Released,
@@ -14,12 +14,12 @@ use redquorum::protocol::renewal::Schedule;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::client::Tenure;
 use super::clock::{MILLI, TrueTime};
 use super::counters::Seen;
-use super::laws::{self, Law};
-use super::line_laws;
+use super::invariants::{self, Invariant};
+use super::queue_invariants;
 use super::trace::note;
 use super::waiter::Queued;
 use super::witness::{OwnerWitness, RoundKind};
@@ -70,7 +70,7 @@ pub struct Task {
     alarm: u32,
     /// It has acquired and released in the healed world.
     got_in: bool,
-    /// The owner of the attempt before, for the switch that uses it again.
+    /// The owner of the attempt before, for the injected bug that uses it again.
     last_owner: Option<usize>,
 }
 
@@ -129,7 +129,7 @@ impl World {
                 self.counters.add(Seen::AbandonedMidRound);
                 self.walk_away(tenure);
             }
-            State::Queued(waiter) => self.walk_out_of_line(task, waiter),
+            State::Queued(waiter) => self.walk_out_of_queue(task, waiter),
             State::Holding(tenure) => self.act_as_holder(task, tenure),
             State::Releasing(tenure) => {
                 self.counters.add(Seen::ReleaseAbandoned);
@@ -158,7 +158,7 @@ impl World {
         let queues = self.clients[client].in_queue;
         // If the client uses the queue and this acquire does not wait, it tries once, beside the queue.
         let waits = self.healed || self.draw.chance(if queues { self.plan.waits } else { 700 });
-        let limited = waits && !self.healed && !self.broken.is_some_and(Switch::is_about_moving);
+        let limited = waits && !self.healed && !self.broken.is_some_and(Bug::is_about_moving);
         let limit = Duration::from_nanos(self.draw.spread(MILLI, self.plan.wait));
         let now = self.client_now(client);
         let (wait, deadline) = match (waits, limited && self.draw.chance(800)) {
@@ -170,14 +170,14 @@ impl World {
         let least = Duration::from_nanos(4 * self.plan.latency.max(MILLI));
         let rules = Rules {
             quorum: self.plan.quorums[client],
-            wait: if waits && self.broken == Some(Switch::WaitsOn) { Wait::Unlimited } else { wait },
+            wait: if waits && self.broken == Some(Bug::WaitsOn) { Wait::Unlimited } else { wait },
             backoff: Backoff::new(least, self.plan.backoff),
             queues,
             contended: self.clients[client].contended_keys.contains(&self.keys[key]),
         };
         let acquisition = Acquisition::new(rules, now);
         if matches!(acquisition.step(), Step::Queue { .. }) {
-            self.counters.add(Seen::HintedIntoLine);
+            self.counters.add(Seen::HintedIntoQueue);
         }
         let acquisition = Some(acquisition);
         let before = std::mem::replace(&mut self.tasks[task], Task::new(client, ttl));
@@ -202,9 +202,9 @@ impl World {
             match self.tasks[task].step() {
                 None => return,
                 Some(Step::Attempt(asking)) => return self.attempt(task, asking),
-                Some(Step::Queue { .. }) => return self.enter_line(task),
+                Some(Step::Queue { .. }) => return self.enter_queue(task),
                 Some(Step::Sleep(until)) => return self.sleep(task, until),
-                Some(Step::Look) => self.look_at_guards(task),
+                Some(Step::CheckAvailability) => self.check_availability(task),
                 Some(Step::Fail) => return self.fail(task),
             }
         }
@@ -219,17 +219,17 @@ impl World {
     }
 
     /// What the restart delay means for an acquire, as far as its client knows the nodes.
-    fn look_at_guards(&mut self, task: usize) {
+    fn check_availability(&mut self, task: usize) {
         let client = self.tasks[task].client;
         let now = self.client_now(client);
         let connected = |node: &usize| self.links[self.link_of(client, *node)].connection.is_some();
         let nodes = (0..self.nodes.len()).filter(connected);
-        let standings = nodes.map(|node| (NodeId::new(node), self.standing(client, node)));
-        let outlook = Outlook::of(self.plan.quorums[client], standings, now);
+        let eligibilities = nodes.map(|node| (NodeId::new(node), self.eligibility(client, node)));
+        let availability = Availability::of(self.plan.quorums[client], eligibilities, now);
         self.tell_acquisition(task, |acquisition, random, now| {
-            acquisition.handle_outlook(outlook, random, now);
+            acquisition.handle_availability(availability, random, now);
         });
-        if outlook != Outlook::Open && matches!(self.tasks[task].step(), Some(Step::Sleep(_))) {
+        if availability != Availability::Open && matches!(self.tasks[task].step(), Some(Step::Sleep(_))) {
             self.counters.add(Seen::GuardSleptOut);
         }
     }
@@ -246,7 +246,7 @@ impl World {
             None => Seen::AskedOnceInVain,
         });
         self.see_wait_end(task);
-        if is_final && self.broken == Some(Switch::GoesOnAfterTheEnd) {
+        if is_final && self.broken == Some(Bug::GoesOnAfterTheEnd) {
             return self.attempt(task, Asking::Set);
         }
         // Waiting is useless here, so the task counts as served.
@@ -256,8 +256,8 @@ impl World {
 
     /// All nodes are about to be asked, by an attempt or by a claim from the queue.
     pub fn see_attempt(&mut self, task: usize) {
-        self.demand(Law::AsksNoMore, laws::asks_no_more(&self.tasks[task]));
-        self.demand(Law::ContentionQueues, laws::contention_queues(&self.tasks[task]));
+        self.demand(Invariant::AsksNoMore, invariants::asks_no_more(&self.tasks[task]));
+        self.demand(Invariant::ContentionQueues, invariants::contention_queues(&self.tasks[task]));
         self.tasks[task].asked += 1;
     }
 
@@ -291,9 +291,12 @@ impl World {
         // A clock that is put forward may go beyond the end.
         let resumed = self.clients[client].paused_until.max(self.tasks[task].polled_from);
         let excused = resumed + slack.as_nanos() as u64 >= ended
-            || self.clients[client].client_clock.stood_still().is_some();
+            || self.clients[client].client_clock.paused().is_some();
         let now = self.client_now(client);
-        self.demand(Law::WaitEndsInTime, line_laws::wait_ends_in_time(now, deadline, slack, excused));
+        self.demand(
+            Invariant::WaitEndsInTime,
+            queue_invariants::wait_ends_in_time(now, deadline, slack, excused),
+        );
     }
 
     /// One round under a new owner.
@@ -331,7 +334,7 @@ impl World {
     }
 
     fn owner_for(&mut self, task: usize) -> usize {
-        if let (Some(Switch::OwnerReused), Some(last)) = (self.broken, self.tasks[task].last_owner) {
+        if let (Some(Bug::OwnerReused), Some(last)) = (self.broken, self.tasks[task].last_owner) {
             return last;
         }
         let Task { client, key, .. } = self.tasks[task];
@@ -368,7 +371,7 @@ impl World {
             LeaseEvent::Held(_) => {
                 match self.tenures[tenure].waiter {
                     Some(waiter) => self.claim_granted(waiter),
-                    None => self.grant_beside_the_line(self.owners[self.tenures[tenure].owner].key),
+                    None => self.grant_beside_the_queue(self.owners[self.tenures[tenure].owner].key),
                 }
                 self.begin_to_hold(task, tenure)
             }
@@ -530,9 +533,9 @@ impl World {
     }
 
     /// Waits in the queue, for as long as the acquisition says.
-    fn enter_line(&mut self, task: usize) {
+    fn enter_queue(&mut self, task: usize) {
         self.tasks[task].must_queue = false;
-        let waiter = self.stand_in_line(task);
+        let waiter = self.stand_in_queue(task);
         self.tasks[task].state = State::Queued(waiter);
         if !self.healed && self.draw.chance(self.plan.impatience) {
             let patience = self.draw.spread(self.plan.latency / 4, 1_500 * MILLI);
@@ -544,7 +547,7 @@ impl World {
     }
 
     /// The future of an acquire is dropped while it waits in the queue, or claims from there.
-    fn walk_out_of_line(&mut self, task: usize, waiter: usize) {
+    fn walk_out_of_queue(&mut self, task: usize, waiter: usize) {
         note!(self, "task {task} drops w{waiter}");
         let voted = self.has_vote(waiter);
         match self.waiters[waiter].claim {
@@ -555,8 +558,8 @@ impl World {
                 self.tenures[tenure].dropped = true;
             }
             None => {
-                self.counters.add(if voted { Seen::DroppedAtHandOver } else { Seen::DroppedInLine });
-                self.leave_line(waiter);
+                self.counters.add(if voted { Seen::DroppedAtHandOver } else { Seen::DroppedInQueue });
+                self.leave_queue(waiter);
                 self.think(task);
             }
         }

@@ -14,13 +14,13 @@ use redquorum::protocol::wait_queue::rank::{self, NodeName, QueueNodes, Ranks};
 use redquorum::protocol::wait_queue::signal::Signals;
 use redquorum::protocol::wait_queue::waiter::{Event as WaiterEvent, QueueVote, Waiter, WaiterSettings};
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::client::Tenure;
 use super::clock::TrueTime;
 use super::counters::Seen;
-use super::laws::Law;
-use super::line_laws;
+use super::invariants::Invariant;
 use super::network::{Purpose, connection_id};
+use super::queue_invariants;
 use super::trace::note;
 use super::unpolled::Unpolled;
 use super::world::{Event, World};
@@ -84,20 +84,20 @@ impl World {
     }
 
     /// A task waits in the queue.
-    pub fn stand_in_line(&mut self, task: usize) -> usize {
+    pub fn stand_in_queue(&mut self, task: usize) -> usize {
         let (client, key) = (self.tasks[task].client, self.tasks[task].key);
         let (ranks, terms) = (self.ranks(client, key), self.plan.terms(client, self.tasks[task].ttl));
         let id = self.clients[client].id;
-        let habits = WaiterSettings {
+        let settings = WaiterSettings {
             client: id,
             hand_over: rank::hand_over(self.clients[client].pace, terms.ttl),
             reply_timeout: terms.timeouts.reply,
             drift: terms.drift,
         };
-        let waiter = Waiter::new(self.keys[key].clone(), ranks, habits, self.draw.next());
+        let waiter = Waiter::new(self.keys[key].clone(), ranks, settings, self.draw.next());
         let number = self.waiters.len();
         note!(self, "c{client} task {task} waits in the queue for {} as w{number}", self.keys[key]);
-        self.counters.add(Seen::StoodInLine);
+        self.counters.add(Seen::WaitedInQueue);
         self.waiters.push(Queued {
             waiter,
             client,
@@ -135,14 +135,14 @@ impl World {
             self.settle_waiter(number);
             match self.waiters[number].waiter.poll_event() {
                 Some(WaiterEvent::Claim(vote)) => return self.claim(number, vote),
-                Some(WaiterEvent::Standing { place, dropped }) => self.stand(number, place, dropped),
+                Some(WaiterEvent::Queued { place, dropped }) => self.stand(number, place, dropped),
                 Some(WaiterEvent::Unable(reply)) => {
-                    self.counters.add(Seen::NoLine);
+                    self.counters.add(Seen::NoQueue);
                     let (task, reply) = (self.waiters[number].task, self.falsify_unable(reply));
                     self.tell_acquisition(task, |acquisition, random, now| {
                         acquisition.handle_unable(&reply, random, now);
                     });
-                    self.leave_line(number);
+                    self.leave_queue(number);
                     return self.advance(task);
                 }
                 None if !self.waiters[number].signals.is_empty() => self.take_signals(number),
@@ -163,7 +163,7 @@ impl World {
         while self.waiters[number].waiter.wants_owner() {
             let Queued { client, key, task, owner: earlier, .. } = self.waiters[number];
             let owner = match (self.broken, earlier) {
-                (Some(Switch::HeadKeepsItsOwner), Some(earlier)) => earlier,
+                (Some(Bug::HeadKeepsItsOwner), Some(earlier)) => earlier,
                 _ => self.new_owner(client, key, Some(number)),
             };
             let (subject, node) = (self.owners[owner].owner, self.waiters[number].waiter.node());
@@ -206,10 +206,10 @@ impl World {
     }
 
     /// A waiter learns what has changed since it entered.
-    pub fn look_around(&mut self, number: usize) {
+    pub fn refresh_waiter(&mut self, number: usize) {
         let Queued { client, key, ref waiter, .. } = self.waiters[number];
         let (ranks, deaf) = (self.ranks(client, key), self.is_deaf(client, waiter.node().index()));
-        if self.broken == Some(Switch::RanksAreKept) {
+        if self.broken == Some(Bug::RanksAreKept) {
             return;
         }
         let (id, quorum) = (self.clients[client].id, self.plan.quorums[client]);
@@ -225,25 +225,25 @@ impl World {
             let Some(owner) = send.operation.owner().and_then(|owner| self.owner_number(owner)) else {
                 continue;
             };
-            let (node, releases, owed) = (send.node, send.operation.releases(), send.debt.clone());
+            let (node, releases, owed) = (send.node, send.operation.releases(), send.cleanup.clone());
             if releases {
                 self.owners[owner].retired = true;
-                if self.broken == Some(Switch::LeavesWithoutRelease) {
+                if self.broken == Some(Bug::LeavesWithoutRelease) {
                     continue;
                 }
             }
             let now = self.client_now(client);
             self.clients[client].groups.handle_send(&send.operation, now);
-            self.witness_look(number, node.index(), &send.operation);
-            self.falsify_look(client, &mut send.operation);
+            self.witness_poll(number, node.index(), &send.operation);
+            self.falsify_poll(client, &mut send.operation);
             let purpose = Purpose::Line { waiter: number, call: send.call, generation };
-            let admitted = self.send(client, node.index(), owner, send.operation, purpose, send.debt);
+            let admitted = self.send(client, node.index(), owner, send.operation, purpose, send.cleanup);
             if releases && owed.is_none() {
                 self.owners[owner].nodes[node.index()].given_back = true;
             } else if releases {
                 self.release_went(client, owner, node, owed, admitted.is_ok());
             }
-            if send.leaves && self.broken != Some(Switch::ListensAfterRelease) {
+            if send.leaves && self.broken != Some(Bug::ListensAfterRelease) {
                 self.listen_no_more(client, owner);
             }
             self.waiters[number].waiter.handle_sent(send.call, admitted, now);
@@ -271,7 +271,7 @@ impl World {
             return;
         }
         let client = waiter.client;
-        self.look_around(number);
+        self.refresh_waiter(number);
         let now = self.client_now(client);
         let took = self.waiters[number].waiter.handle_reply(name, connection_id(connection), reply, now);
         if let Some(took) = took {
@@ -301,21 +301,24 @@ impl World {
             self.counters.add(Seen::PlaceGivenBack);
         }
         let before = self.waiters[number].place.replace((node.index(), place.score, place.before));
-        self.demand(Law::PlaceIsKept, line_laws::place_is_kept(before, node.index(), place.score));
+        self.demand(
+            Invariant::PlaceIsKept,
+            queue_invariants::place_is_kept(before, node.index(), place.score),
+        );
         let mut usable = NodeSet::EMPTY;
         for better in self.waiters[number].waiter.better() {
-            if self.is_usable(client, better.index()) && self.broken != Some(Switch::NeverReturns) {
+            if self.is_usable(client, better.index()) && self.broken != Some(Bug::NeverReturns) {
                 usable.insert(better);
             }
         }
-        let (now, look) = (self.client_now(client), self.waiters[number].waiter.poll_timeout());
+        let (now, poll) = (self.client_now(client), self.waiters[number].waiter.poll_timeout());
         let stand = Stand { score: place.score, dropped, time: place.time, usable };
         let waiter = &mut self.waiters[number].waiter;
         self.clients[client].groups.stand(waiter, stand, now);
-        self.falsify_lead(number, look);
+        self.falsify_lead(number, poll);
         let urged = self.waiters[number].urged;
         self.deliver_signals(client, urged);
-        self.tell_acquisition(task, |acquisition, _, _| acquisition.handle_standing(node, place.holder));
+        self.tell_acquisition(task, |acquisition, _, _| acquisition.handle_queued(node, place.holder));
     }
 
     fn set_waiter_timer(&mut self, number: usize) {
@@ -356,7 +359,7 @@ impl World {
         let now = self.client_now(client);
         self.tell_acquisition(task, |acquisition, _, now| acquisition.handle_timeout(now));
         if self.stays(number) {
-            self.look_around(number);
+            self.refresh_waiter(number);
             self.waiters[number].waiter.handle_timeout(now);
             self.drive(number);
         }
@@ -371,7 +374,7 @@ impl World {
         if self.has_vote(number) {
             self.counters.add(Seen::WaitOverAtHandOver);
         }
-        self.leave_line(number);
+        self.leave_queue(number);
         self.advance(task);
         false
     }
@@ -406,13 +409,13 @@ impl World {
         self.counters.add(Seen::HandOverClaimed);
         let waiter = &mut self.waiters[number];
         (waiter.over, waiter.claim) = (true, None);
-        self.grant_in_line(number);
+        self.grant_in_queue(number);
     }
 
     /// The claim failed. The waiter keeps its vote if this is the queue that counts.
     pub fn claim_failed(&mut self, number: usize, tenure: usize, failure: Failure) {
         let round = self.tenures[tenure].lease.round().clone();
-        self.look_around(number);
+        self.refresh_waiter(number);
         let mut claim_failure = self.waiters[number].waiter.claim_failure(&round);
         self.falsify_setback(&mut claim_failure);
         note!(self, "w{number}: {failure:?}, {claim_failure:?}");
@@ -440,7 +443,7 @@ impl World {
     }
 
     /// Leaves all queues. If a claim is under way, its lease undoes it.
-    pub fn leave_line(&mut self, number: usize) {
+    pub fn leave_queue(&mut self, number: usize) {
         self.witness_turn(number);
         self.waiters[number].waiter.give_up();
         self.pump_waiter(number);

@@ -8,11 +8,11 @@ use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::signal::{Signal, Signals};
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::clock::{MILLI, TrueTime};
 use super::counters::Seen;
-use super::laws::Law;
-use super::line_laws;
+use super::invariants::Invariant;
+use super::queue_invariants;
 use super::trace::note;
 use super::world::{Event, World};
 
@@ -41,7 +41,7 @@ impl World {
             else {
                 continue;
             };
-            if self.broken == Some(Switch::NeverWokenNorLooking) {
+            if self.broken == Some(Bug::NeverWokenNorPolling) {
                 continue;
             }
             self.strike_at_hand_over(owner);
@@ -57,7 +57,7 @@ impl World {
     fn send_wake_up(&mut self, publication: Publication) {
         let connection = publication.connection;
         let line = &self.connections[connection];
-        let trouble = self.plan.wake_trouble > 0 && !self.healed && self.draw.chance(self.plan.wake_trouble);
+        let trouble = self.plan.wake_faults > 0 && !self.healed && self.draw.chance(self.plan.wake_faults);
         let lost = line.closed || line.broken || line.mute || (trouble && self.draw.chance(500));
         if lost {
             note!(self, "wake-up of o{} is lost on #{connection}", publication.owner);
@@ -131,32 +131,33 @@ impl World {
             return;
         }
         note!(self, "c{client} ⇐ {}: wake-up of o{owner}", NodeId::new(node));
-        if self.broken == Some(Switch::WakeUpsUnheard) {
+        if self.broken == Some(Bug::WakeUpsUnheard) {
             return;
         }
         let (now, subject) = (self.client_now(client), self.owners[owner].owner);
         let groups = &mut self.clients[client].groups;
         let owed = groups.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
-        let owed = owed.filter(|_| self.broken != Some(Switch::StaleWakeUpIgnored));
+        let owed = owed.filter(|_| self.broken != Some(Bug::StaleWakeUpIgnored));
         self.deliver_signals(client, false);
         // If a wake-up comes twice within a short time, only the first is answered: the release is still on its way, or
         // done.
         let named = self.owners[owner].nodes[node].named;
         let just_answered = self.owners[owner].retired && now.since(named) < Duration::from_millis(100);
         let answered = owed.is_some() || just_answered;
-        let finding = line_laws::stale_wake_up_is_answered(owner, self.owners[owner].retired, answered);
-        self.demand(Law::StaleWakeUpIsAnswered, finding);
-        if let Some(debt) = owed {
+        let finding =
+            queue_invariants::stale_wake_up_is_answered(owner, self.owners[owner].retired, answered);
+        self.demand(Invariant::StaleWakeUpIsAnswered, finding);
+        if let Some(cleanup) = owed {
             self.counters.add(Seen::StaleWakeUpAnswered);
             let record = &mut self.owners[owner];
             record.retired = true;
             record.nodes[node].named = now;
-            self.take_on(client, owner, debt, true);
+            self.take_on(client, owner, cleanup, true);
         }
     }
 
     /// What the answer to a release tells about waiters.
-    pub fn note_line(&mut self, client: usize, node: usize, call: usize, reply: &Reply) {
+    pub fn note_queue(&mut self, client: usize, node: usize, call: usize, reply: &Reply) {
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } =
             &self.calls[call].operation
         {
@@ -248,7 +249,7 @@ impl World {
 
     /// Takes the signals that are in the waiter's mailbox.
     pub fn take_signals(&mut self, number: usize) {
-        self.look_around(number);
+        self.refresh_waiter(number);
         let now = self.client_now(self.waiters[number].client);
         let waiter = &mut self.waiters[number];
         let signals = std::mem::take(&mut waiter.signals);

@@ -11,7 +11,7 @@ use redquorum::protocol::lease::{Asking, Event, Failure, Lease, NotExtended, Opt
 use redquorum::protocol::message::{ConnectionId, Key, NotSent, Operation, Owner};
 use redquorum::protocol::quorum::Quorum;
 use redquorum::protocol::renewal::Schedule;
-use redquorum::protocol::restart::Standing;
+use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::{RoundTrip, Timeouts};
 use redquorum::protocol::validity::{Drift, Ttl};
@@ -115,11 +115,19 @@ impl Network {
                 let trip = Duration::from_nanos(self.draw.between(trip * 7 / 10, trip));
                 node.last_reply = node.last_reply.max(self.now.after(trip));
                 let (reply, read) = (node.store.execute(&send.operation, self.now), node.last_reply);
-                let (creates, standing) = (send.operation.creates(), Standing::COUNTS);
+                let (creates, eligibility) = (send.operation.creates(), Eligibility::COUNTS);
                 self.sent += 1;
                 self.replies.insert(
                     (read, self.sent),
-                    Answer { node: send.node, call: send.call, connection, creates, reply, standing, read },
+                    Answer {
+                        node: send.node,
+                        call: send.call,
+                        connection,
+                        creates,
+                        reply,
+                        eligibility,
+                        read,
+                    },
                 );
             }
             if let Some(event) = lease.poll_event() {

@@ -1,8 +1,8 @@
-//! A record of what really happened. The laws are checked with it.
+//! A record of what really happened. The invariants are checked with it.
 //!
 //! The simulated world writes it when commands pass. The protocol neither writes nor reads it.
 
-use redquorum::protocol::in_doubt::{Debt, MARGIN};
+use redquorum::protocol::in_doubt::{Cleanup, MARGIN};
 use redquorum::protocol::lease::End;
 use redquorum::protocol::message::{CallId, ConnectionId, Operation, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
@@ -11,7 +11,7 @@ use redquorum::protocol::time::Instant;
 use super::client::Tenure;
 use super::clock::TrueTime;
 use super::counters::Seen;
-use super::laws::{self, Law};
+use super::invariants::{self, Invariant};
 use super::network::{Call, Purpose, connection_id};
 use super::world::World;
 
@@ -53,13 +53,13 @@ pub struct NodeWitness {
     pub released: bool,
     /// The protocol believes that the node will never have this owner again.
     pub settled: bool,
-    /// A debt was left to the TTL here.
+    /// A cleanup was left to the TTL here.
     pub left_to_ttl: bool,
     /// When the last set, claim or extension was sent, on the client's clock.
     pub last_sent: Instant,
     /// When a grant was last read, on the client's clock.
     pub last_granted: Instant,
-    /// One of them took effect so late that no debt can be expected to wait for it.
+    /// One of them took effect so late that no cleanup can be expected to wait for it.
     pub effective_late: bool,
     /// A set was executed.
     pub executed: bool,
@@ -123,9 +123,9 @@ pub enum RoundKind {
     Release,
 }
 
-/// One debt in a ledger.
+/// One cleanup in a cleanup queue.
 #[derive(Clone, Copy, Debug)]
-pub struct DebtWitness {
+pub struct CleanupWitness {
     pub owner: usize,
     pub node: usize,
     pub ends: Instant,
@@ -220,8 +220,8 @@ impl World {
         }
         on_node.last_sent = local;
         if matches!(operation, Operation::Extend { .. }) {
-            let finding = laws::nothing_follows_release(&self.owners[owner], NodeId::new(node));
-            self.demand(Law::NothingFollowsRelease, finding);
+            let finding = invariants::nothing_follows_release(&self.owners[owner], NodeId::new(node));
+            self.demand(Invariant::NothingFollowsRelease, finding);
         }
     }
 
@@ -264,15 +264,15 @@ impl World {
             _ if round.kind == kind => &mut round.asked,
             _ => &mut round.healed,
         };
-        let once = laws::asked_once(*asked, node, operation);
+        let once = invariants::asked_once(*asked, node, operation);
         asked.insert(node);
         // A client that stood still between two sends could not look at its clock.
         let (until, resuming) = (*valid_until, *resuming);
         self.see_raise(tenure, operation);
-        self.demand(Law::AskedOnce, once);
+        self.demand(Invariant::AskedOnce, once);
         if let (RoundKind::Extend, Some(until), false) = (kind, until, resuming) {
-            let finding = laws::expired_is_not_extended(started_locally, until);
-            self.demand(Law::ExpiredIsNotExtended, finding);
+            let finding = invariants::expired_is_not_extended(started_locally, until);
+            self.demand(Invariant::ExpiredIsNotExtended, finding);
         }
     }
 
@@ -282,25 +282,28 @@ impl World {
         let holder = &self.tenures[tenure];
         if operation.creates() && call != FIRST_CALL && !holder.resuming {
             let now = self.client_now(holder.client);
-            let finding = laws::heals_only_while_valid(now, holder.valid_until);
-            self.demand(Law::HealsOnlyWhileValid, finding);
+            let finding = invariants::heals_only_while_valid(now, holder.valid_until);
+            self.demand(Invariant::HealsOnlyWhileValid, finding);
             let Tenure { ref round, client, .. } = self.tenures[tenure];
-            let finding = laws::heals_after_quorum(round, self.plan.quorums[client]);
-            self.demand(Law::HealsAfterQuorum, finding);
+            let finding = invariants::heals_after_quorum(round, self.plan.quorums[client]);
+            self.demand(Invariant::HealsAfterQuorum, finding);
         }
     }
 
     /// A lease sends a release.
-    pub fn witness_release(&mut self, tenure: usize, node: NodeId, debt: Option<&Debt>) {
+    pub fn witness_release(&mut self, tenure: usize, node: NodeId, cleanup: Option<&Cleanup>) {
         let holder = &self.tenures[tenure];
         let (now, owner) = (self.client_now(holder.client), holder.owner);
         let undone = holder.lease.end() == Some(End::NotAcquired);
-        self.demand(Law::SilentBeforeRelease, laws::silent_before_release(now, holder.valid_until));
+        self.demand(
+            Invariant::SilentBeforeRelease,
+            invariants::silent_before_release(now, holder.valid_until),
+        );
         let record = &mut self.owners[owner];
         record.retired = true;
         record.undone |= undone;
         let on_node = &record.nodes[node.index()];
-        if on_node.executed && !on_node.heard_grant && debt.is_some() {
+        if on_node.executed && !on_node.heard_grant && cleanup.is_some() {
             self.counters.add(Seen::LostReplyUndone);
         }
     }

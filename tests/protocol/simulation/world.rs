@@ -9,19 +9,19 @@ use redquorum::protocol::message::Key;
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::time::Instant;
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::client::{Client, Tenure};
 use super::clock::{Clock, MILLI, TrueTime, draw_clock};
 use super::counters::{Counters, Seen};
 use super::draw::Draw;
 use super::fencing::Fencing;
-use super::laws::{self, Finding, Law, Violation};
-use super::line_laws;
-use super::line_witness::LineWitness;
-use super::looks::{Looked, Looks};
+use super::invariants::{self, Finding, Invariant, Violation};
 use super::network::{Call, Connection, Link};
 use super::node::Node;
 use super::plan::Plan;
+use super::probes::{Probed, Probes};
+use super::queue_invariants;
+use super::queue_witness::QueueWitness;
 use super::steps;
 use super::task::Task;
 use super::trace::{Trace, note};
@@ -55,7 +55,7 @@ pub enum Event {
     /// A node executes the second of two commands that were sent in one write.
     SecondCommand(usize),
     /// A look reaches its node.
-    LookArrives(usize),
+    ProbeArrives(usize),
     /// The time for progress is over.
     Deadline,
     // The following events are for a client. They wait while the client stands still.
@@ -68,13 +68,13 @@ pub enum Event {
     Watch(usize),
     Connect(usize),
     /// A client looks at a node again.
-    Look(usize),
-    LookAgain(usize),
-    LookAnswered(usize),
+    Probe(usize),
+    ProbeAgain(usize),
+    ProbeAnswered(usize),
     /// A client hears that a node may have forgotten.
     ToldOfLoss(usize),
     LeaseTimer(usize),
-    LedgerTimer(usize),
+    CleanupTimer(usize),
     /// An interrupted fan-out goes on.
     Drain(usize),
     /// A wake-up reaches its client.
@@ -122,7 +122,7 @@ pub struct World {
     pub draw: Draw,
     pub plan: Plan,
     pub fencing: Fencing,
-    pub looks: Looks,
+    pub probes: Probes,
     pub keys: Vec<Key>,
     pub nodes: Vec<Node>,
     pub clients: Vec<Client>,
@@ -134,9 +134,9 @@ pub struct World {
     pub waiters: Vec<Queued>,
     pub publications: Vec<Publication>,
     /// What happened in the queues, by key and node.
-    pub line_records: Vec<LineWitness>,
+    pub queue_records: Vec<QueueWitness>,
     /// The last idle look for each client, key and node.
-    pub idle_looks: BTreeMap<(usize, usize, usize), Instant>,
+    pub idle_polls: BTreeMap<(usize, usize, usize), Instant>,
     /// Leases whose holder may act, or believes that it may.
     pub holders: Vec<usize>,
     pub owners: Vec<OwnerWitness>,
@@ -149,20 +149,20 @@ pub struct World {
     pub counters: Counters,
     pub trace: Trace,
     pub words: Words,
-    pub broken: Option<Switch>,
+    pub broken: Option<Bug>,
     violation: Option<Violation>,
 }
 
 impl World {
-    /// The world that `seed` draws, with a switch or none.
-    pub fn new(seed: u64, broken: Option<Switch>, trace: Trace) -> Self {
+    /// The world that `seed` draws, with an injected bug or none.
+    pub fn new(seed: u64, broken: Option<Bug>, trace: Trace) -> Self {
         let mut draw = Draw::new(seed);
         let mut plan = Plan::draw(&mut draw);
         plan.evictions &= broken.is_none();
-        if broken == Some(Switch::HeadsNeverGiveWay) {
+        if broken == Some(Bug::HeadsNeverGiveWay) {
             plan.other_markers = 500;
         }
-        if broken == Some(Switch::StepSkipped) {
+        if broken == Some(Bug::StepSkipped) {
             plan.quorums = steps::draw_skipped(&draw, plan.nodes, plan.clients);
         }
         let node = |number| {
@@ -175,7 +175,7 @@ impl World {
         };
         let mut nodes: Vec<Node> = (0..plan.nodes).map(node).collect();
         let mut fencing = Fencing::draw(seed, &plan, broken);
-        let looks = Looks::draw(seed, &plan, broken);
+        let probes = Probes::draw(seed, &plan, broken);
         if fencing.is_on() {
             nodes.iter_mut().for_each(|node| node.clock = node.clock.begun_at(fencing.node_origin()));
         }
@@ -195,7 +195,7 @@ impl World {
             other_marker: draw.chance(plan.other_markers),
             speed: draw.between(300, 1_200),
             memory: plan.new_memory(broken),
-            looked: Looked::default(),
+            probed: Probed::default(),
             left: false,
         };
         let links = (0..plan.clients * plan.nodes).map(|_| link(&mut draw)).collect();
@@ -213,8 +213,8 @@ impl World {
             tenures: Vec::with_capacity(128),
             waiters: Vec::with_capacity(64),
             publications: Vec::new(),
-            line_records: vec![LineWitness::default(); plan.keys * plan.nodes],
-            idle_looks: BTreeMap::new(),
+            queue_records: vec![QueueWitness::default(); plan.keys * plan.nodes],
+            idle_polls: BTreeMap::new(),
             holders: Vec::new(),
             owners: Vec::with_capacity(128),
             healed: false,
@@ -230,7 +230,7 @@ impl World {
             draw,
             plan,
             fencing,
-            looks,
+            probes,
         };
         world.begin();
         world
@@ -250,7 +250,7 @@ impl World {
         for task in 0..self.tasks.len() {
             self.think(task);
         }
-        self.begin_looks();
+        self.begin_probes();
         let first = self.draw.below(2 * self.plan.fault_pause);
         self.schedule(first, Event::Fault);
     }
@@ -260,19 +260,22 @@ impl World {
         self.queue.push(Reverse((at, self.scheduled, event)));
     }
 
-    /// Records what a checker found, if its law counts. While a switch is on, only the law of this switch counts. If another
-    /// client deletes keys of locks, laws that cannot be true then do not count.
-    pub fn demand(&mut self, law: Law, finding: Finding) {
+    /// Records what a checker found, if its invariant counts. While an injected bug is on, only the invariant of this injected bug counts. If another
+    /// client deletes keys of locks, invariants that cannot be true then do not count.
+    pub fn demand(&mut self, invariant: Invariant, finding: Finding) {
         let Err(detail) = finding else { return };
         let excused = self.plan.evictions
             && matches!(
-                law,
-                Law::MutualExclusion | Law::ValidityIsCovered | Law::TokensRise | Law::TokenStandsAtQuorum
+                invariant,
+                Invariant::MutualExclusion
+                    | Invariant::ValidityIsCovered
+                    | Invariant::TokensRise
+                    | Invariant::TokenStandsAtQuorum
             );
-        let counts = self.broken.map_or(!excused, |switch| switch.law() == law);
+        let counts = self.broken.map_or(!excused, |bug| bug.invariant() == invariant);
         if counts && self.violation.is_none() {
-            note!(self, "VIOLATION of {law:?}: {detail}");
-            self.violation = Some(Violation { law, at: self.now, detail });
+            note!(self, "VIOLATION of {invariant:?}: {detail}");
+            self.violation = Some(Violation { invariant, at: self.now, detail });
         }
     }
 
@@ -283,7 +286,7 @@ impl World {
             self.now = at;
             events += 1;
             if events > MOST_EVENTS {
-                self.demand(Law::Progress, Err(format!("no end after {MOST_EVENTS} events")));
+                self.demand(Invariant::Progress, Err(format!("no end after {MOST_EVENTS} events")));
                 break;
             }
             self.happen(event);
@@ -324,8 +327,8 @@ impl World {
             Event::Deafen(connection) => self.unsubscribe(connection),
             Event::Fault => self.strike(),
             Event::Deadline => {
-                let finding = laws::progress(self);
-                self.demand(Law::Progress, finding);
+                let finding = invariants::progress(self);
+                self.demand(Invariant::Progress, finding);
             }
             Event::Answer(call) => self.answer(call),
             Event::ToldOfEarlier(connection) => self.told_of_earlier(connection),
@@ -333,7 +336,7 @@ impl World {
             Event::Watch(connection) => self.look_at(connection),
             Event::Connect(link) => self.connect(link),
             Event::LeaseTimer(tenure) => self.lease_timer(tenure),
-            Event::LedgerTimer(client) => self.drive_ledger(client),
+            Event::CleanupTimer(client) => self.drive_cleanup_queue(client),
             Event::Drain(tenure) => self.drain(tenure),
             Event::WakeUp(publication) => self.hear(publication),
             Event::Groups(client) => self.groups_timer(client),
@@ -342,10 +345,10 @@ impl World {
             Event::Task { task, alarm } => self.wake(task, alarm),
             Event::FlushAll => self.flush_all(),
             Event::SecondCommand(call) => self.second_command(call),
-            Event::LookArrives(look) => self.look_arrives(look),
-            Event::Look(link) => self.look_regularly(link),
-            Event::LookAgain(link) => self.look_again(link),
-            Event::LookAnswered(look) => self.look_answered(look),
+            Event::ProbeArrives(probe) => self.probe_arrives(probe),
+            Event::Probe(link) => self.probe_regularly(link),
+            Event::ProbeAgain(link) => self.probe_again(link),
+            Event::ProbeAnswered(probe) => self.probe_answered(probe),
             Event::ToldOfLoss(connection) => self.hear_of_loss(connection),
         }
     }
@@ -357,12 +360,12 @@ impl World {
             | Event::Watch(connection)
             | Event::ToldOfEarlier(connection)
             | Event::ToldOfLoss(connection) => Some(self.connections[connection].client),
-            Event::LookAnswered(look) => Some(self.connections[self.looks.connection(look)].client),
-            Event::Connect(link) | Event::Look(link) | Event::LookAgain(link) => {
+            Event::ProbeAnswered(probe) => Some(self.connections[self.probes.connection(probe)].client),
+            Event::Connect(link) | Event::Probe(link) | Event::ProbeAgain(link) => {
                 Some(link / self.nodes.len())
             }
             Event::LeaseTimer(tenure) | Event::Drain(tenure) => Some(self.tenures[tenure].client),
-            Event::LedgerTimer(client) | Event::Groups(client) => Some(client),
+            Event::CleanupTimer(client) | Event::Groups(client) => Some(client),
             Event::WakeUp(number) => Some(self.connections[self.publications[number].connection].client),
             Event::Signal(waiter) | Event::WaiterTimer(waiter) => Some(self.waiters[waiter].client),
             Event::Task { task, .. } => Some(self.tasks[task].client),
@@ -370,22 +373,22 @@ impl World {
         }
     }
 
-    /// All events are over: every lease and every debt has ended.
+    /// All events are over: every lease and every cleanup has ended.
     fn end(&mut self) {
-        let finding = laws::progress(self);
-        self.demand(Law::Progress, finding);
-        let finding = laws::all_debts_end(self);
-        self.demand(Law::DebtsAreBounded, finding);
-        let finding = laws::no_leftovers(self, false);
-        self.demand(Law::NoLeftovers, finding);
-        let finding = line_laws::no_leftovers_in_line(self, false);
-        self.demand(Law::NoLeftoversInLine, finding);
+        let finding = invariants::progress(self);
+        self.demand(Invariant::Progress, finding);
+        let finding = invariants::all_cleanups_end(self);
+        self.demand(Invariant::CleanupsAreBounded, finding);
+        let finding = invariants::no_leftovers(self, false);
+        self.demand(Invariant::NoLeftovers, finding);
+        let finding = queue_invariants::no_leftovers_in_queue(self, false);
+        self.demand(Invariant::NoLeftoversInQueue, finding);
         self.now += 2 * self.plan.guard();
-        let finding = laws::no_leftovers(self, true);
-        self.demand(Law::NoLeftovers, finding);
-        self.now += line_laws::LIFE;
-        let finding = line_laws::no_leftovers_in_line(self, true);
-        self.demand(Law::NoLeftoversInLine, finding);
+        let finding = invariants::no_leftovers(self, true);
+        self.demand(Invariant::NoLeftovers, finding);
+        self.now += queue_invariants::LIFE;
+        let finding = queue_invariants::no_leftovers_in_queue(self, true);
+        self.demand(Invariant::NoLeftoversInQueue, finding);
         note!(self, "the end");
     }
 
@@ -401,10 +404,10 @@ impl World {
 }
 
 /// A node's clock within the bound, or beyond it while that is switched on.
-fn node_clock(draw: &mut Draw, broken: Option<Switch>) -> Clock {
+fn node_clock(draw: &mut Draw, broken: Option<Bug>) -> Clock {
     let clock = draw_clock(draw);
     match broken {
-        Some(Switch::DriftBeyondBound) => Clock::new(clock.origin(), draw.between(1_020_000, 1_100_000)),
+        Some(Bug::DriftBeyondBound) => Clock::new(clock.origin(), draw.between(1_020_000, 1_100_000)),
         _ => clock,
     }
 }

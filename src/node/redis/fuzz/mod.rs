@@ -28,7 +28,7 @@ use crate::protocol::restart::RestartDelay;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::rank::{NodeName, rank};
-use crate::protocol::wait_queue::waiter::{BEAT, Event, Waiter, WaiterSettings};
+use crate::protocol::wait_queue::waiter::{Event, POLL_INTERVAL, Waiter, WaiterSettings};
 use crate::registry::NodeTable;
 
 const OWNER: Owner = Owner::from_bytes([7; 16]);
@@ -332,13 +332,13 @@ fn check_waiter(reply: &Reply, polls: bool) {
     let (now, connection) = (Instant::from_nanos(1), ConnectionId(1));
     let names = [Some(NodeName::of(b"a")), Some(NodeName::of(b"b")), Some(NodeName::of(b"c"))];
     let ranks = rank(b"k", &names, Quorum::of(3).expect("three nodes"));
-    let habits = WaiterSettings {
+    let settings = WaiterSettings {
         client: ClientId::from_bytes([1; 16]),
         hand_over: Ttl::unchecked(Duration::from_millis(500)),
         reply_timeout: Duration::from_millis(200),
         drift: Drift::default(),
     };
-    let mut waiter = Waiter::new(Key::new(*b"k"), ranks, habits, 7);
+    let mut waiter = Waiter::new(Key::new(*b"k"), ranks, settings, 7);
     waiter.supply(OWNER, polls, true, now);
     while let Some(send) = waiter.poll_send() {
         waiter.handle_sent(send.call, Ok(connection), now);
@@ -349,7 +349,10 @@ fn check_waiter(reply: &Reply, polls: bool) {
         (Some(Event::Unable(_)), None) => assert!(!matches!(reply, Reply::Queued(_))),
         (event, Some(due)) => {
             let pause = due.since(now);
-            assert!(pause >= Duration::from_millis(1) && pause <= BEAT, "{reply:?}: {event:?}, {pause:?}");
+            assert!(
+                pause >= Duration::from_millis(1) && pause <= POLL_INTERVAL,
+                "{reply:?}: {event:?}, {pause:?}"
+            );
         }
         (None, None) => assert!(waiter.wants_owner(), "{reply:?}"),
         (event, None) => panic!("{reply:?}: {event:?}"),

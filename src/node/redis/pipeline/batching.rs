@@ -38,8 +38,8 @@ impl Pipeline<'_> {
         let request =
             call.request().filter(|_| self.capabilities.batches && !self.capabilities.one_by_one())?;
         let batch = match request.operation {
-            // Without a debt the key is known to be another's, and its value may be long.
-            Operation::Release { .. } => request.debt.as_ref().map(|_| Batch::Releases),
+            // Without a cleanup the key is known to be another's, and its value may be long.
+            Operation::Release { .. } => request.cleanup.as_ref().map(|_| Batch::Releases),
             Operation::SetFenced { .. } if !self.capabilities.no_time => Some(Batch::Counters),
             Operation::Set { .. } => None,
             _ => {

@@ -29,7 +29,7 @@ use super::server_error::{self, ServerError};
 use super::settings::Settings;
 use crate::node::Call;
 use crate::protocol::message::{Operation, Reply, ServerMessage, Unknown};
-use crate::protocol::restart::Standing;
+use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
 /// Most commands in one write. Larger ones save no more CPU time, and delay the first reply.
@@ -311,7 +311,7 @@ impl<'a> Pipeline<'a> {
             // A replica takes no writes, so this one may have been promoted.
             self.wants_probe |= operation.creates()
                 && reply.is_granted()
-                && node_table.last_standing(*node) == Standing::Replica;
+                && node_table.last_eligibility(*node) == Eligibility::Replica;
             tracing::trace!(%node, operation = operation.name(), %reply, "answered");
         }
         match request {

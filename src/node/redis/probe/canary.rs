@@ -60,10 +60,10 @@ mod tests {
     /// Each database and each prefix has a script of its own, whatever bytes the prefix has.
     #[test]
     fn each_marker_has_its_own() {
-        let sign = Canary::new(b"a'\n", 3);
-        assert_eq!(sign.code, "return 'redquorum:node 3 61270a'");
+        let canary = Canary::new(b"a'\n", 3);
+        assert_eq!(canary.code, "return 'redquorum:node 3 61270a'");
         for (prefix, database) in [(&b"a'"[..], 3), (b"a'\n", 0), (b"", 3)] {
-            assert_ne!(Canary::new(prefix, database).digest, sign.digest);
+            assert_ne!(Canary::new(prefix, database).digest, canary.digest);
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::node::redis::settings::Settings;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::reconnect::Demotion;
 use crate::protocol::restart::{
-    Evidence, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Role, Run, Standing,
+    Eligibility, Evidence, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Role, Run,
 };
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::rank::NodeName;
@@ -101,7 +101,7 @@ impl Health {
                 tracing::warn!(?by, "the clock of this client stood still: its locks end that much earlier");
             });
         }
-        self.node_table.set_standing(self.node, self.memory.standing());
+        self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.sync_clock();
         self.keep_server_info(probe);
         self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
@@ -114,7 +114,7 @@ impl Health {
         self.log.note_missing(&probe.forbidden);
         self.log.state(
             &self.server_info,
-            self.memory.standing(),
+            self.memory.eligibility(),
             cause.filter(|_| !has_jumped).or(earlier),
             probe.received,
         );
@@ -127,7 +127,7 @@ impl Health {
         }
         self.publish(cause);
         self.log.note_missing(&count.forbidden);
-        self.log.state(&self.server_info, self.memory.standing(), cause, count.received);
+        self.log.state(&self.server_info, self.memory.eligibility(), cause, count.received);
     }
 
     pub(crate) fn handle_capabilities(&mut self, capabilities: Capabilities) {
@@ -143,7 +143,7 @@ impl Health {
 
     fn publish(&mut self, cause: Option<Evidence>) {
         self.server_info.delayed_by = cause.or(self.server_info.delayed_by);
-        self.node_table.set_standing(self.node, self.memory.standing());
+        self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.node_table.note(self.node, self.server_info.clone());
         self.node_table
             .remember(self.node, Remembered { memory: self.memory, run_id: self.server_info.run_id.clone() });
@@ -162,16 +162,16 @@ impl Health {
             return;
         }
         self.standstills = standstills;
-        let Some(stood) = self.node_table.stood_still() else { return };
-        if self.memory.handle_stood_still(stood) {
+        let Some(stood) = self.node_table.paused() else { return };
+        if self.memory.handle_pause(stood) {
             self.unlogged_jump = false;
         }
-        self.node_table.set_standing(self.node, self.memory.standing());
+        self.node_table.set_eligibility(self.node, self.memory.eligibility());
     }
 
     /// Whether nothing that the node grants counts before the next probe.
     pub(crate) fn is_out_of_date(&self) -> bool {
-        self.delays && self.node_table.standing(self.node, self.clock.now()) == Standing::UNSEEN
+        self.delays && self.node_table.eligibility(self.node, self.clock.now()) == Eligibility::UNSEEN
     }
 
     /// Whether the next probe should come soon.
@@ -323,7 +323,11 @@ mod tests {
 
             Health::new(one, "node".into(), next.clone(), delay, clock.clone()).handle_probe(last);
 
-            assert!(next.standing(one, at(6)).objection(at(6)).is_some(), "{:?}", next.standing(one, at(6)));
+            assert!(
+                next.eligibility(one, at(6)).objection(at(6)).is_some(),
+                "{:?}",
+                next.eligibility(one, at(6))
+            );
         }
     }
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::meter;
+use crate::metrics;
 use crate::node::redis::permissions::lost;
 use crate::protocol::message::ServerMessage;
 use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::{Episode, Evidence, Standing};
+use crate::protocol::restart::{Eligibility, Episode, Evidence};
 use crate::protocol::time::Instant;
 use crate::registry::ServerInfo;
 
@@ -18,14 +18,14 @@ pub(crate) struct Log {
     /// The missing permissions, and how many of them have been logged.
     missing: (Vec<&'static str>, usize),
     evicts: Option<Arc<str>>,
-    standing: Standing,
+    eligibility: Eligibility,
     polls: bool,
 }
 
 impl Log {
     pub(super) fn new(node: NodeId, address: Arc<str>) -> Self {
         let (episode, missing, evicts, polls) = Default::default();
-        Self { node, address, episode, missing, evicts, standing: Standing::COUNTS, polls }
+        Self { node, address, episode, missing, evicts, eligibility: Eligibility::COUNTS, polls }
     }
 
     /// A handshake has ended. `polls` is why wake-ups do not arrive.
@@ -63,7 +63,7 @@ impl Log {
     pub(super) fn state(
         &mut self,
         server_info: &ServerInfo,
-        standing: Standing,
+        eligibility: Eligibility,
         cause: Option<Evidence>,
         now: Instant,
     ) {
@@ -73,21 +73,24 @@ impl Log {
             tracing::warn!(safety = true, %node, %address, %policy, "this node may evict held locks: set maxmemory-policy noeviction");
         }
         self.evicts = evicts;
-        match standing {
-            _ if standing == self.standing => {}
-            Standing::Replica => tracing::warn!(%node, %address, "this node is a replica: it does not vote"),
-            Standing::Several => {
+        match eligibility {
+            _ if eligibility == self.eligibility => {}
+            Eligibility::Replica => {
+                tracing::warn!(%node, %address, "this node is a replica: it does not vote")
+            }
+            Eligibility::Several => {
                 tracing::warn!(%node, %address, "several servers answer in turn at this address: it does not vote");
             }
             _ => {}
         }
-        self.standing = standing;
-        let is_change = self.episode.handle(cause, standing, now);
-        let (Some(cause), Standing::CountsFrom(_)) = (cause, standing) else { return };
-        let remaining =
-            standing.remaining(now).map_or_else(|| "not known yet".to_owned(), |left| format!("{left:.1?}"));
+        self.eligibility = eligibility;
+        let is_change = self.episode.handle(cause, eligibility, now);
+        let (Some(cause), Eligibility::CountsFrom(_)) = (cause, eligibility) else { return };
+        let remaining = eligibility
+            .remaining(now)
+            .map_or_else(|| "not known yet".to_owned(), |left| format!("{left:.1?}"));
         if is_change {
-            meter::too_young(address);
+            metrics::too_young(address);
             tracing::warn!(
                 %node, %address, %cause, %remaining,
                 "this node may have forgotten a lock: it does not vote for one restart delay"

@@ -33,7 +33,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::timeout::Timeouts;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::NodeName;
-use crate::registry::{Debts, ListsInUse, Mailbox, NodeTable, Wakeups};
+use crate::registry::{CleanupChannel, ListsInUse, Mailbox, NodeTable, Wakeups};
 
 const REPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -50,12 +50,12 @@ struct Stage {
 impl Stage {
     fn new() -> Self {
         let clock = Clock::Tokio(TokioInstant::now());
-        let (debts, _) = Debts::channel();
+        let (cleanups, _) = CleanupChannel::channel();
         let node_table = NodeTable::new(Quorum::of(1).unwrap());
         let address = Address::parse("redis://192.0.2.1").unwrap();
         let (id, limits) = (NodeId::new(0), Limits { backlog: 16 });
         let name = address.name().clone();
-        let (node, inbox) = node(id, name, limits, debts.clone(), Arc::default(), node_table.clone());
+        let (node, inbox) = node(id, name, limits, cleanups.clone(), Arc::default(), node_table.clone());
         let settings = Settings {
             address,
             node: id,
@@ -66,7 +66,7 @@ impl Stage {
             backlog: limits.backlog,
             client_name: "test".into(),
             prefix: Arc::default(),
-            wakeups: Wakeups::new(ClientId::from_bytes([1; 16]), clock.clone(), debts),
+            wakeups: Wakeups::new(ClientId::from_bytes([1; 16]), clock.clone(), cleanups),
             in_queue: false,
             delay: None,
             node_table,
@@ -80,7 +80,7 @@ impl Stage {
 fn set(node: &Node, mailbox: &Arc<Mailbox>) -> Result<ConnectionId, NotSent> {
     let ttl = Ttl::unchecked(Duration::from_secs(10));
     let operation = Operation::Set { key: Key::new(*b"k"), owner: Owner::from_bytes([7; 16]), ttl };
-    node.send(Outgoing { operation, debt: None, mailbox: mailbox.clone(), call: CallId(0) })
+    node.send(Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: CallId(0) })
 }
 
 /// A connection, and the server's end of it.
@@ -244,7 +244,7 @@ fn extend(node: &Node, mailbox: &Arc<Mailbox>, extensions: Vec<Extension>) {
         Some(extensions) if extensions.as_slice().len() > 1 => Operation::ExtendAll { extensions },
         _ => extensions[0].clone().into(),
     };
-    node.send(Outgoing { operation, debt: None, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
+    node.send(Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
 }
 
 /// Without scripts, an extension that was never answered may still shorten a later one. So on the next connection a longer

@@ -77,9 +77,9 @@ fn plain_commands_serve_for_the_first_attempt() {
 fn a_node_without_a_vote_raises_no_token() {
     let mut lease = claimed([100, 120, 100]);
     let raise = drain(&mut lease, at(10)).remove(0);
-    let standing = Standing::CountsFrom(at(5_000));
+    let eligibility = Eligibility::CountsFrom(at(5_000));
     let (node, call, reply) = (raise.node, raise.call, number(120));
-    let answer = Answer { node, call, connection: C1, creates: false, reply, standing, read: at(11) };
+    let answer = Answer { node, call, connection: C1, creates: false, reply, eligibility, read: at(11) };
     assert_eq!(lease.weighed(&answer), Reply::Uncounted(Uncounted::TooYoung { until: at(5_000) }));
 }
 
@@ -229,7 +229,7 @@ fn spent_counters_are_no_contention() {
 fn uncounted_grants_count_for_the_number() {
     let mut lease = fenced(3);
     let sends = drain(&mut lease, at(0));
-    let too_young = Standing::CountsFrom(Instant::FAR_FUTURE);
+    let too_young = Eligibility::CountsFrom(Instant::FAR_FUTURE);
     weighed_answer(&mut lease, &sends[0], number(900), too_young, at(1));
     answer(&mut lease, &sends[1], number(100), at(1));
     answer(&mut lease, &sends[2], number(100), at(1));
@@ -338,7 +338,7 @@ fn few_nodes_are_believed() {
 /// A node whose grant does not count confirms a number all the same, and its own is doubted like any other.
 #[test]
 fn uncounted_grants_are_heard_and_doubted() {
-    let young = Standing::CountsFrom(at(60_000));
+    let young = Eligibility::CountsFrom(at(60_000));
     let mut lease = careful(3);
     let sends = drain(&mut lease, at(0));
     weighed_answer(&mut lease, &sends[0], number(FAR), young, at(10));

@@ -31,7 +31,7 @@ fn lines() -> QueueNodes {
 /// What a waiter knows that waited in the queue at the voter and was given its vote.
 fn doubt() -> Doubt {
     let mut doubt = Doubt::default();
-    doubt.looked(C1, at(0), ttl(500), Duration::from_secs(60));
+    doubt.polled(C1, at(0), ttl(500), Duration::from_secs(60));
     doubt.answered(C1, &Reply::Voted, at(0));
     doubt
 }
@@ -54,7 +54,7 @@ fn claim_with(vote: Option<QueueVote>) -> Lease {
 #[test]
 fn a_look_that_the_claim_followed_is_executed() {
     let mut looking = Doubt::default();
-    looking.looked(C1, at(0), ttl(500), Duration::from_secs(60));
+    looking.polled(C1, at(0), ttl(500), Duration::from_secs(60));
     let unknown = || Reply::Unknown(Unknown::Timeout(Duration::from_millis(1)));
     for (connection, reply, is_answered) in [
         (C1, Reply::Granted, true),
@@ -67,8 +67,8 @@ fn a_look_that_the_claim_followed_is_executed() {
         while let Some(ToSend { node, call, operation, .. }) = lease.poll_send() {
             lease.handle_sent(node, call, Ok(connection), at(0));
             let reply = if node.index() == VOTER { reply.clone() } else { Reply::Granted };
-            let (creates, standing) = (operation.creates(), Standing::COUNTS);
-            let answer = Answer { node, call, connection, creates, reply, standing, read: at(1) };
+            let (creates, eligibility) = (operation.creates(), Eligibility::COUNTS);
+            let answer = Answer { node, call, connection, creates, reply, eligibility, read: at(1) };
             lease.handle_answer(answer, at(1));
         }
         assert_eq!(lease.is_answered(), is_answered, "{connection:?}, {reply:?}");
@@ -125,7 +125,7 @@ fn refusals_are_not_final_for_a_patient_claim() {
 
 /// Who refuses to the end of the patience, has refused.
 #[test]
-fn patience_ends() {
+fn retry_budget_ends() {
     let mut lease = claim(true);
     for send in &drain(&mut lease, at(0))[..3] {
         answer(&mut lease, send, other(), at(1));

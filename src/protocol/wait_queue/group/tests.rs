@@ -32,13 +32,13 @@ fn ranks() -> Ranks {
 
 /// A waiter that is about to enter.
 fn waiter() -> Waiter {
-    let habits = WaiterSettings {
+    let settings = WaiterSettings {
         client: client(),
         hand_over: Ttl::unchecked(Duration::from_millis(500)),
         reply_timeout: Duration::from_millis(200),
         drift: Drift::default(),
     };
-    Waiter::new(key(), ranks(), habits, 7)
+    Waiter::new(key(), ranks(), settings, 7)
 }
 
 /// Answers the look of a waiter with a place behind others.
@@ -116,14 +116,14 @@ fn a_wake_up_belongs_to_its_owner_or_is_passed_on() {
     assert_eq!(signals(&mut groups), [(owner(1), Signal::Woken), (owner(2), Signal::Woken)]);
 
     groups.forget(owner(1), at(5));
-    let debt = groups.handle_wake_up(NodeId::new(2), owner(1), key(), at(5)).expect("passed on");
+    let cleanup = groups.handle_wake_up(NodeId::new(2), owner(1), key(), at(5)).expect("passed on");
     assert!(signals(&mut groups).is_empty());
-    assert_eq!(debt.node, NodeId::new(2));
-    let Operation::HandOver { owner: released, client: by, hand_over, .. } = debt.operation() else {
-        panic!("{:?}", debt.operation())
+    assert_eq!(cleanup.node, NodeId::new(2));
+    let Operation::HandOver { owner: released, client: by, hand_over, .. } = cleanup.operation() else {
+        panic!("{:?}", cleanup.operation())
     };
     assert_eq!((released, by, hand_over.as_millis()), (owner(1), client(), 500));
-    assert!(debt.ends() > at(5).after(QUEUE_LIFE));
+    assert!(cleanup.ends() > at(5).after(QUEUE_LIFE));
 }
 
 /// Law: a wake-up counts only for an owner of this client, for its own key, and for a short time after its release.
@@ -234,18 +234,18 @@ fn the_best_placed_leads() {
 /// If the leader leaves, the next one leads, and looks when the other would have. If another member leaves, there is no
 /// signal.
 #[test]
-fn the_lead_passes_on_with_its_look() {
+fn the_lead_passes_on_with_its_poll() {
     let mut groups = groups();
     let (mut first, mut second, mut third) =
         (standing(1, 10, at(500)), standing(2, 20, at(0)), standing(3, 30, at(0)));
     for (waiter, score) in [(&mut first, 10), (&mut second, 20), (&mut third, 30)] {
         groups.stand(waiter, stand(score), at(500));
     }
-    let look = first.poll_timeout().expect("it leads");
+    let poll = first.poll_timeout().expect("it leads");
     groups.leave(owner(2), at(500));
     assert!(signals(&mut groups).is_empty());
     groups.leave(owner(1), at(500));
-    assert_eq!(signals(&mut groups), [(owner(3), Signal::Leads(Some(look)))]);
+    assert_eq!(signals(&mut groups), [(owner(3), Signal::Leads(Some(poll)))]);
     groups.leave(owner(1), at(500));
     groups.leave(owner(3), at(500));
     assert!(signals(&mut groups).is_empty() && groups.groups.is_empty());
@@ -292,15 +292,15 @@ fn a_woken_leader_that_does_not_claim_loses_the_lead() {
             groups.listen(owner((score / 10) as u8), key());
             groups.stand(waiter, stand(score), at(0));
         }
-        let look = first.poll_timeout().expect("it leads");
+        let poll = first.poll_timeout().expect("it leads");
         assert_eq!(groups.handle_wake_up(NodeId::new(0), owner(2), key(), at(50)), None);
-        assert_eq!(groups.poll_timeout(), Some(look.after(OVERDUE)), "it does not lead");
+        assert_eq!(groups.poll_timeout(), Some(poll.after(OVERDUE)), "it does not lead");
         assert_eq!(groups.handle_wake_up(NodeId::new(0), owner(1), key(), at(100)), None);
         assert_eq!(groups.poll_timeout(), Some(at(100).after(OVERDUE)));
         if claims {
             groups.leave(owner(1), at(101));
             signals(&mut groups);
-            assert_eq!(overdue(&mut groups), Some(look.after(OVERDUE)));
+            assert_eq!(overdue(&mut groups), Some(poll.after(OVERDUE)));
         }
         signals(&mut groups);
         groups.handle_timeout(at(500));
@@ -311,7 +311,7 @@ fn a_woken_leader_that_does_not_claim_loses_the_lead() {
 
 /// A new leader's due poll is overdue counting from the hand-over.
 #[test]
-fn a_new_leader_is_overdue_by_its_own_look() {
+fn a_new_leader_is_overdue_by_its_own_poll() {
     let mut groups = groups();
     let mut waiters = [1, 2, 3].map(|number| standing(number, 10 * u64::from(number), at(0)));
     for (waiter, score) in waiters.iter_mut().zip([10, 20, 30]) {
@@ -331,8 +331,8 @@ fn another_place_takes_the_place_of_the_old_one() {
     groups.stand(&mut second, stand(20), at(0));
     groups.stand(&mut first, stand(30), at(0));
     assert!(!leads(&first));
-    let look = groups.groups.values().next().expect("a group").look;
-    assert_eq!(signals(&mut groups), [(owner(2), Signal::Leads(Some(look)))]);
+    let poll = groups.groups.values().next().expect("a group").poll;
+    assert_eq!(signals(&mut groups), [(owner(2), Signal::Leads(Some(poll)))]);
     assert_eq!(groups.groups.values().next().map(|group| group.members.len()), Some(2));
 }
 
@@ -510,9 +510,9 @@ fn a_leader_that_moves_on_is_followed() {
         let (mut first, mut second) = (standing(1, 10, at(0)), standing(2, 20, at(0)));
         groups.stand(&mut first, stand(10), at(0));
         groups.stand(&mut second, stand(20), at(0));
-        let look = first.poll_timeout().expect("it leads");
+        let poll = first.poll_timeout().expect("it leads");
         groups.move_on(owner(1), to, at(0));
-        let lead = (owner(2), Signal::Leads(Some(look)));
+        let lead = (owner(2), Signal::Leads(Some(poll)));
         let told = signals(&mut groups);
         match to == elsewhere {
             true => assert_eq!(told, [(owner(2), Signal::Enter(elsewhere)), lead]),

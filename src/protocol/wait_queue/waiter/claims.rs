@@ -66,8 +66,8 @@ impl Waiter {
         let gives_way = self.futile >= FUTILE && self.draw(2) == 0;
         self.rarely = claim_failure.holder && claim_failure.endless;
         if self.rarely {
-            let longer = self.habits.hand_over.duration().max(ENDLESS_VOTE);
-            self.habits.hand_over = Ttl::unchecked(longer);
+            let longer = self.settings.hand_over.duration().max(ENDLESS_VOTE);
+            self.settings.hand_over = Ttl::unchecked(longer);
         }
         if claim_failure.best && !gives_way {
             self.state = State::Wanting(Want::Rename);
@@ -79,7 +79,7 @@ impl Waiter {
             self.leave();
         } else {
             let (key, owner) = (self.key.clone(), self.own.owner);
-            // The debt goes with the release that follows. This command removes no entry from the queue.
+            // The cleanup goes with the release that follows. This command removes no entry from the queue.
             self.push(Operation::Release { key, owner, asks: false }, None);
             self.leaves = true;
         }
@@ -103,7 +103,7 @@ impl Waiter {
         if self.rarely {
             return ENDLESS;
         }
-        retry(self.failed_claims).min(self.habits.hand_over.duration() / 2)
+        retry(self.failed_claims).min(self.settings.hand_over.duration() / 2)
     }
 }
 

@@ -1,7 +1,7 @@
 //! How a waiter leaves a queue: for another node, for a time, or for good. Each owner that it sent is released.
 
 use super::{Entry, State, Waiter, WaiterSettings, Want};
-use crate::protocol::in_doubt::Debt;
+use crate::protocol::in_doubt::Cleanup;
 
 impl Waiter {
     /// Leaves the queue at any point. The lease undoes a claim that is under way.
@@ -11,7 +11,7 @@ impl Waiter {
                 self.forget(renaming);
                 self.leave();
             }
-            State::Standing { .. }
+            State::Queued { .. }
             | State::Entering
             | State::KeepAlive { .. }
             | State::Wanting(Want::Rename) => self.leave(),
@@ -52,14 +52,14 @@ impl Waiter {
         if !entry.doubt.is_written() {
             return;
         }
-        let debt = self.debt(entry);
-        let operation = debt.operation();
-        self.push(operation, Some(debt));
+        let cleanup = self.cleanup(entry);
+        let operation = cleanup.operation();
+        self.push(operation, Some(cleanup));
     }
 
-    fn debt(&self, Entry { owner, doubt }: Entry) -> Debt {
-        let WaiterSettings { client, hand_over, drift, .. } = self.habits;
-        let debt = Debt::new(self.node_now(), self.key.clone(), owner, doubt, hand_over, drift);
-        debt.in_queue(client, hand_over)
+    fn cleanup(&self, Entry { owner, doubt }: Entry) -> Cleanup {
+        let WaiterSettings { client, hand_over, drift, .. } = self.settings;
+        let cleanup = Cleanup::new(self.node_now(), self.key.clone(), owner, doubt, hand_over, drift);
+        cleanup.in_queue(client, hand_over)
     }
 }

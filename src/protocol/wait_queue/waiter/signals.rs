@@ -14,7 +14,7 @@ impl Waiter {
         match signals.leads {
             // A poll that is due is made at once. It is the heartbeat of the whole client, and with quick hand-overs no leader
             // stays long enough for a later one.
-            Some(Some(look)) => self.set_leads(true, look.max(now)),
+            Some(Some(poll)) => self.set_leads(true, poll.max(now)),
             Some(None) => self.set_leads(false, now),
             None => {}
         }
@@ -34,14 +34,14 @@ impl Waiter {
 
     /// The present owner was woken, so it probably has the node's vote.
     pub(super) fn handle_wake(&mut self) {
-        if matches!(self.state, State::Standing { .. } | State::Asking { renaming: None, .. }) {
+        if matches!(self.state, State::Queued { .. } | State::Asking { renaming: None, .. }) {
             self.claim(true);
         }
     }
 
     /// Something makes a look worthwhile: the connection came back, or the node had dropped this client's entries.
     pub(super) fn handle_nudge(&mut self, now: Instant) {
-        if let State::Standing { .. } = self.state {
+        if let State::Queued { .. } = self.state {
             self.ask(None, now);
         }
     }
@@ -50,10 +50,8 @@ impl Waiter {
     pub(super) fn handle_usable(&mut self, node: NodeId, now: Instant) {
         let rank = self.ranks.as_slice().iter().position(|ranked| *ranked == node);
         match (rank, &self.state) {
-            (Some(rank), State::Standing { .. } | State::Aside { .. }) if rank < self.rank => {
-                self.go_to(rank)
-            }
-            (Some(rank), State::Standing { .. }) if rank == self.rank && self.leads => self.ask(None, now),
+            (Some(rank), State::Queued { .. } | State::Aside { .. }) if rank < self.rank => self.go_to(rank),
+            (Some(rank), State::Queued { .. }) if rank == self.rank && self.leads => self.ask(None, now),
             _ => {}
         }
     }
@@ -61,7 +59,7 @@ impl Waiter {
     /// A node can keep no queue. The waiter goes to the next, if there is one.
     fn handle_useless(&mut self, node: NodeId) {
         let (stands, is_last) = (node == self.node_now(), self.rank + 1 >= self.ranks.as_slice().len());
-        if stands && !is_last && matches!(self.state, State::Standing { .. }) {
+        if stands && !is_last && matches!(self.state, State::Queued { .. }) {
             self.go_to(self.rank + 1);
         }
     }
@@ -71,7 +69,7 @@ impl Waiter {
         let Some(rank) = self.ranks.as_slice().iter().position(|ranked| *ranked == node) else { return };
         match self.state {
             State::Entering if rank == self.rank => self.ask(None, now),
-            State::Entering | State::Standing { .. } | State::Asking { renaming: None, .. }
+            State::Entering | State::Queued { .. } | State::Asking { renaming: None, .. }
                 if rank != self.rank =>
             {
                 self.go_to(rank);

@@ -27,14 +27,14 @@ fn held_by_one() -> ClaimFailure {
 /// A waiter of three nodes that has asked at the best one, as owner 1.
 fn asking() -> Waiter {
     let names = [Some(NodeName::of(b"a")), Some(NodeName::of(b"b")), Some(NodeName::of(b"c"))];
-    let habits = WaiterSettings {
+    let settings = WaiterSettings {
         client: ClientId::from_bytes([9; 16]),
         hand_over: Ttl::unchecked(Duration::from_millis(500)),
         reply_timeout: Duration::from_millis(200),
         drift: Drift::default(),
     };
     let ranks = rank(b"k", &names, Quorum::of(3).unwrap());
-    let mut waiter = Waiter::new(Key::new(*b"k"), ranks, habits, 7);
+    let mut waiter = Waiter::new(Key::new(*b"k"), ranks, settings, 7);
     waiter.supply(owner(1), false, true, at(0));
     waiter
 }
@@ -139,7 +139,7 @@ fn a_new_leader_sends_a_due_poll_at_once() {
 fn head_claims_again_before_its_vote_runs_out() {
     for hand_over in [100, 500] {
         let mut waiter = asking();
-        waiter.habits.hand_over = Ttl::unchecked(Duration::from_millis(hand_over));
+        waiter.settings.hand_over = Ttl::unchecked(Duration::from_millis(hand_over));
         let (mut call, _) = drain(&mut waiter, C1, at(0)).remove(0);
         waiter.handle_reply(call, C1, Reply::Voted, at(0));
         let mut longest = 0;
@@ -159,7 +159,7 @@ fn head_claims_again_before_its_vote_runs_out() {
 
 /// Rule 4: if the connection changed before the take-over, the old owner is released, and owed until answered.
 #[test]
-fn take_over_on_another_connection_leaves_a_debt() {
+fn take_over_on_another_connection_leaves_a_cleanup() {
     let mut waiter = voted();
     waiter.claim_failed(waiter.doubt(), held_by_one(), at(3));
     waiter.supply(owner(2), false, true, at(3));
@@ -169,7 +169,7 @@ fn take_over_on_another_connection_leaves_a_debt() {
 
     let send = waiter.poll_send().expect("a release");
     assert_eq!(send.operation.owner(), Some(owner(1)));
-    assert!(send.operation.releases() && send.debt.is_some());
+    assert!(send.operation.releases() && send.cleanup.is_some());
 }
 
 /// A node that does not answer is left for the next in rank, with a release for what may stand there.
@@ -346,20 +346,20 @@ fn a_node_that_is_no_longer_among_the_best_is_left() {
 /// up to 20. The first two look 1 ms after the end of the key at the latest. The first behind another kind of client looks
 /// every 100 ms.
 #[test]
-fn looks_follow_place_and_holder() {
+fn polls_follow_place_and_holder() {
     let ours = || HolderValue::Owner(owner(8));
     let other = || HolderValue::Foreign((*b"x").into());
-    let beat = (1_010, 1_050);
+    let poll_interval = (1_010, 1_050);
     for (polls, before, holder, (least, most)) in [
-        (false, 0, None, beat),
-        (false, 5, held_for(300, ours()), beat),
+        (false, 0, None, poll_interval),
+        (false, 5, held_for(300, ours()), poll_interval),
         (false, 0, held_for(300, ours()), (301, 301)),
         (false, 1, held_for(300, ours()), (301, 301)),
-        (false, 0, held_for(9_000, ours()), beat),
+        (false, 0, held_for(9_000, ours()), poll_interval),
         (false, 0, held_for(9_000, other()), (100, 100)),
         (false, 0, held_for(40, other()), (41, 41)),
-        (false, 1, held_for(9_000, other()), beat),
-        (false, u32::MAX, held_for(300, ours()), beat),
+        (false, 1, held_for(9_000, other()), poll_interval),
+        (false, u32::MAX, held_for(300, ours()), poll_interval),
         (true, u32::MAX, None, (1_000, 1_000)),
         (true, 0, None, (50, 50)),
         (true, 3, None, (200, 200)),
@@ -380,14 +380,14 @@ fn the_head_claims_although_the_key_has_no_end() {
         holder: Some(Holder { value: HolderValue::Owner(owner(8)), remaining: None }),
         ..place(before, None)
     };
-    let look = |waiter: &mut Waiter, place: Place, now: Instant| {
+    let poll = |waiter: &mut Waiter, place: Place, now: Instant| {
         waiter.handle_timeout(now);
         let (call, _) = drain(waiter, C1, now).remove(0);
         waiter.handle_reply(call, C1, Reply::Queued(place), now);
     };
     let mut waiter = standing(false, endless(0));
     assert_eq!(waiter.poll_timeout(), Some(at(1_001)));
-    look(&mut waiter, endless(0), at(1_001));
+    poll(&mut waiter, endless(0), at(1_001));
     assert_eq!(claimed(&mut waiter), Some(false));
     for round in 1..4 {
         let now = at(1_001 * round + 5);
@@ -398,15 +398,15 @@ fn the_head_claims_although_the_key_has_no_end() {
         waiter.handle_reply(call, C1, Reply::Queued(endless(0)), now);
         let look_at = waiter.poll_timeout().expect("a look");
         assert!(look_at <= at(1_001 * (round + 1)), "{look_at:?}");
-        look(&mut waiter, endless(0), at(1_001 * (round + 1)));
+        poll(&mut waiter, endless(0), at(1_001 * (round + 1)));
         assert_eq!(claimed(&mut waiter), Some(false));
     }
 
     for place in [endless(1), place(0, held_for(9_000, HolderValue::Owner(owner(8)))), place(0, None)] {
         let mut waiter = standing(false, endless(0));
-        look(&mut waiter, place.clone(), at(1_051));
+        poll(&mut waiter, place.clone(), at(1_051));
         assert_eq!(claimed(&mut waiter), None, "{place:?}");
-        look(&mut waiter, endless(0), at(2_101));
+        poll(&mut waiter, endless(0), at(2_101));
         assert_eq!(claimed(&mut waiter), None, "only since then");
     }
 }
@@ -466,7 +466,7 @@ fn only_a_leader_has_a_timer() {
 
 /// A look that left dead entries before it goes on soon: no sooner than after a millisecond.
 #[test]
-fn an_unfinished_look_goes_on() {
+fn an_unfinished_poll_goes_on() {
     for polls in [false, true] {
         let waiter = standing(polls, Place { unfinished: true, ..place(3, None) });
         let pause = waiter.poll_timeout().expect("a look").since(at(1));
@@ -476,7 +476,7 @@ fn an_unfinished_look_goes_on() {
 
 /// Rule 10: whatever a node answers, a waiter does not panic, and looks no more than once a millisecond.
 #[test]
-fn any_answer_to_a_look_is_survived() {
+fn any_answer_to_a_poll_is_survived() {
     let numbers = [0, 1, 2, u64::from(u32::MAX) - 1, u64::from(u32::MAX), u64::MAX - 1, u64::MAX];
     let lives = [Duration::ZERO, Duration::from_nanos(1), Duration::MAX];
     let holders =
@@ -496,10 +496,13 @@ fn any_answer_to_a_look_is_survived() {
                             Place { before, score, entered, time: score, holder: holder.clone(), unfinished };
                         let (call, _) = drain(&mut waiter, C1, now).remove(0);
                         waiter.handle_reply(call, C1, Reply::Queued(place.clone()), now);
-                        assert!(matches!(waiter.poll_event(), Some(Event::Standing { .. })), "{place:?}");
+                        assert!(matches!(waiter.poll_event(), Some(Event::Queued { .. })), "{place:?}");
                         let due = waiter.poll_timeout().expect("a look");
                         let pause = due.since(now);
-                        assert!(pause >= Duration::from_millis(1) && pause <= BEAT, "{place:?}: {pause:?}");
+                        assert!(
+                            pause >= Duration::from_millis(1) && pause <= POLL_INTERVAL,
+                            "{place:?}: {pause:?}"
+                        );
                         now = due;
                         waiter.handle_timeout(now);
                     }
@@ -517,7 +520,7 @@ fn a_place_that_was_dropped_is_told() {
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
         let place = Place { entered, ..place(1, None) };
         waiter.handle_reply(call, C1, Reply::Queued(place.clone()), at(1));
-        assert_eq!(waiter.poll_event(), Some(Event::Standing { place, dropped }));
+        assert_eq!(waiter.poll_event(), Some(Event::Queued { place, dropped }));
         waiter.handle_nudge(at(2));
     }
 }
@@ -561,7 +564,7 @@ fn a_node_that_takes_work_again_matters_by_its_rank() {
 
 /// A timer that comes too early changes nothing; at its time it makes the look.
 #[test]
-fn looks_are_made_at_their_time() {
+fn polls_are_made_at_their_time() {
     let mut waiter = standing(true, place(0, None));
     waiter.handle_timeout(at(50));
     assert!(!asks(&mut waiter));
@@ -671,7 +674,7 @@ fn a_turn_at_the_own_node_changes_nothing() {
 #[test]
 fn the_last_release_leaves_the_queue() {
     let mut waiter = asking();
-    assert!(waiter.poll_send().is_some_and(|look| !look.leaves));
+    assert!(waiter.poll_send().is_some_and(|poll| !poll.leaves));
     waiter.handle_sent(CallId(1), Ok(C1), at(0));
     waiter.give_up();
     assert!(waiter.poll_send().is_some_and(|release| release.leaves));
@@ -778,7 +781,7 @@ fn who_gives_its_vote_back_stands_aside() {
 /// The pause after a number of failed claims; the last of them told the rest of the key's life.
 fn paused(failures: u8, left: Option<u64>) -> Duration {
     let mut waiter = asking();
-    waiter.habits.hand_over = Ttl::unchecked(Duration::from_secs(60));
+    waiter.settings.hand_over = Ttl::unchecked(Duration::from_secs(60));
     let (mut call, _) = drain(&mut waiter, C1, at(0)).remove(0);
     waiter.handle_reply(call, C1, Reply::Voted, at(0));
     for failure in 1..=failures {
@@ -832,7 +835,7 @@ fn a_take_over_without_an_answer_releases_both_owners() {
 
     let mut released = Vec::new();
     while let Some(send) = waiter.poll_send() {
-        assert!(send.operation.releases() && send.debt.is_some(), "{send:?}");
+        assert!(send.operation.releases() && send.cleanup.is_some(), "{send:?}");
         released.extend(send.operation.owner());
     }
     assert_eq!(released, [owner(1), owner(2)]);

@@ -8,7 +8,7 @@ use super::Id;
 
 /// The count that a client remembers of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Beat {
+pub(super) struct ProbeCounter {
     run: Option<Id>,
     count: u64,
 }
@@ -24,7 +24,7 @@ pub(super) enum State {
     Unknown,
 }
 
-impl Beat {
+impl ProbeCounter {
     /// The count of the last known run, as the node has it now; zero if there is none. `run` is the present run.
     pub(super) fn handle_kept(&mut self, run: Option<Id>, kept: Option<u64>) -> State {
         let state = match (self.run, kept) {
@@ -62,9 +62,9 @@ mod tests {
     /// raised since does not.
     #[test]
     fn a_lower_count_is_an_older_state() {
-        let mut beat = Beat::default();
-        assert_eq!(beat.handle_kept(run("a"), Some(3)), State::Unknown);
-        assert!(!beat.handle_raised(run("a"), 7));
+        let mut probe_counter = ProbeCounter::default();
+        assert_eq!(probe_counter.handle_kept(run("a"), Some(3)), State::Unknown);
+        assert!(!probe_counter.handle_raised(run("a"), 7));
         for (now, kept, state) in [
             ("a", Some(9), State::AsSeen),
             ("a", Some(7), State::AsSeen),
@@ -75,30 +75,34 @@ mod tests {
             ("b", Some(0), State::Older),
             ("b", None, State::Unknown),
         ] {
-            assert_eq!(beat.clone().handle_kept(run(now), kept), state, "{now} {kept:?}");
+            assert_eq!(probe_counter.clone().handle_kept(run(now), kept), state, "{now} {kept:?}");
         }
         for (now, raised, older) in [("a", 8, false), ("a", 7, true), ("a", 1, true), ("b", 1, false)] {
-            assert_eq!(beat.clone().handle_raised(run(now), raised), older, "{now} {raised}");
+            assert_eq!(probe_counter.clone().handle_raised(run(now), raised), older, "{now} {raised}");
         }
     }
 
     /// An older state is told once.
     #[test]
     fn counts_go_on_from_the_older_state() {
-        let mut beat = Beat::default();
-        beat.handle_raised(run("a"), 7);
-        assert_eq!(beat.handle_kept(run("a"), Some(3)), State::Older);
-        assert_eq!(beat.handle_kept(run("a"), Some(3)), State::AsSeen);
-        assert!(!beat.handle_raised(run("a"), 4));
+        let mut probe_counter = ProbeCounter::default();
+        probe_counter.handle_raised(run("a"), 7);
+        assert_eq!(probe_counter.handle_kept(run("a"), Some(3)), State::Older);
+        assert_eq!(probe_counter.handle_kept(run("a"), Some(3)), State::AsSeen);
+        assert!(!probe_counter.handle_raised(run("a"), 4));
     }
 
     /// The count of one run says nothing of another.
     #[test]
     fn each_run_has_its_count() {
-        let mut beat = Beat::default();
-        beat.handle_raised(run("a"), 7);
-        assert_eq!(beat.handle_kept(run("b"), Some(7)), State::AsSeen);
-        assert_eq!(beat.handle_kept(run("b"), Some(0)), State::Unknown, "nothing was raised in this run");
-        assert!(!beat.handle_raised(run("b"), 1) && beat.handle_raised(run("b"), 1));
+        let mut probe_counter = ProbeCounter::default();
+        probe_counter.handle_raised(run("a"), 7);
+        assert_eq!(probe_counter.handle_kept(run("b"), Some(7)), State::AsSeen);
+        assert_eq!(
+            probe_counter.handle_kept(run("b"), Some(0)),
+            State::Unknown,
+            "nothing was raised in this run"
+        );
+        assert!(!probe_counter.handle_raised(run("b"), 1) && probe_counter.handle_raised(run("b"), 1));
     }
 }

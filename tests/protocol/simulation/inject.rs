@@ -1,19 +1,19 @@
-//! The effects of the switches of `broken.rs`: on the clocks, on what the protocol is told, and on what is left undone.
+//! The effects of the injected bugs of `bugs.rs`: on the clocks, on what the protocol is told, and on what is left undone.
 //!
-//! All of them are at the boundary of the protocol. Without a switch, every function here returns its input.
+//! All of them are at the boundary of the protocol. Without an injected bug, every function here returns its input.
 
 use std::time::Duration;
 
 use redquorum::protocol::answer::Answer;
-use redquorum::protocol::in_doubt::Debt;
+use redquorum::protocol::in_doubt::Cleanup;
 use redquorum::protocol::lease::End;
 use redquorum::protocol::message::{CallId, ConnectionId, NotSent, Operation, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::restart::{Reading, Run, Standing};
+use redquorum::protocol::restart::{Eligibility, Reading, Run};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::{Drift, Ttl};
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::client::Tenure;
 use super::clock::TrueTime;
 use super::network::Purpose;
@@ -21,7 +21,7 @@ use super::node::Node;
 use super::witness::RoundKind;
 use super::world::World;
 
-/// How much slower time goes for the ledger while debts never end.
+/// How much slower time goes for the cleanup queue while cleanups never end.
 const SLOWLY: u64 = 1_000;
 
 impl World {
@@ -30,8 +30,8 @@ impl World {
         let client = &self.clients[client];
         let now = client.clock.at(self.now);
         match self.broken {
-            Some(Switch::WallClock) => shifted(now, client.wall_shift),
-            Some(Switch::ClockSleeps) => shifted(now, -(client.slept as i64)),
+            Some(Bug::WallClock) => shifted(now, client.wall_shift),
+            Some(Bug::ClockSleeps) => shifted(now, -(client.slept as i64)),
             _ => now,
         }
     }
@@ -40,8 +40,8 @@ impl World {
     pub fn client_when(&self, client: usize, reading: Instant) -> TrueTime {
         let client = &self.clients[client];
         match self.broken {
-            Some(Switch::WallClock) => client.clock.when(shifted(reading, -client.wall_shift)),
-            Some(Switch::ClockSleeps) => client.clock.when(shifted(reading, client.slept as i64)),
+            Some(Bug::WallClock) => client.clock.when(shifted(reading, -client.wall_shift)),
+            Some(Bug::ClockSleeps) => client.clock.when(shifted(reading, client.slept as i64)),
             _ => client.clock.when(reading),
         }
     }
@@ -49,12 +49,12 @@ impl World {
     /// What a client believes a node to have said of itself.
     pub fn falsify_reading(&self, reading: Reading) -> Reading {
         match self.broken {
-            Some(Switch::OlderStateUnnoticed) => Reading { kept: reading.kept.map(|_| u64::MAX), ..reading },
-            Some(Switch::ReplicaIsRestart) => {
+            Some(Bug::OlderStateUnnoticed) => Reading { kept: reading.kept.map(|_| u64::MAX), ..reading },
+            Some(Bug::ReplicaIsRestart) => {
                 let just_started = |run| Run { uptime: Some(Duration::ZERO), ..run };
                 Reading { run: reading.run.map(just_started), former: None, ..reading }
             }
-            Some(Switch::CopyUnnoticed) => Reading { has_served: Some(true), ..reading },
+            Some(Bug::CopyUnnoticed) => Reading { has_served: Some(true), ..reading },
             _ => reading,
         }
     }
@@ -64,30 +64,30 @@ impl World {
         let holder = &self.tenures[tenure];
         let now = self.client_now(holder.client);
         match (self.broken, holder.valid_until) {
-            (Some(Switch::ExpiredRevived), Some(until)) if until <= now => {
+            (Some(Bug::ExpiredRevived), Some(until)) if until <= now => {
                 Instant::from_nanos(until.as_nanos() - 1)
             }
-            (Some(Switch::ValidityUnchecked), None) if holder.round.kind == RoundKind::Acquire => {
+            (Some(Bug::ValidityUnchecked), None) if holder.round.kind == RoundKind::Acquire => {
                 holder.round.started_locally.max(Instant::from_nanos(1))
             }
             _ => now,
         }
     }
 
-    /// The moment that a ledger gets as the present time.
-    pub fn ledger_now(&self, client: usize) -> Instant {
+    /// The moment that a cleanup queue gets as the present time.
+    pub fn cleanup_now(&self, client: usize) -> Instant {
         let now = self.client_now(client);
         match self.broken {
-            Some(Switch::DebtsNeverEnd) => Instant::from_nanos(now.as_nanos() / SLOWLY),
-            Some(Switch::DebtsEndEarly) => now.after(self.plan.longest_ttl().duration() * 2),
+            Some(Bug::CleanupsNeverEnd) => Instant::from_nanos(now.as_nanos() / SLOWLY),
+            Some(Bug::CleanupsEndEarly) => now.after(self.plan.longest_ttl().duration() * 2),
             _ => now,
         }
     }
 
-    /// The true moment at which the ledger will get `reading`.
-    pub fn ledger_when(&self, client: usize, reading: Instant) -> TrueTime {
+    /// The true moment at which the cleanup queue will get `reading`.
+    pub fn cleanup_when(&self, client: usize, reading: Instant) -> TrueTime {
         match self.broken {
-            Some(Switch::DebtsNeverEnd) => {
+            Some(Bug::CleanupsNeverEnd) => {
                 let reading = Instant::from_nanos(reading.as_nanos().saturating_mul(SLOWLY));
                 self.client_when(client, reading).min(self.now + self.plan.guard())
             }
@@ -99,19 +99,19 @@ impl World {
     pub fn falsify_validity(&self, tenure: usize, told: Option<Instant>) -> Option<Instant> {
         let holder = &self.tenures[tenure];
         match self.broken {
-            Some(Switch::ValidityFromReplies) if holder.valid_until.is_none() => {
+            Some(Bug::ValidityFromReplies) if holder.valid_until.is_none() => {
                 let took = self.client_now(holder.client).since(holder.round.started_locally);
                 told.map(|until| until.after(took))
             }
-            Some(Switch::ValidityFromReplies) => told.and(holder.valid_until),
+            Some(Bug::ValidityFromReplies) => told.and(holder.valid_until),
             // The same message again changes nothing.
-            Some(Switch::ExtensionFromReplies) if holder.valid_until.is_some() => told.map(|until| {
+            Some(Bug::ExtensionFromReplies) if holder.valid_until.is_some() => told.map(|until| {
                 let took = self.client_now(holder.client).since(holder.round.started_locally);
                 let news = Some(until) > holder.valid_until;
                 if news { until.after(took) } else { holder.valid_until.unwrap_or(until) }
             }),
-            Some(Switch::ValidAfterRelease) => told.or(holder.valid_until),
-            Some(Switch::ExtensionShortens) if holder.valid_until.is_some() => told
+            Some(Bug::ValidAfterRelease) => told.or(holder.valid_until),
+            Some(Bug::ExtensionShortens) if holder.valid_until.is_some() => told
                 .map(|until| until.min(holder.round.started_locally.after(self.plan.ttls[0].duration() / 2))),
             _ => told,
         }
@@ -127,43 +127,43 @@ impl World {
     ) -> Option<Answer> {
         let absent =
             matches!(self.calls[call].operation, Operation::Extend { .. }) && *weighed == Reply::Absent;
-        let granted = Answer { reply: Reply::Granted, standing: Standing::COUNTS, ..answer };
+        let granted = Answer { reply: Reply::Granted, eligibility: Eligibility::COUNTS, ..answer };
         match self.broken {
-            Some(Switch::UnknownCounts) if matches!(weighed, Reply::Unknown(_)) => Some(granted),
-            Some(Switch::AbsentCounts) if absent => Some(granted),
-            Some(Switch::HealedVotes) if matches!(self.calls[call].operation, Operation::Extend { .. }) => {
-                Some(Answer { standing: Standing::COUNTS, ..answer })
+            Some(Bug::UnknownCounts) if matches!(weighed, Reply::Unknown(_)) => Some(granted),
+            Some(Bug::AbsentCounts) if absent => Some(granted),
+            Some(Bug::HealedVotes) if matches!(self.calls[call].operation, Operation::Extend { .. }) => {
+                Some(Answer { eligibility: Eligibility::COUNTS, ..answer })
             }
-            Some(Switch::HealsAfterRelease | Switch::HealsExpired | Switch::HealsUnconfirmed) if absent => {
+            Some(Bug::HealsAfterRelease | Bug::HealsExpired | Bug::HealsUnconfirmed) if absent => {
                 self.heal_regardless(tenure, answer.node.index(), call);
                 Some(answer)
             }
-            Some(Switch::WaitsForAll) => self.withhold(tenure, answer),
+            Some(Bug::WaitsForAll) => self.withhold(tenure, answer),
             _ => Some(answer),
         }
     }
 
-    /// The debt that the ledger gets. It is unchanged, unless a switch treats silence as an answer.
-    pub fn falsify_debt(&self, debt: Debt, now: Instant) -> Debt {
-        if self.broken != Some(Switch::DebtsEndInSilence) {
-            return debt;
+    /// The cleanup that the cleanup queue gets. It is unchanged, unless an injected bug treats silence as an answer.
+    pub fn falsify_cleanup(&self, cleanup: Cleanup, now: Instant) -> Cleanup {
+        if self.broken != Some(Bug::CleanupsEndInSilence) {
+            return cleanup;
         }
-        debt.clone().after(ConnectionId(u64::MAX), &Reply::Absent, now).unwrap_or(debt)
+        cleanup.clone().after(ConnectionId(u64::MAX), &Reply::Absent, now).unwrap_or(cleanup)
     }
 
-    /// Whether an answer counts as one that settles a debt.
+    /// Whether an answer counts as one that settles a cleanup.
     pub fn settles_falsely(&self, reply: &Reply) -> bool {
         match self.broken {
-            Some(Switch::DenialSettles) => reply.denies_ownership(),
-            Some(Switch::HandOverForgotten) => *reply == Reply::Awaited,
+            Some(Bug::DenialSettles) => reply.denies_ownership(),
+            Some(Bug::HandOverForgotten) => *reply == Reply::Awaited,
             _ => false,
         }
     }
 
-    /// Why a ledger is told that its settlement was not sent.
+    /// Why a cleanup queue is told that its settlement was not sent.
     pub fn falsify_refusal(&self, refusal: NotSent) -> NotSent {
         match (self.broken, refusal) {
-            (Some(Switch::FullNodeWaits), NotSent::Backlog) => NotSent::Suspect,
+            (Some(Bug::FullNodeWaits), NotSent::Backlog) => NotSent::Suspect,
             (_, refusal) => refusal,
         }
     }
@@ -171,12 +171,12 @@ impl World {
     /// Whether a release is not sent at all.
     pub fn swallows_release(&self, owner: usize, node: NodeId) -> bool {
         let said_yes = self.owners[owner].nodes[node.index()].heard_grant;
-        self.broken == Some(Switch::UndoOnlyGrants) && !said_yes
+        self.broken == Some(Bug::UndoOnlyGrants) && !said_yes
     }
 
     /// Before a timeout: silent nodes count as grants.
     pub fn falsify_timeout(&mut self, tenure: usize) {
-        if self.broken == Some(Switch::UnknownCounts) {
+        if self.broken == Some(Bug::UnknownCounts) {
             let Tenure { round, client, .. } = self.tenures[tenure];
             for node in self.plan.quorums[client].all() - round.answered {
                 self.grant_falsely(tenure, node);
@@ -190,7 +190,7 @@ impl World {
         let (granted, quorum) = (round.granted, self.plan.quorums[client]);
         let one_short = !granted.is_empty() && !quorum.is_reached_by(granted);
         let acquiring = round.kind == RoundKind::Acquire && !round.decided;
-        if self.broken == Some(Switch::QuorumLessOne) && acquiring && one_short {
+        if self.broken == Some(Bug::QuorumLessOne) && acquiring && one_short {
             let suffices = |node: &NodeId| quorum.is_reached_by(granted | NodeSet::from_iter([*node]));
             if let Some(node) = (quorum.all() - round.answered).find(suffices) {
                 self.grant_falsely(tenure, node);
@@ -208,7 +208,7 @@ impl World {
                 connection: ConnectionId(0),
                 creates: false,
                 reply: Reply::Granted,
-                standing: Standing::COUNTS,
+                eligibility: Eligibility::COUNTS,
                 read: now,
             },
             now,
@@ -218,8 +218,8 @@ impl World {
     fn heal_regardless(&mut self, tenure: usize, node: usize, call: usize) {
         let (owner, client) = (self.tenures[tenure].owner, self.tenures[tenure].client);
         let over = match self.broken {
-            Some(Switch::HealsAfterRelease) => self.owners[owner].retired,
-            Some(Switch::HealsUnconfirmed) => !self.tenures[tenure].round.decided,
+            Some(Bug::HealsAfterRelease) => self.owners[owner].retired,
+            Some(Bug::HealsUnconfirmed) => !self.tenures[tenure].round.decided,
             _ => self.tenures[tenure].valid_until.is_some_and(|until| until <= self.client_now(client)),
         };
         if over {
@@ -238,7 +238,7 @@ impl World {
     /// After a release was handed to a node: an extension that follows it.
     pub fn falsify_release(&mut self, tenure: usize, node: NodeId, call: CallId) {
         let Tenure { client, owner, ref lease, .. } = self.tenures[tenure];
-        if self.broken == Some(Switch::ExtendsAfterRelease) && lease.end() == Some(End::Released) {
+        if self.broken == Some(Bug::ExtendsAfterRelease) && lease.end() == Some(End::Released) {
             let (key, ttl) = (lease.key().clone(), self.plan.longest_ttl());
             let extension = Operation::Extend { key, owner: self.owners[owner].owner, ttl, carry: None };
             let _ = self.send(client, node.index(), owner, extension, Purpose::Lease { tenure, call }, None);
@@ -261,22 +261,22 @@ impl World {
     }
 }
 
-/// What a node does instead while a switch is on. `None` if it does the usual.
+/// What a node does instead while an injected bug is on. `None` if it does the usual.
 pub fn execute_falsely(
-    switch: Option<Switch>,
+    bug: Option<Bug>,
     node: &mut Node,
     operation: &Operation,
     local: Instant,
 ) -> Option<Reply> {
-    match (switch?, operation) {
-        (Switch::BlindDelete, Operation::Release { key, .. }) => {
+    match (bug?, operation) {
+        (Bug::BlindDelete, Operation::Release { key, .. }) => {
             Some(if node.store.remove(key) { Reply::Granted } else { Reply::Absent })
         }
-        (Switch::HealedCounts, Operation::Extend { key, owner, ttl, .. }) => {
+        (Bug::HealedCounts, Operation::Extend { key, owner, ttl, .. }) => {
             let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence: None };
             Some(node.store.execute(&claim, local))
         }
-        (Switch::KeysOutliveTtl, Operation::Set { key, owner, .. } | Operation::Claim { key, owner, .. }) => {
+        (Bug::KeysOutliveTtl, Operation::Set { key, owner, .. } | Operation::Claim { key, owner, .. }) => {
             let hour = Duration::from_secs(3_600);
             let ttl = Ttl::new(hour, Drift::default(), hour).ok()?;
             Some(
@@ -288,21 +288,21 @@ pub fn execute_falsely(
     }
 }
 
-/// What a node does instead of lengthening a life while a switch is on. It sets the life that is asked for, whatever is
-/// left. If more than a TTL is left, an extension asks for more. The switch may take that away from it.
+/// What a node does instead of lengthening a life while an injected bug is on. It sets the life that is asked for, whatever is
+/// left. If more than a TTL is left, an extension asks for more. The injected bug may take that away from it.
 pub fn give_life_falsely(
-    switch: Option<Switch>,
+    bug: Option<Bug>,
     ttls: &[Ttl; 3],
     node: &mut Node,
     operation: &Operation,
     local: Instant,
 ) -> Option<Reply> {
-    let (key, owner, ttl) = match (switch?, operation) {
-        (Switch::AsksForLess, Operation::Extend { key, owner, ttl, .. }) => {
+    let (key, owner, ttl) = match (bug?, operation) {
+        (Bug::AsksForLess, Operation::Extend { key, owner, ttl, .. }) => {
             (key, owner, if ttls.contains(ttl) { ttl } else { &ttls[0] })
         }
         (
-            Switch::LivesAreSet,
+            Bug::LivesAreSet,
             Operation::Extend { key, owner, ttl, .. }
             | Operation::Claim { key, owner, ttl, .. }
             | Operation::Queue { key, owner, hand_over: ttl, .. },

@@ -146,8 +146,8 @@ mod on {
         counter!("redquorum_node_too_young_total", "node" => node.clone()).increment(1);
     }
 
-    /// The debts of a client have changed.
-    pub(crate) fn debts(before: Balance, now: Balance) {
+    /// The cleanups of a client have changed.
+    pub(crate) fn cleanups(before: Balance, now: Balance) {
         gauge!("redquorum_pending_cleanups").increment(now.open as f64 - before.open as f64);
         let dropped = now.settled.dropped.saturating_sub(before.settled.dropped);
         if dropped > 0 {
@@ -161,7 +161,7 @@ mod on {
     }
 
     /// A place in the queue, from 1.
-    pub(crate) fn stands(place: u32) {
+    pub(crate) fn queue_position(place: u32) {
         histogram!("redquorum_queue_place").record(f64::from(place));
     }
 
@@ -308,10 +308,10 @@ mod off {
     pub(crate) fn too_young(_: &Arc<str>) {}
 
     #[inline(always)]
-    pub(crate) fn debts(_: Balance, _: Balance) {}
+    pub(crate) fn cleanups(_: Balance, _: Balance) {}
 
     #[inline(always)]
-    pub(crate) fn stands(_: u32) {}
+    pub(crate) fn queue_position(_: u32) {}
 
     #[inline(always)]
     pub(crate) fn describe() {}

@@ -1,15 +1,15 @@
-//! The laws of a scope with a wait queue: a free key goes to the first live waiter, and each one gets the lock in the
+//! The invariants of a scope with a wait queue: a free key goes to the first live waiter, and each one gets the lock in the
 //! end, also if no wake-up ever comes.
 
 use redquorum::protocol::message::{ClientId, HolderValue, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
 
-use super::judge::Violation;
 use super::node::Node;
 use super::scope::{NODES, Scope, client_of, name};
-use super::situation::{Event, Situation};
+use super::state::{Event, State};
+use super::state_invariants::Violation;
 use super::world::World;
-use crate::simulation::laws::Law;
+use crate::simulation::invariants::Invariant;
 
 /// Waiters have to be served within this many steps: a vote that was not heard of ends, and the next look finds the
 /// next one, for each of them.
@@ -22,7 +22,7 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// The law that is broken if this one has the node's vote now, if any.
+    /// The invariant that is broken if this one has the node's vote now, if any.
     pub fn broken_by(self, holder: Option<&HolderValue>) -> Option<Violation> {
         let Self { first, waiting } = self;
         let whose = |owner: Owner| name(client_of(owner));
@@ -30,15 +30,15 @@ impl Turn {
         match (holder, first) {
             (None, None) => None,
             (None, Some(first)) => {
-                Some((Law::ReleaseHandsOver, format!("the key stays free, and {} waits", whose(first))))
+                Some((Invariant::ReleaseHandsOver, format!("the key stays free, and {} waits", whose(first))))
             }
             (Some(HolderValue::Owner(owner)), _) if Some(*owner) == first => None,
             (Some(HolderValue::Owner(owner)), _) if waiting.contains(owner) => Some((
-                Law::FirstComeFirstServed,
+                Invariant::FirstComeFirstServed,
                 format!("{} has the vote at the turn of {turn:?}", whose(*owner)),
             )),
             (Some(holder), _) => {
-                Some((Law::HandedOnlyToTheLine, format!("{holder:?} has the vote, and does not wait")))
+                Some((Invariant::HandedOnlyToTheQueue, format!("{holder:?} has the vote, and does not wait")))
             }
         }
     }
@@ -71,9 +71,9 @@ pub fn whose_turn(node: &mut Node, scope: &Scope, operation: &Operation, now: In
         _ => return None,
     };
     let lives = |client: ClientId| {
-        let looked = queue.looks.iter().any(|(looked, ..)| *looked == client);
+        let polled = queue.polls.iter().any(|(polled, ..)| *polled == client);
         let hangs = hung.is_some_and(|(_, hung)| hung == client);
-        Some(client) == asks || looked && !hangs && !node.gone.contains(&client)
+        Some(client) == asks || polled && !hangs && !node.gone.contains(&client)
     };
     let first = entries.iter().find(|(.., client)| lives(*client));
     let first = first.map(|(_, entry, _)| *entry);
@@ -98,7 +98,7 @@ pub fn hears_of_waiters(
 
 impl World {
     /// The beginning: the first client has the lock, and the others wait in their order.
-    pub(super) fn line_up(&mut self, mut first: Situation) -> Situation {
+    pub(super) fn queue_up(&mut self, mut first: State) -> State {
         for client in 0..self.clients() as u8 {
             let mut next = Some(Event::Try(client));
             while let Some(event) = next {
@@ -110,37 +110,38 @@ impl World {
     }
 
     /// An answer or request that is on its way.
-    fn under_way(&self, situation: &Situation) -> Option<Event> {
+    fn under_way(&self, state: &State) -> Option<Event> {
         let wires = (0..self.clients()).flat_map(|client| (0..NODES).map(move |node| (client, node)));
         wires.into_iter().find_map(|(client, node)| {
-            let (wire, name, place) = (self.wire(situation, client, node), client as u8, node as u8);
+            let (wire, name, place) = (self.wire(state, client, node), client as u8, node as u8);
             let answer = wire.replies.first().map(|_| Event::Deliver(name, place));
             answer.or_else(|| wire.requests.first().map(|_| Event::Execute(name, place)))
         })
     }
 
     /// From here on nothing goes wrong but that each wake-up is lost. Then each waiter gets the lock soon.
-    pub(super) fn serves_all(&mut self, from: Situation) -> Result<(), Violation> {
-        let (mut situation, mut way) = (from, Vec::new());
+    pub(super) fn serves_all(&mut self, from: State) -> Result<(), Violation> {
+        let (mut state, mut way) = (from, Vec::new());
         let last = from.rest().step + SOON;
-        while !self.served.contains(&situation) {
-            way.push(situation);
+        while !self.served.contains(&state) {
+            way.push(state);
             let clients = 0..self.clients();
-            let facts: Vec<_> = clients.map(|client| *self.facts(&situation, client)).collect();
-            let holder = facts.iter().position(|facts| facts.valid_until.is_some());
-            let waits = facts.iter().position(|facts| facts.waits);
-            let event = self.under_way(&situation);
+            let summary: Vec<_> = clients.map(|client| *self.summary(&state, client)).collect();
+            let holder = summary.iter().position(|summary| summary.valid_until.is_some());
+            let waits = summary.iter().position(|summary| summary.waits);
+            let event = self.under_way(&state);
             let event = event.or_else(|| holder.map(|client| Event::Drop(client as u8)));
             let event = event.or_else(|| waits.map(|client| Event::TimeOut(client as u8)));
-            let Some(event) = event.or_else(|| facts.iter().any(|facts| facts.queues).then_some(Event::Step))
+            let Some(event) =
+                event.or_else(|| summary.iter().any(|summary| summary.queues).then_some(Event::Step))
             else {
                 break;
             };
-            if situation.rest().step == last {
-                let waiter = facts.iter().position(|facts| facts.queues).map_or('?', name);
-                return self.demand(Law::Progress, || Err(format!("{waiter} waits in vain")));
+            if state.rest().step == last {
+                let waiter = summary.iter().position(|summary| summary.queues).map_or('?', name);
+                return self.demand(Invariant::Progress, || Err(format!("{waiter} waits in vain")));
             }
-            situation = self.go_on(&situation, event)?;
+            state = self.go_on(&state, event)?;
         }
         self.served.extend(way);
         Ok(())

@@ -9,17 +9,17 @@ use crate::protocol::validity::{Drift, Ttl};
 
 use super::Doubt;
 
-/// How long a debt is kept beyond the last possible expiry of its key. A command may be on its way for some time before the
+/// How long a cleanup is kept beyond the last possible expiry of its key. A command may be on its way for some time before the
 /// server counts its TTL.
 pub const MARGIN: Duration = Duration::from_secs(1);
 
-/// How long a debt for an unanswered set waits for a node that says nothing. A frozen node executes the set when it goes on,
+/// How long a cleanup for an unanswered set waits for a node that says nothing. A frozen node executes the set when it goes on,
 /// so the key's TTL is no bound while the node is silent. This is the bound for a node that never returns.
 pub const LONGEST_SILENCE: Duration = Duration::from_secs(600);
 
 /// The duty to clear one doubtful outcome on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Debt {
+pub struct Cleanup {
     /// The node.
     pub node: NodeId,
     /// The key.
@@ -37,13 +37,13 @@ pub struct Debt {
     late_until: Instant,
     /// Life of a key that the node makes of an unanswered set, with a margin for the clocks' rates and for the way.
     life: Duration,
-    /// The node has answered a release of this debt.
+    /// The node has answered a release of this cleanup.
     heard: bool,
 }
 
-impl Debt {
-    /// The debt that an undo or release leaves until it is settled. It ends by itself when the key must be gone:
-    /// last send + TTL + a margin for the clocks' rates and for the way. See [`Debt::taken_on`] for unanswered sets.
+impl Cleanup {
+    /// The cleanup that an undo or release leaves until it is settled. It ends by itself when the key must be gone:
+    /// last send + TTL + a margin for the clocks' rates and for the way. See [`Cleanup::taken_on`] for unanswered sets.
     pub fn new(node: NodeId, key: Key, owner: Owner, doubt: Doubt, ttl: Ttl, drift: Drift) -> Self {
         let allowance = drift.allowance(ttl);
         let ends = doubt.lives_until.after(allowance).after(MARGIN);
@@ -60,8 +60,8 @@ impl Debt {
         self
     }
 
-    /// The debt as the client keeps it from `now` on. An unanswered set may still be in the socket buffer of a frozen node,
-    /// even after a long time. So such a debt does not end before the node has answered a release, or was silent for
+    /// The cleanup as the client keeps it from `now` on. An unanswered set may still be in the socket buffer of a frozen node,
+    /// even after a long time. So such a cleanup does not end before the node has answered a release, or was silent for
     /// [`LONGEST_SILENCE`].
     pub fn taken_on(mut self, now: Instant) -> Self {
         if !self.heard && !self.doubt.is_answered() {
@@ -71,7 +71,7 @@ impl Debt {
     }
 
     /// At `now` the node had forgotten this client's connections before this one, and executes nothing more of them. The next
-    /// answer settles the debt, if nothing else is open.
+    /// answer settles the cleanup, if nothing else is open.
     pub fn handle_forgotten(&mut self, before: ConnectionId, now: Instant) {
         let was_answered = self.doubt.is_answered();
         self.doubt.handle_forgotten(before);
@@ -105,7 +105,7 @@ impl Debt {
         self.ends.max(self.late_until).max(self.doubt.stands_until.after(MARGIN))
     }
 
-    /// The rest of the debt after an answer to its compare-and-delete, read at `now`; `None` if the answer settles it. Any
+    /// The rest of the cleanup after an answer to its compare-and-delete, read at `now`; `None` if the answer settles it. Any
     /// answer shows that the owner is no longer in the queue, so only a key may be left. The first answer also shows that
     /// the node executes commands, so the key of an unanswered set is gone one life later.
     ///

@@ -27,7 +27,7 @@ const LEAST: Duration = Duration::from_millis(2);
 
 /// The refusals that are not final yet. Times are the round's.
 #[derive(Clone, Debug)]
-pub(super) struct Patience {
+pub(super) struct RetryBudget {
     quorum: Quorum,
     started: Instant,
     answered: NodeSet,
@@ -50,7 +50,7 @@ struct Refused {
     due: Option<Instant>,
 }
 
-impl Patience {
+impl RetryBudget {
     pub(super) fn new(quorum: Quorum, started: Instant, deadline: Instant) -> Self {
         let nodes = vec![Node::default(); quorum.places()].into_boxed_slice();
         Self { quorum, started, answered: NodeSet::EMPTY, until: deadline, nodes }
@@ -125,39 +125,39 @@ mod tests {
     /// A refusal is final after two more round trips of the node that completes a quorum. Until then the node is asked again.
     #[test]
     fn refusals_are_asked_again_for_two_round_trips() {
-        let mut patience = Patience::new(Quorum::of(3).unwrap(), at(0), at(50_000));
-        assert_eq!(patience.take(NodeId::new(0), Reply::Granted, at(800)), Some(Reply::Granted));
-        assert_eq!(patience.take(NodeId::new(1), held(), at(1_000)), None);
-        assert_eq!(patience.take(NodeId::new(2), held(), at(1_600)), None);
+        let mut retry_budget = RetryBudget::new(Quorum::of(3).unwrap(), at(0), at(50_000));
+        assert_eq!(retry_budget.take(NodeId::new(0), Reply::Granted, at(800)), Some(Reply::Granted));
+        assert_eq!(retry_budget.take(NodeId::new(1), held(), at(1_000)), None);
+        assert_eq!(retry_budget.take(NodeId::new(2), held(), at(1_600)), None);
 
-        assert_eq!(patience.poll_timeout(), Some(at(1_000)), "at once");
-        assert_eq!(patience.poll_again(at(1_600)), Some(NodeId::new(1)));
-        assert_eq!(patience.poll_again(at(1_600)), Some(NodeId::new(2)));
-        assert_eq!(patience.poll_again(at(1_600)), None, "once each");
-        assert_eq!(patience.take(NodeId::new(1), held(), at(1_700)), None);
-        assert_eq!(patience.poll_again(at(1_700)), Some(NodeId::new(1)), "and once more");
-        assert_eq!(patience.take(NodeId::new(1), held(), at(1_800)), None);
-        assert_eq!(patience.poll_timeout(), Some(at(2_025)), "then after a pause");
-        assert_eq!(patience.poll_again(at(2_024)), None);
-        assert_eq!(patience.poll_again(at(2_025)), Some(NodeId::new(1)));
-        assert_eq!(patience.take(NodeId::new(1), held(), at(2_100)), None);
-        assert_eq!(patience.poll_timeout(), Some(at(2_550)), "of twice the length");
-        assert_eq!(patience.poll_again(at(2_550)), Some(NodeId::new(1)));
-        assert_eq!(patience.take(NodeId::new(2), held(), at(2_600)), None);
+        assert_eq!(retry_budget.poll_timeout(), Some(at(1_000)), "at once");
+        assert_eq!(retry_budget.poll_again(at(1_600)), Some(NodeId::new(1)));
+        assert_eq!(retry_budget.poll_again(at(1_600)), Some(NodeId::new(2)));
+        assert_eq!(retry_budget.poll_again(at(1_600)), None, "once each");
+        assert_eq!(retry_budget.take(NodeId::new(1), held(), at(1_700)), None);
+        assert_eq!(retry_budget.poll_again(at(1_700)), Some(NodeId::new(1)), "and once more");
+        assert_eq!(retry_budget.take(NodeId::new(1), held(), at(1_800)), None);
+        assert_eq!(retry_budget.poll_timeout(), Some(at(2_025)), "then after a pause");
+        assert_eq!(retry_budget.poll_again(at(2_024)), None);
+        assert_eq!(retry_budget.poll_again(at(2_025)), Some(NodeId::new(1)));
+        assert_eq!(retry_budget.take(NodeId::new(1), held(), at(2_100)), None);
+        assert_eq!(retry_budget.poll_timeout(), Some(at(2_550)), "of twice the length");
+        assert_eq!(retry_budget.poll_again(at(2_550)), Some(NodeId::new(1)));
+        assert_eq!(retry_budget.take(NodeId::new(2), held(), at(2_600)), None);
 
-        assert_eq!(patience.poll_final(at(2_999)), None);
-        assert_eq!(patience.poll_final(at(3_000)), Some((NodeId::new(2), held())));
-        assert_eq!(patience.poll_final(at(3_000)), None, "node 1 is being asked");
-        assert_eq!(patience.take(NodeId::new(1), held(), at(3_100)), Some(held()));
+        assert_eq!(retry_budget.poll_final(at(2_999)), None);
+        assert_eq!(retry_budget.poll_final(at(3_000)), Some((NodeId::new(2), held())));
+        assert_eq!(retry_budget.poll_final(at(3_000)), None, "node 1 is being asked");
+        assert_eq!(retry_budget.take(NodeId::new(1), held(), at(3_100)), Some(held()));
     }
 
     /// A node that changes its mind is a grant like any other.
     #[test]
     fn granted_after_all_is_granted() {
-        let mut patience = Patience::new(Quorum::of(1).unwrap(), at(0), at(50_000));
-        assert_eq!(patience.take(NodeId::new(0), held(), at(1_000)), None);
-        assert_eq!(patience.poll_again(at(1_200)), Some(NodeId::new(0)));
-        assert_eq!(patience.take(NodeId::new(0), Reply::Granted, at(1_900)), Some(Reply::Granted));
-        assert_eq!((patience.poll_timeout(), patience.poll_final(at(9_000))), (None, None));
+        let mut retry_budget = RetryBudget::new(Quorum::of(1).unwrap(), at(0), at(50_000));
+        assert_eq!(retry_budget.take(NodeId::new(0), held(), at(1_000)), None);
+        assert_eq!(retry_budget.poll_again(at(1_200)), Some(NodeId::new(0)));
+        assert_eq!(retry_budget.take(NodeId::new(0), Reply::Granted, at(1_900)), Some(Reply::Granted));
+        assert_eq!((retry_budget.poll_timeout(), retry_budget.poll_final(at(9_000))), (None, None));
     }
 }

@@ -1,4 +1,4 @@
-//! What must happen somewhere in a scope. In a search in which no client ever gets the lock, every law would hold.
+//! What must happen somewhere in a scope. In a search in which no client ever gets the lock, every invariant would hold.
 
 use std::fmt;
 
@@ -29,10 +29,10 @@ counters! {
     ExtensionLost,
     /// An extension's quorum came after the old validity.
     ExtensionTooLate,
-    /// An answer settled a debt.
-    DebtSettled,
-    /// A debt was left to the TTL.
-    DebtLeftToTtl,
+    /// An answer settled a cleanup.
+    CleanupSettled,
+    /// A cleanup was left to the TTL.
+    CleanupLeftToTtl,
     /// A validity ended while its holder was still there.
     Expired,
     /// A set was executed after its connection had ended.

@@ -1,13 +1,13 @@
-//! What each switch of `simulation/broken.rs` does here, if this world can express it. All of it happens at the
+//! What each injected bug of `simulation/bugs.rs` does here, if this world can express it. All of it happens at the
 //! boundary, as in the simulation: the protocol is told something else, or what it asks for is left undone.
 
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::fencing::Fence;
-use redquorum::protocol::in_doubt::Debt;
+use redquorum::protocol::in_doubt::Cleanup;
 use redquorum::protocol::lease::Lease;
 use redquorum::protocol::message::{CallId, ConnectionId, Operation, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::restart::Standing;
+use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
 
@@ -15,18 +15,18 @@ use super::client::{Client, Effects};
 use super::node::Node;
 use super::scope::{NODES, Scope};
 use super::wire::{Call, Purpose};
-use crate::simulation::broken::Switch;
+use crate::simulation::bugs::Bug;
 
 impl Scope {
-    fn has(&self, switch: Switch) -> bool {
-        self.broken == Some(switch)
+    fn has(&self, bug: Bug) -> bool {
+        self.broken == Some(bug)
     }
 
     /// What a node takes for the present.
     pub fn node_moment(&self, step: u8) -> Instant {
         match self.broken {
-            Some(Switch::DriftBeyondBound) => self.moment(2 * step),
-            Some(Switch::ServerClockSteps) => self.moment(step + 2 * step.min(1)),
+            Some(Bug::DriftBeyondBound) => self.moment(2 * step),
+            Some(Bug::ServerClockSteps) => self.moment(step + 2 * step.min(1)),
             _ => self.moment(step),
         }
     }
@@ -34,65 +34,63 @@ impl Scope {
     /// What a client takes for the present: the first one may have stood still, or its clock was set back.
     pub fn client_moment(&self, client: u8, step: u8) -> Instant {
         match self.broken {
-            Some(Switch::WallClock | Switch::ClockSleeps) if client == 0 => {
-                self.moment(step.saturating_sub(1))
-            }
+            Some(Bug::WallClock | Bug::ClockSleeps) if client == 0 => self.moment(step.saturating_sub(1)),
             _ => self.moment(step),
         }
     }
 
-    /// What the one who settles debts takes for the present.
-    pub fn ledger_now(&self, now: Instant) -> Instant {
-        if self.has(Switch::DebtsEndEarly) { now.after(self.ttl().duration() * 100) } else { now }
+    /// What the one who settles cleanups takes for the present.
+    pub fn cleanup_now(&self, now: Instant) -> Instant {
+        if self.has(Bug::CleanupsEndEarly) { now.after(self.ttl().duration() * 100) } else { now }
     }
 
-    /// A debt as it is taken on: unchanged, unless silence is taken for an answer.
-    pub fn falsify_debt(&self, debt: Debt, now: Instant) -> Debt {
-        if !self.has(Switch::DebtsEndInSilence) {
-            return debt;
+    /// A cleanup as it is taken on: unchanged, unless silence is taken for an answer.
+    pub fn falsify_cleanup(&self, cleanup: Cleanup, now: Instant) -> Cleanup {
+        if !self.has(Bug::CleanupsEndInSilence) {
+            return cleanup;
         }
-        debt.clone().after(ConnectionId(u64::MAX), &Reply::Absent, now).unwrap_or(debt)
+        cleanup.clone().after(ConnectionId(u64::MAX), &Reply::Absent, now).unwrap_or(cleanup)
     }
 
-    /// Whether an answer is taken for one that settles a debt.
+    /// Whether an answer is taken for one that settles a cleanup.
     pub fn settles_falsely(&self, reply: &Reply) -> bool {
-        self.has(Switch::DenialSettles) && reply.denies_ownership()
-            || self.has(Switch::HandOverForgotten) && *reply == Reply::Awaited
+        self.has(Bug::DenialSettles) && reply.denies_ownership()
+            || self.has(Bug::HandOverForgotten) && *reply == Reply::Awaited
     }
 
     /// Whether a release is not sent at all.
     pub fn swallows_release(&self, granted: NodeSet, node: NodeId) -> bool {
-        self.has(Switch::UndoOnlyGrants) && !granted.contains(node)
+        self.has(Bug::UndoOnlyGrants) && !granted.contains(node)
     }
 
     /// Whether a waiter leaves its queue without a word.
     pub fn leaves_without_release(&self) -> bool {
-        self.has(Switch::LeavesWithoutRelease)
+        self.has(Bug::LeavesWithoutRelease)
     }
 
     /// Whether a wake-up for an owner that was released changes nothing.
     pub fn ignores_stale_wake_ups(&self) -> bool {
-        self.has(Switch::StaleWakeUpIgnored)
+        self.has(Bug::StaleWakeUpIgnored)
     }
 
     /// Whether an owner waits on although it was released.
     pub fn keeps_owner(&self) -> bool {
-        self.has(Switch::HeadKeepsItsOwner)
+        self.has(Bug::HeadKeepsItsOwner)
     }
 
     /// Whether no waiter looks at its node again.
-    pub fn never_looks(&self) -> bool {
-        self.has(Switch::NeverWokenNorLooking)
+    pub fn never_polls(&self) -> bool {
+        self.has(Bug::NeverWokenNorPolling)
     }
 
     /// Whether a release that could not be sent is forgotten.
     pub fn forgets_at_door(&self) -> bool {
-        self.has(Switch::DebtForgottenAtDoor)
+        self.has(Bug::CleanupForgottenAtDoor)
     }
 
     /// Which of so many requests is executed next.
     pub fn first_of(&self, requests: usize) -> usize {
-        usize::from(self.has(Switch::OrderNotKept) && requests > 1)
+        usize::from(self.has(Bug::OrderNotKept) && requests > 1)
     }
 }
 
@@ -101,10 +99,10 @@ impl Client {
     pub fn lease_now(&self, scope: &Scope, now: Instant) -> Instant {
         let lease = self.lease.as_ref();
         match (scope.broken, self.witness.acts_until, lease) {
-            (Some(Switch::ExpiredRevived), Some(until), _) if until <= now => {
+            (Some(Bug::ExpiredRevived), Some(until), _) if until <= now => {
                 Instant::from_nanos(until.as_nanos() - 1)
             }
-            (Some(Switch::ValidityUnchecked), None, Some(lease)) => lease.round().started(),
+            (Some(Bug::ValidityUnchecked), None, Some(lease)) => lease.round().started(),
             _ => now,
         }
     }
@@ -114,12 +112,12 @@ impl Client {
         let (before, lease) = (self.witness.acts_until, self.lease.as_ref()?);
         let took = now.since(lease.round().started());
         match scope.broken {
-            Some(Switch::ValidityFromReplies) if before.is_none() => told.map(|until| until.after(took)),
-            Some(Switch::ValidityFromReplies) => told.and(before),
-            Some(Switch::ExtensionFromReplies) if before.is_some() => told
+            Some(Bug::ValidityFromReplies) if before.is_none() => told.map(|until| until.after(took)),
+            Some(Bug::ValidityFromReplies) => told.and(before),
+            Some(Bug::ExtensionFromReplies) if before.is_some() => told
                 .map(|until| if Some(until) > before { until.after(took) } else { before.unwrap_or(until) }),
-            Some(Switch::ValidAfterRelease) => told.or(before),
-            Some(Switch::ExtensionShortens) if before.is_some() && lease.call() != CallId(0) => {
+            Some(Bug::ValidAfterRelease) => told.or(before),
+            Some(Bug::ExtensionShortens) if before.is_some() && lease.call() != CallId(0) => {
                 told.map(|until| until.min(lease.round().started().after(scope.ttl().duration() / 4)))
             }
             _ => told,
@@ -132,23 +130,23 @@ impl Client {
         let extension = matches!(call.operation, Operation::Extend { .. });
         let (absent, acquiring) = (extension && answer.reply == Reply::Absent, call.operation.creates());
         let Some(lease) = &mut self.lease else { return };
-        let granted = Answer { reply: Reply::Granted, standing: Standing::COUNTS, ..answer.clone() };
+        let granted = Answer { reply: Reply::Granted, eligibility: Eligibility::COUNTS, ..answer.clone() };
         match scope.broken {
-            Some(Switch::UnknownCounts) if matches!(answer.reply, Reply::Unknown(_)) => {
+            Some(Bug::UnknownCounts) if matches!(answer.reply, Reply::Unknown(_)) => {
                 lease.handle_answer(granted, now);
             }
-            Some(Switch::AbsentCounts) if absent => lease.handle_answer(granted, now),
-            Some(Switch::HealsExpired | Switch::HealsUnconfirmed) if absent => {
+            Some(Bug::AbsentCounts) if absent => lease.handle_answer(granted, now),
+            Some(Bug::HealsExpired | Bug::HealsUnconfirmed) if absent => {
                 lease.handle_answer(answer, now);
                 self.heal_regardless(scope, node, now, effects);
             }
-            Some(Switch::WaitsForAll) if acquiring => {
+            Some(Bug::WaitsForAll) if acquiring => {
                 self.withheld.push(answer);
                 if self.withheld.len() == NODES {
                     self.withheld.drain(..).for_each(|answer| lease.handle_answer(answer, now));
                 }
             }
-            Some(Switch::QuorumLessOne) if acquiring && answer.reply.is_granted() => {
+            Some(Bug::QuorumLessOne) if acquiring && answer.reply.is_granted() => {
                 lease.handle_answer(answer, now);
                 let silent = lease.round().votes().position(|vote| vote.reply.is_none());
                 if let Some(silent) = silent {
@@ -161,7 +159,7 @@ impl Client {
 
     /// Before a timeout: the silent count as grants.
     pub fn falsify_timeout(&mut self, scope: &Scope, now: Instant) {
-        let Some(lease) = self.lease.as_mut().filter(|_| scope.has(Switch::UnknownCounts)) else { return };
+        let Some(lease) = self.lease.as_mut().filter(|_| scope.has(Bug::UnknownCounts)) else { return };
         let open: Vec<_> = lease.round().votes().map(|vote| vote.reply.is_none()).collect();
         for (node, _) in open.iter().enumerate().filter(|(_, open)| **open) {
             grant(lease, NodeId::new(node), now);
@@ -171,8 +169,8 @@ impl Client {
     /// A claim from the queue has begun: the vote of the queue's node counts as a grant, or each node has granted.
     pub fn falsify_claim(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         let nodes = match scope.broken {
-            Some(Switch::VoteIsGrant) => 1,
-            Some(Switch::WakeUpIsGrant) => NODES,
+            Some(Bug::VoteIsGrant) => 1,
+            Some(Bug::WakeUpIsGrant) => NODES,
             _ => return,
         };
         self.drain(scope, now, effects);
@@ -189,7 +187,7 @@ impl Client {
         let Some(lease) = &self.lease else { return };
         let (key, owner) = (lease.key().clone(), lease.owner());
         let expired = self.witness.acts_until.is_some_and(|until| until <= now);
-        if scope.has(Switch::HealsExpired) && !expired {
+        if scope.has(Bug::HealsExpired) && !expired {
             return;
         }
         let operation = Operation::Claim { key, owner, ttl: scope.ttl(), fence: None };
@@ -207,10 +205,10 @@ impl Client {
     ) {
         let Some(lease) = &self.lease else { return };
         let (number, owner) = (lease.call(), lease.owner());
-        if scope.has(Switch::AsksTwice) && call.purpose == Purpose::Lease(number) {
+        if scope.has(Bug::AsksTwice) && call.purpose == Purpose::Lease(number) {
             self.see_send(scope, owner, node, number, &call.operation, now, effects);
         }
-        if scope.has(Switch::ExtendsAfterRelease) && call.operation.releases() {
+        if scope.has(Bug::ExtendsAfterRelease) && call.operation.releases() {
             let extension = Operation::Extend { key: scope.key(), owner, ttl: scope.ttl(), carry: None };
             self.see_send(scope, owner, node, CallId(u64::MAX - 1), &extension, now, effects);
         }
@@ -218,14 +216,14 @@ impl Client {
 }
 
 impl Node {
-    /// What a node does instead while a switch is on; `None` where it does the usual.
+    /// What a node does instead while an injected bug is on; `None` where it does the usual.
     pub fn execute_falsely(&mut self, scope: &Scope, operation: &Operation, now: Instant) -> Option<Reply> {
         let key = scope.key();
         match (scope.broken?, operation) {
-            (Switch::BlindDelete, Operation::Release { .. }) => {
+            (Bug::BlindDelete, Operation::Release { .. }) => {
                 Some(if self.store.remove(&key) { Reply::Granted } else { Reply::Absent })
             }
-            (Switch::HandsOverToReleased, Operation::HandOver { owner, hand_over, .. }) => {
+            (Bug::HandsOverToReleased, Operation::HandOver { owner, hand_over, .. }) => {
                 let reply = self.store.execute(operation, now);
                 if reply == Reply::HandedOver {
                     self.store.remove(&key);
@@ -234,35 +232,34 @@ impl Node {
                 }
                 Some(reply)
             }
-            (Switch::ReleasesWithoutHandOver, Operation::HandOver { owner, .. })
-            | (Switch::LinesAreNotLeft, Operation::HandOver { owner, .. }) => {
+            (Bug::ReleasesWithoutHandOver, Operation::HandOver { owner, .. })
+            | (Bug::QueuesAreNotLeft, Operation::HandOver { owner, .. }) => {
                 Some(self.store.execute(&Operation::Release { key, owner: *owner, asks: false }, now))
             }
-            (Switch::NoRaise, Operation::Raise { .. }) => Some(Reply::Granted),
-            (Switch::HealedCounts, Operation::Extend { owner, ttl, .. }) => Some(
+            (Bug::NoRaise, Operation::Raise { .. }) => Some(Reply::Granted),
+            (Bug::HealedCounts, Operation::Extend { owner, ttl, .. }) => Some(
                 self.store.execute(&Operation::Claim { key, owner: *owner, ttl: *ttl, fence: None }, now),
             ),
-            (Switch::KeysOutliveTtl, Operation::Set { owner, .. } | Operation::Claim { owner, .. }) => {
+            (Bug::KeysOutliveTtl, Operation::Set { owner, .. } | Operation::Claim { owner, .. }) => {
                 let ttl = Ttl::unchecked(scope.ttl().duration() * 100);
                 Some(self.store.execute(&Operation::Claim { key, owner: *owner, ttl, fence: None }, now))
             }
-            (Switch::LivesAreSet | Switch::AsksForLess, Operation::Extend { owner, ttl, .. }) => {
+            (Bug::LivesAreSet | Bug::AsksForLess, Operation::Extend { owner, ttl, .. }) => {
                 let reply = self.store.execute(operation, now);
                 if reply.is_granted() {
-                    let asked = if scope.has(Switch::LivesAreSet) { *ttl } else { scope.short_ttl() };
+                    let asked = if scope.has(Bug::LivesAreSet) { *ttl } else { scope.short_ttl() };
                     self.store.put_foreign(&key, &owner.to_hex(), Some(asked.duration()), now);
                 }
                 Some(reply)
             }
-            (Switch::CounterLeftBehind, Operation::Extend { owner, ttl, .. }) => Some(
+            (Bug::CounterLeftBehind, Operation::Extend { owner, ttl, .. }) => Some(
                 self.store.execute(&Operation::Extend { key, owner: *owner, ttl: *ttl, carry: None }, now),
             ),
-            (
-                Switch::CounterLeftBehind,
-                Operation::Claim { owner, ttl, fence: Some(Fence::Carry(_)), .. },
-            ) => Some(
-                self.store.execute(&Operation::Claim { key, owner: *owner, ttl: *ttl, fence: None }, now),
-            ),
+            (Bug::CounterLeftBehind, Operation::Claim { owner, ttl, fence: Some(Fence::Carry(_)), .. }) => {
+                Some(
+                    self.store.execute(&Operation::Claim { key, owner: *owner, ttl: *ttl, fence: None }, now),
+                )
+            }
             _ => None,
         }
     }
@@ -276,7 +273,7 @@ fn grant(lease: &mut Lease, node: NodeId, now: Instant) {
         connection: ConnectionId::default(),
         creates: false,
         reply: Reply::Granted,
-        standing: Standing::COUNTS,
+        eligibility: Eligibility::COUNTS,
         read: now,
     };
     lease.handle_answer(answer, now);

@@ -1,12 +1,12 @@
 //! When a quorum of nodes counts again, as far as is known of their memories.
 
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
-use crate::protocol::restart::Standing;
+use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
 /// When a quorum of nodes counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Outlook {
+pub enum Availability {
     /// Now, as far as the restart delay is concerned. Or too few nodes are connected to tell; then an attempt shows it.
     Open,
     /// At this moment: all nodes are connected, and only time is missing.
@@ -15,12 +15,12 @@ pub enum Outlook {
     Perhaps,
 }
 
-impl Outlook {
-    /// The outlook at `now`, from what the grants of each connected node are worth.
-    pub fn of(quorum: Quorum, connected: impl Iterator<Item = (NodeId, Standing)>, now: Instant) -> Self {
-        let from = connected.filter_map(|(node, standing)| match standing {
-            Standing::CountsFrom(from) => Some((from, node)),
-            Standing::Replica | Standing::SameAs(_) | Standing::Several => None,
+impl Availability {
+    /// The availability at `now`, from what the grants of each connected node are worth.
+    pub fn of(quorum: Quorum, connected: impl Iterator<Item = (NodeId, Eligibility)>, now: Instant) -> Self {
+        let from = connected.filter_map(|(node, eligibility)| match eligibility {
+            Eligibility::CountsFrom(from) => Some((from, node)),
+            Eligibility::Replica | Eligibility::SameAs(_) | Eligibility::Several => None,
         });
         let from: Vec<_> = from.collect();
         let all = from.iter().map(|(_, node)| *node).collect::<NodeSet>() == quorum.all();

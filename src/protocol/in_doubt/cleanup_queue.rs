@@ -1,4 +1,4 @@
-//! All open debts of a client: which is due, and what its answer leaves of it.
+//! All open cleanups of a client: which is due, and what its answer leaves of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,12 +7,12 @@ use crate::protocol::message::{ConnectionId, NotSent, Operation, Reply};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
 
-use super::Debt;
+use super::Cleanup;
 
-/// Most debts kept for one node. At 100 bytes each, a node that is away can cost a client some 10 MB.
-pub const MAX_DEBTS_PER_NODE: usize = 65_536;
+/// Most cleanups kept for one node. At 100 bytes each, a node that is away can cost a client some 10 MB.
+pub const MAX_CLEANUPS_PER_NODE: usize = 65_536;
 
-/// Most settlements in flight to one node: enough to clear 65 536 debts in seconds, but few enough not to flood a node that
+/// Most settlements in flight to one node: enough to clear 65 536 cleanups in seconds, but few enough not to flood a node that
 /// has just returned.
 pub const MAX_IN_FLIGHT: usize = 64;
 
@@ -22,22 +22,22 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// Longest pause between two repetitions, and between two looks at a node that takes nothing.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Names one debt in a [`Ledger`].
+/// Names one cleanup in a [`CleanupQueue`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct DebtId(pub u64);
+pub struct CleanupId(pub u64);
 
 /// A settlement to be sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settlement {
-    /// The debt, for the answer.
-    pub debt: DebtId,
+    /// The cleanup, for the answer.
+    pub cleanup: CleanupId,
     /// The node.
     pub node: NodeId,
     /// What to send.
     pub operation: Operation,
 }
 
-/// How the debts so far ended.
+/// How the cleanups so far ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Settled {
     /// Cleared by an answer.
@@ -48,7 +48,7 @@ pub struct Settled {
     pub dropped: u64,
 }
 
-/// A summary of the debts.
+/// A summary of the cleanups.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Balance {
     /// How many are open.
@@ -60,21 +60,21 @@ pub struct Balance {
     pub settled: Settled,
 }
 
-/// All open debts of a client, and when each is to be tried again.
+/// All open cleanups of a client, and when each is to be tried again.
 ///
-/// Drive it like everything here: `owe`, `handle_reply` and `handle_usable` in, then [`Ledger::poll_send`] until it has
-/// nothing, then wait until [`Ledger::poll_timeout`] or the next reply.
+/// Drive it like everything here: `owe`, `handle_reply` and `handle_usable` in, then [`CleanupQueue::poll_send`] until it has
+/// nothing, then wait until [`CleanupQueue::poll_timeout`] or the next reply.
 #[derive(Clone, Debug, Default)]
-pub struct Ledger {
-    debts: BTreeMap<DebtId, OpenDebt>,
-    nodes: BTreeMap<NodeId, NodeDebts>,
+pub struct CleanupQueue {
+    cleanups: BTreeMap<CleanupId, OpenCleanup>,
+    nodes: BTreeMap<NodeId, NodeCleanups>,
     next: u64,
     settled: Settled,
 }
 
 #[derive(Clone, Debug)]
-struct OpenDebt {
-    debt: Debt,
+struct OpenCleanup {
+    cleanup: Cleanup,
     /// When it is due; `None` while its settlement is in flight.
     due: Option<Instant>,
     repetitions: u32,
@@ -83,40 +83,40 @@ struct OpenDebt {
 }
 
 #[derive(Clone, Debug, Default)]
-struct NodeDebts {
-    due: BTreeSet<(Instant, DebtId)>,
-    ends: BTreeSet<(Instant, DebtId)>,
+struct NodeCleanups {
+    due: BTreeSet<(Instant, CleanupId)>,
+    ends: BTreeSet<(Instant, CleanupId)>,
     in_flight: usize,
-    /// The node takes nothing. Try again then, with one debt.
+    /// The node takes nothing. Try again then, with one cleanup.
     blocked_until: Option<Instant>,
     /// The node has forgotten the connections before this one, and when that was known.
     forgotten: (ConnectionId, Instant),
     /// When it was first seen that no process listens there.
     gone: Option<Instant>,
-    /// When the last debt was taken on, or the node last spoke.
+    /// When the last cleanup was taken on, or the node last spoke.
     last_sign: Instant,
     /// The longest life of a key that is owed.
     longest_life: Duration,
 }
 
-impl Ledger {
-    /// Takes on a debt, to be tried at once. With no room left, the debt of that node which ends first is given up:
+impl CleanupQueue {
+    /// Takes on a cleanup, to be tried at once. With no room left, the cleanup of that node which ends first is given up:
     /// its key expires soonest.
-    pub fn owe(&mut self, debt: Debt, now: Instant) {
-        let mut debt = debt.taken_on(now);
-        let id = DebtId(self.next);
+    pub fn owe(&mut self, cleanup: Cleanup, now: Instant) {
+        let mut cleanup = cleanup.taken_on(now);
+        let id = CleanupId(self.next);
         self.next += 1;
-        let node = self.nodes.entry(debt.node).or_default();
+        let node = self.nodes.entry(cleanup.node).or_default();
         let (before, since) = node.forgotten;
-        debt.handle_forgotten(before, since);
-        node.gone.into_iter().for_each(|since| debt.handle_gone(since));
+        cleanup.handle_forgotten(before, since);
+        node.gone.into_iter().for_each(|since| cleanup.handle_gone(since));
         let others = if node.ends.is_empty() { Duration::ZERO } else { node.longest_life };
-        (node.last_sign, node.longest_life) = (now, others.max(debt.life()));
+        (node.last_sign, node.longest_life) = (now, others.max(cleanup.life()));
         node.due.insert((now, id));
-        node.ends.insert((debt.ends(), id));
-        let full = node.ends.len() > MAX_DEBTS_PER_NODE;
+        node.ends.insert((cleanup.ends(), id));
+        let full = node.ends.len() > MAX_CLEANUPS_PER_NODE;
         let first_to_end = node.ends.first().map(|(_, id)| *id);
-        self.debts.insert(id, OpenDebt { debt, due: Some(now), repetitions: 0, forgotten: false });
+        self.cleanups.insert(id, OpenCleanup { cleanup, due: Some(now), repetitions: 0, forgotten: false });
         if let (true, Some(first)) = (full, first_to_end) {
             self.remove(first);
             self.settled.dropped += 1;
@@ -124,9 +124,9 @@ impl Ledger {
     }
 
     /// The answer to a settlement.
-    pub fn handle_reply(&mut self, id: DebtId, connection: ConnectionId, reply: &Reply, now: Instant) {
-        let Some(entry) = self.debts.get_mut(&id) else { return };
-        let Some(node) = self.nodes.get_mut(&entry.debt.node) else { return };
+    pub fn handle_reply(&mut self, id: CleanupId, connection: ConnectionId, reply: &Reply, now: Instant) {
+        let Some(entry) = self.cleanups.get_mut(&id) else { return };
+        let Some(node) = self.nodes.get_mut(&entry.cleanup.node) else { return };
         if entry.due.is_none() {
             node.in_flight = node.in_flight.saturating_sub(1);
         }
@@ -140,7 +140,7 @@ impl Ledger {
             _ => None,
         };
         node.blocked_until = blocked.map(|pause| now.after(pause));
-        let Some(mut left) = entry.debt.clone().after(connection, reply, now) else {
+        let Some(mut left) = entry.cleanup.clone().after(connection, reply, now) else {
             self.remove(id);
             self.settled.answered += 1;
             return;
@@ -150,11 +150,11 @@ impl Ledger {
             let (before, since) = node.forgotten;
             left.handle_forgotten(before, since);
         }
-        if left.ends() != entry.debt.ends() {
-            node.ends.remove(&(entry.debt.ends(), id));
+        if left.ends() != entry.cleanup.ends() {
+            node.ends.remove(&(entry.cleanup.ends(), id));
             node.ends.insert((left.ends(), id));
         }
-        entry.debt = left;
+        entry.cleanup = left;
         let due = if blocked.is_none() && !at_once {
             let pause = FIRST_PAUSE.saturating_mul(1 << entry.repetitions.min(10)).min(LONGEST_PAUSE);
             entry.repetitions += 1;
@@ -170,13 +170,13 @@ impl Ledger {
 
     /// A node takes work again: everything owed to it is due at once.
     pub fn handle_usable(&mut self, node: NodeId, now: Instant) {
-        let Some(debts) = self.nodes.get_mut(&node) else { return };
-        debts.blocked_until = None;
-        (debts.gone, debts.last_sign) = (None, now);
-        let waiting = std::mem::take(&mut debts.due);
+        let Some(cleanups) = self.nodes.get_mut(&node) else { return };
+        cleanups.blocked_until = None;
+        (cleanups.gone, cleanups.last_sign) = (None, now);
+        let waiting = std::mem::take(&mut cleanups.due);
         for (_, id) in waiting {
-            debts.due.insert((now, id));
-            if let Some(entry) = self.debts.get_mut(&id) {
+            cleanups.due.insert((now, id));
+            if let Some(entry) = self.cleanups.get_mut(&id) {
                 entry.due = Some(now);
                 entry.repetitions = 0;
             }
@@ -188,7 +188,7 @@ impl Ledger {
     pub fn handle_forgotten(&mut self, node: NodeId, before: ConnectionId, now: Instant) {
         self.nodes.entry(node).or_default().forgotten = (before, now);
         self.change_all(node, |entry| match entry.due {
-            Some(_) => entry.debt.handle_forgotten(before, now),
+            Some(_) => entry.cleanup.handle_forgotten(before, now),
             // The answer that is on its way may be older.
             None => entry.forgotten = true,
         });
@@ -199,17 +199,17 @@ impl Ledger {
     pub fn handle_gone(&mut self, node: NodeId, now: Instant) {
         let since = *self.nodes.entry(node).or_default().gone.get_or_insert(now);
         if since == now {
-            self.change_all(node, |entry| entry.debt.handle_gone(now));
+            self.change_all(node, |entry| entry.cleanup.handle_gone(now));
         }
     }
 
-    /// Changes every debt owed to a node, and so when it ends.
-    fn change_all(&mut self, node: NodeId, mut change: impl FnMut(&mut OpenDebt)) {
-        let Some(debts) = self.nodes.get_mut(&node) else { return };
-        for (_, id) in std::mem::take(&mut debts.ends) {
-            if let Some(entry) = self.debts.get_mut(&id) {
+    /// Changes every cleanup owed to a node, and so when it ends.
+    fn change_all(&mut self, node: NodeId, mut change: impl FnMut(&mut OpenCleanup)) {
+        let Some(cleanups) = self.nodes.get_mut(&node) else { return };
+        for (_, id) in std::mem::take(&mut cleanups.ends) {
+            if let Some(entry) = self.cleanups.get_mut(&id) {
                 change(entry);
-                debts.ends.insert((entry.debt.ends(), id));
+                cleanups.ends.insert((entry.cleanup.ends(), id));
             }
         }
     }
@@ -221,18 +221,18 @@ impl Ledger {
             if node.blocked_until.is_some_and(|until| now < until) || node.in_flight >= MAX_IN_FLIGHT {
                 return None;
             }
-            let (due, debt) = *node.due.first()?;
+            let (due, cleanup) = *node.due.first()?;
             (due <= now).then(|| {
                 node.due.pop_first();
                 node.in_flight += 1;
-                // One debt at a time tries whether a blocked node takes work again.
+                // One cleanup at a time tries whether a blocked node takes work again.
                 node.blocked_until = node.blocked_until.map(|_| now.after(LONGEST_PAUSE));
-                (debt, *id)
+                (cleanup, *id)
             })
         })?;
-        let entry = self.debts.get_mut(&id)?;
+        let entry = self.cleanups.get_mut(&id)?;
         entry.due = None;
-        Some(Settlement { debt: id, node, operation: entry.debt.operation() })
+        Some(Settlement { cleanup: id, node, operation: entry.cleanup.operation() })
     }
 
     /// When to poll again, if nothing happens before.
@@ -246,22 +246,22 @@ impl Ledger {
         moments.min()
     }
 
-    /// How many debts are open.
+    /// How many cleanups are open.
     pub fn open(&self) -> usize {
-        self.debts.len()
+        self.cleanups.len()
     }
 
-    /// When an open debt ends at the latest.
-    pub fn ends(&self, id: DebtId) -> Option<Instant> {
-        self.debts.get(&id).map(|entry| entry.debt.ends())
+    /// When an open cleanup ends at the latest.
+    pub fn ends(&self, id: CleanupId) -> Option<Instant> {
+        self.cleanups.get(&id).map(|entry| entry.cleanup.ends())
     }
 
-    /// How many debts are open on one node.
+    /// How many cleanups are open on one node.
     pub fn open_on(&self, node: NodeId) -> usize {
         self.nodes.get(&node).map_or(0, |node| node.ends.len())
     }
 
-    /// How the debts so far ended.
+    /// How the cleanups so far ended.
     pub fn settled(&self) -> Settled {
         self.settled
     }
@@ -269,13 +269,13 @@ impl Ledger {
     /// What is open, and how the rest ended.
     pub fn balance(&self) -> Balance {
         let owed = self.nodes.values().filter(|node| !node.ends.is_empty());
-        let silent_for_a_life = |node: &NodeDebts| node.last_sign.after(node.longest_life);
+        let silent_for_a_life = |node: &NodeCleanups| node.last_sign.after(node.longest_life);
         let worth_waiting = owed.map(silent_for_a_life).max().unwrap_or_default();
         Balance { open: self.open(), worth_waiting, settled: self.settled }
     }
 
     fn expire(&mut self, now: Instant) {
-        let over: Vec<DebtId> = self
+        let over: Vec<CleanupId> = self
             .nodes
             .values()
             .flat_map(|node| node.ends.iter().take_while(|(ends, _)| *ends <= now).map(|(_, id)| *id))
@@ -286,10 +286,10 @@ impl Ledger {
         }
     }
 
-    fn remove(&mut self, id: DebtId) {
-        let Some(entry) = self.debts.remove(&id) else { return };
-        let Some(node) = self.nodes.get_mut(&entry.debt.node) else { return };
-        node.ends.remove(&(entry.debt.ends(), id));
+    fn remove(&mut self, id: CleanupId) {
+        let Some(entry) = self.cleanups.remove(&id) else { return };
+        let Some(node) = self.nodes.get_mut(&entry.cleanup.node) else { return };
+        node.ends.remove(&(entry.cleanup.ends(), id));
         match entry.due {
             Some(due) => {
                 node.due.remove(&(due, id));

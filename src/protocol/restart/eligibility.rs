@@ -14,7 +14,7 @@ pub const PROBE_VALIDITY: Duration = Duration::from_secs(10);
 
 /// What a node's grants are worth in acquire rounds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum Eligibility {
     /// They count in rounds that began at this moment or later.
     CountsFrom(Instant),
     /// They do not count: the node is a replica.
@@ -25,12 +25,12 @@ pub enum Standing {
     Several,
 }
 
-impl Standing {
+impl Eligibility {
     /// A node without any doubt.
-    pub const COUNTS: Standing = Standing::CountsFrom(Instant::from_nanos(0));
+    pub const COUNTS: Eligibility = Eligibility::CountsFrom(Instant::from_nanos(0));
 
     /// A node that is to be looked at before its grants count.
-    pub const UNSEEN: Standing = Standing::CountsFrom(Instant::FAR_FUTURE);
+    pub const UNSEEN: Eligibility = Eligibility::CountsFrom(Instant::FAR_FUTURE);
 
     /// How much longer the grants do not count, if only time is missing and it is known how much.
     pub fn remaining(self, now: Instant) -> Option<Duration> {
@@ -40,12 +40,12 @@ impl Standing {
         }
     }
 
-    /// The standing at `now`, if the last look began at `looked` and is valid for this time. The node may have forgotten
+    /// The standing at `now`, if the last look began at `probed` and is valid for this time. The node may have forgotten
     /// since, and a client that stood still would not know.
-    pub fn as_seen(self, looked: Instant, lasts: Duration, now: Instant) -> Self {
+    pub fn as_seen(self, probed: Instant, lasts: Duration, now: Instant) -> Self {
         match self {
-            Self::CountsFrom(_) if now.since(looked) > lasts => Self::UNSEEN,
-            standing => standing,
+            Self::CountsFrom(_) if now.since(probed) > lasts => Self::UNSEEN,
+            eligibility => eligibility,
         }
     }
 

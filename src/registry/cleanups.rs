@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::protocol::in_doubt::Debt;
+use crate::protocol::in_doubt::Cleanup;
 use crate::protocol::message::ConnectionId;
 use crate::protocol::quorum::NodeId;
 use crate::sync::{AtomicBool, AtomicUsize, mpsc};
 
-/// What a node tells the task that settles debts.
+/// What a node tells the task that settles cleanups.
 #[derive(Debug)]
 pub(crate) enum Notice {
     /// A release was not settled by its answer, or could not be sent.
-    Owed(Debt),
+    Owed(Cleanup),
     /// A node takes work again.
     Usable(NodeId),
     /// A node has forgotten the connections before this one.
@@ -21,17 +21,17 @@ pub(crate) enum Notice {
     Gone(NodeId),
 }
 
-/// The channel of debts and other notices to the task that settles them.
+/// The channel of cleanups and other notices to the task that settles them.
 ///
-/// It counts notices on their way. Otherwise a client would seem idle while a debt is in the channel.
+/// It counts notices on their way. Otherwise a client would seem idle while a cleanup is in the channel.
 #[derive(Debug)]
-pub(crate) struct Debts {
+pub(crate) struct CleanupChannel {
     notices: mpsc::UnboundedSender<Notice>,
     under_way: AtomicUsize,
     left: AtomicBool,
 }
 
-impl Debts {
+impl CleanupChannel {
     /// The way, and its end.
     pub(crate) fn channel() -> (Arc<Self>, mpsc::UnboundedReceiver<Notice>) {
         let (notices, receiver) = mpsc::unbounded_channel();
@@ -43,12 +43,12 @@ impl Debts {
         self.under_way.load(Ordering::SeqCst)
     }
 
-    /// Whether a debt was left to its TTL, because the task that settles debts has ended.
+    /// Whether a cleanup was left to its TTL, because the task that settles cleanups has ended.
     pub(crate) fn were_left(&self) -> bool {
         self.left.load(Ordering::SeqCst)
     }
 
-    /// These notices were taken, and are now counted by the ledger.
+    /// These notices were taken, and are now counted by the cleanup queue.
     pub(crate) fn arrived(&self, count: usize) {
         self.under_way.fetch_sub(count, Ordering::SeqCst);
     }

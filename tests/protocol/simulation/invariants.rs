@@ -1,9 +1,9 @@
-//! The laws, each with a checker. A checker looks at what really happened, never at what the protocol believes. It names its
+//! The invariants, each with a checker. A checker looks at what really happened, never at what the protocol believes. It names its
 //! rule of the design (`docs/design.md`, section 2).
 
 use std::time::Duration;
 
-use redquorum::protocol::in_doubt::{Debt, MARGIN};
+use redquorum::protocol::in_doubt::{Cleanup, MARGIN};
 use redquorum::protocol::message::{HolderValue, Operation, Owner};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::time::Instant;
@@ -11,18 +11,18 @@ use redquorum::protocol::wait_queue::rank::QUEUE_LIFE;
 
 use super::client::Client;
 use super::clock::TrueTime;
-use super::line_witness::Change;
 use super::node::Node;
+use super::queue_witness::Change;
 use super::task::Task;
-use super::witness::{DebtWitness, OwnerWitness, RoundKind, RoundWitness};
+use super::witness::{CleanupWitness, OwnerWitness, RoundKind, RoundWitness};
 use super::world::World;
 
 /// The result of a checker: nothing, or what is wrong.
 pub type Finding = Result<(), String>;
 
-/// One law. The order is that of the rules.
+/// One invariant. The order is that of the rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Law {
+pub enum Invariant {
     MutualExclusion,
     ValidityIsCovered,
     MinimumValidity,
@@ -31,8 +31,8 @@ pub enum Law {
     ReleaseReachesEveryWrite,
     OthersAreUntouched,
     SettledStaysClear,
-    DebtsAreBounded,
-    DebtsOutlastTheirKey,
+    CleanupsAreBounded,
+    CleanupsOutlastTheirKey,
     AskedOnce,
     DecidedAtOnce,
     StillHeldByQuorum,
@@ -49,26 +49,26 @@ pub enum Law {
     Progress,
     NoLeftovers,
     FirstComeFirstServed,
-    HandedOnlyToTheLine,
+    HandedOnlyToTheQueue,
     StaleWakeUpIsAnswered,
     VotesAreUsed,
     ReleaseHandsOver,
     OwnQueueIsServed,
     PlaceIsKept,
-    OneLooksForAll,
+    OnePollsForAll,
     WaitEndsInTime,
     StandsAtTheBestNode,
     TurnComes,
-    NoLeftoversInLine,
+    NoLeftoversInQueue,
     TokensRise,
     TokenStandsAtQuorum,
     TokensAreBounded,
 }
 
-/// A law that did not hold.
+/// An invariant that did not hold.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    pub law: Law,
+    pub invariant: Invariant,
     pub at: TrueTime,
     pub detail: String,
 }
@@ -98,7 +98,7 @@ pub fn mutual_exclusion(world: &World, tenure: usize) -> Finding {
 }
 
 /// Rule 1: the validity never ends after the keys of a quorum. Q nodes really keep the key for this owner until the holder's
-/// deadline has really passed. A node that lost its memory since the round began does not break this law, since the restart
+/// deadline has really passed. A node that lost its memory since the round began does not break this invariant, since the restart
 /// delay protects the lock.
 pub fn validity_is_covered(world: &mut World, tenure: usize, until: Instant) -> Finding {
     let holder = &world.tenures[tenure];
@@ -152,7 +152,7 @@ pub fn owner_is_retired(record: &OwnerWitness, operation: &Operation) -> Finding
 }
 
 /// Rule 3: undo and release go to every node that may have got a set or claim, also to silent ones. They are sent, or are a
-/// debt, or another owner takes over the place in the queue there.
+/// cleanup, or another owner takes over the place in the queue there.
 pub fn release_reaches_every_write(record: &OwnerWitness) -> Finding {
     let missed = record.nodes.iter().position(|node| node.written && !node.released && !node.taken_over);
     missed.map_or(Ok(()), |node| Err(format!("{} was never told", NodeId::new(node))))
@@ -185,10 +185,10 @@ pub fn settled_stays_clear(record: &OwnerWitness, node: usize) -> Finding {
     require(!record.nodes[node].settled, || format!("{} carries it after it was settled", NodeId::new(node)))
 }
 
-/// Rule 4: a debt ends at the last send, or the last grant that was read, + TTL + allowance + margin, and travels with nothing else. For an owner that stood
+/// Rule 4: a cleanup ends at the last send, or the last grant that was read, + TTL + allowance + margin, and travels with nothing else. For an owner that stood
 /// in the queue, or that a wake-up named, the life of a queue takes the place of the TTL.
-pub fn debt_is_bounded(record: &OwnerWitness, debt: &Debt) -> Finding {
-    let on_node = &record.nodes[debt.node.index()];
+pub fn cleanup_is_bounded(record: &OwnerWitness, cleanup: &Cleanup) -> Finding {
+    let on_node = &record.nodes[cleanup.node.index()];
     let mut longest = Duration::from_millis(record.longest_ttl);
     if on_node.queued || on_node.named > Instant::default() {
         longest = longest.max(QUEUE_LIFE);
@@ -196,12 +196,12 @@ pub fn debt_is_bounded(record: &OwnerWitness, debt: &Debt) -> Finding {
     let counted = if record.waiter.is_some() { QUEUE_LIFE } else { longest };
     let allowance = counted / 100 + Duration::from_millis(2);
     let bound = on_node.last_effect().max(on_node.named).after(longest).after(allowance).after(MARGIN);
-    require(debt.ends() <= bound, || format!("owed until {:?}, bound {bound:?}", debt.ends()))
+    require(cleanup.ends() <= bound, || format!("owed until {:?}, bound {bound:?}", cleanup.ends()))
 }
 
-/// Rule 4: once a node has answered a release, a debt there ends one life later, or when what the node was sent last must be
+/// Rule 4: once a node has answered a release, a cleanup there ends one life later, or when what the node was sent last must be
 /// gone.
-pub fn answer_bounds_debt(record: &OwnerWitness, node: usize, ends: Instant, now: Instant) -> Finding {
+pub fn answer_bounds_cleanup(record: &OwnerWitness, node: usize, ends: Instant, now: Instant) -> Finding {
     let on_node = &record.nodes[node];
     let mut longest = Duration::from_millis(record.longest_ttl);
     if on_node.queued || on_node.named > Instant::default() {
@@ -212,26 +212,26 @@ pub fn answer_bounds_debt(record: &OwnerWitness, node: usize, ends: Instant, now
     require(ends <= bound, || format!("owed until {ends:?} after an answer, bound {bound:?}"))
 }
 
-/// Rule 4: while a node says nothing, no debt for an unanswered set ends that the node may still execute.
-pub fn silence_ends_no_debt(debt: &DebtWitness, executes: bool) -> Finding {
-    require(debt.heard || !debt.unanswered || !executes, || {
-        format!("{} has not answered since", NodeId::new(debt.node))
+/// Rule 4: while a node says nothing, no cleanup for an unanswered set ends that the node may still execute.
+pub fn silence_ends_no_cleanup(cleanup: &CleanupWitness, executes: bool) -> Finding {
+    require(cleanup.heard || !cleanup.unanswered || !executes, || {
+        format!("{} has not answered since", NodeId::new(cleanup.node))
     })
 }
 
-/// Rule 4: no debt outlives its bound. The ledger keeps none whose end has passed.
-pub fn debts_are_bounded(client: &Client) -> Finding {
-    let (kept, alive) = (client.ledger.open(), client.pending_cleanups.len());
+/// Rule 4: no cleanup outlives its bound. The cleanup queue keeps none whose end has passed.
+pub fn cleanups_are_bounded(client: &Client) -> Finding {
+    let (kept, alive) = (client.cleanup_queue.open(), client.pending_cleanups.len());
     require(kept <= alive, || format!("{kept} debts are kept, {alive} have not ended"))
 }
 
-/// Rule 4: a debt is not given up while its key may be there. There are two exceptions: a command that was on its way for
+/// Rule 4: a cleanup is not given up while its key may be there. There are two exceptions: a command that was on its way for
 /// longer than the margin, and a look that was executed after its connection had ended.
-pub fn debt_outlasts_its_key(world: &mut World, debt: &DebtWitness) -> Finding {
-    let record = &world.owners[debt.owner];
-    let late = record.nodes[debt.node].effective_late;
-    let carried = world.nodes[debt.node].carries(&world.keys[record.key], record.owner, world.now);
-    require(late || !carried, || format!("{} still carries it", NodeId::new(debt.node)))
+pub fn cleanup_outlasts_its_key(world: &mut World, cleanup: &CleanupWitness) -> Finding {
+    let record = &world.owners[cleanup.owner];
+    let late = record.nodes[cleanup.node].effective_late;
+    let carried = world.nodes[cleanup.node].carries(&world.keys[record.key], record.owner, world.now);
+    require(late || !carried, || format!("{} still carries it", NodeId::new(cleanup.node)))
 }
 
 /// Rule 6: a round is one request to each node, and so is its healing. A lease is released once.
@@ -344,13 +344,13 @@ pub fn progress(world: &World) -> Finding {
     require(waiting == 0, || format!("{waiting} tasks still wait"))
 }
 
-/// Rule 4: when all events are over, no debt is left.
-pub fn all_debts_end(world: &World) -> Finding {
-    let debts: usize = world.clients.iter().map(|client| client.ledger.open()).sum();
-    require(debts == 0, || format!("{debts} debts are open for ever"))
+/// Rule 4: when all events are over, no cleanup is left.
+pub fn all_cleanups_end(world: &World) -> Finding {
+    let cleanups: usize = world.clients.iter().map(|client| client.cleanup_queue.open()).sum();
+    require(cleanups == 0, || format!("{cleanups} debts are open for ever"))
 }
 
-/// Rule 4: when all leases and debts have ended, a node has a key of ours only if the debt was left to the
+/// Rule 4: when all leases and cleanups have ended, a node has a key of ours only if the cleanup was left to the
 /// TTL. Once the TTL has passed, no node has one.
 pub fn no_leftovers(world: &mut World, ttl_has_passed: bool) -> Finding {
     for (index, node) in world.nodes.iter_mut().enumerate() {

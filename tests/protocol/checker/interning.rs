@@ -1,7 +1,7 @@
-//! What a situation is made of, each part kept once and named by a number.
+//! What a state is made of, each part kept once and named by a number.
 //!
-//! A situation of the whole world is then a few numbers, and two of them are the same if their numbers are. Millions of
-//! situations share some ten thousand clients, nodes and wires, so what the protocol does to each of these is worked
+//! A state of the whole world is then a few numbers, and two of them are the same if their numbers are. Millions of
+//! states share some ten thousand clients, nodes and wires, so what the protocol does to each of these is worked
 //! out once.
 
 use std::collections::HashMap;
@@ -74,7 +74,7 @@ impl<T: Debug> Parts<T> {
     }
 }
 
-/// Fields that tell how long a node took to vote. Nothing but the length of a hand-over depends on them, and situations
+/// Fields that tell how long a node took to vote. Nothing but the length of a hand-over depends on them, and states
 /// that differ in them alone would always be two.
 const TIMES: [&str; 2] = ["micros", "round_trip"];
 

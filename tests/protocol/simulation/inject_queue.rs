@@ -1,4 +1,4 @@
-//! What the switches of `broken.rs` do to waiting in the queue. Without a switch, every function here hands on what it was
+//! What the injected bugs of `bugs.rs` do to waiting in the queue. Without an injected bug, every function here hands on what it was
 //! given.
 
 use redquorum::protocol::lease::End;
@@ -8,77 +8,77 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::signal::Signal;
 use redquorum::protocol::wait_queue::waiter::ClaimFailure;
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::node::Node;
 use super::world::World;
 
 impl World {
     /// What a waiter is made to send.
-    pub fn falsify_look(&self, client: usize, operation: &mut Operation) {
+    pub fn falsify_poll(&self, client: usize, operation: &mut Operation) {
         let Operation::Queue { score, .. } = operation else { return };
         match self.broken {
-            Some(Switch::ClientsClockOrders) if score.is_none() => {
+            Some(Bug::ClientsClockOrders) if score.is_none() => {
                 *score = Some(self.client_now(client).as_nanos() / 1_000);
             }
-            Some(Switch::PlaceNotGivenBack) => *score = None,
+            Some(Bug::PlaceNotGivenBack) => *score = None,
             _ => {}
         }
     }
 
-    /// The part among its client's waiters that a switch gives to a waiter, in place of the one from the groups.
-    pub fn falsify_lead(&mut self, number: usize, look: Option<Instant>) {
+    /// The part among its client's waiters that an injected bug gives to a waiter, in place of the one from the groups.
+    pub fn falsify_lead(&mut self, number: usize, poll: Option<Instant>) {
         let leads = match self.broken {
-            Some(Switch::EverybodyLooks) => true,
-            Some(Switch::NeverWokenNorLooking | Switch::LeadersNeverLook) => false,
+            Some(Bug::EverybodyPolls) => true,
+            Some(Bug::NeverWokenNorPolling | Bug::LeadersNeverPoll) => false,
             _ => return,
         };
-        self.waiters[number].waiter.set_leads(leads, look.unwrap_or(Instant::FAR_FUTURE));
+        self.waiters[number].waiter.set_leads(leads, poll.unwrap_or(Instant::FAR_FUTURE));
     }
 
     /// Whether a signal does not reach its waiter.
     pub fn keeps_signal_back(&self, number: usize, signal: Signal) -> bool {
         let stands: NodeId = self.waiters[number].waiter.node();
         match (self.broken, signal) {
-            (Some(Switch::LeadersNeverLook), Signal::Leads(Some(_))) => true,
-            (Some(Switch::NobodyIsMoved), Signal::Usable(node)) => node != stands,
-            (Some(Switch::TurnsAreKept), Signal::Enter(node)) => node == stands,
+            (Some(Bug::LeadersNeverPoll), Signal::Leads(Some(_))) => true,
+            (Some(Bug::NobodyIsMoved), Signal::Usable(node)) => node != stands,
+            (Some(Bug::TurnsAreKept), Signal::Enter(node)) => node == stands,
             _ => false,
         }
     }
 
     /// Whether nobody hears that a leader is overdue.
     pub fn keeps_leader(&self, signal: Signal) -> bool {
-        self.broken == Some(Switch::OverdueLeadersStay)
+        self.broken == Some(Bug::OverdueLeadersStay)
             && matches!(signal, Signal::Leads(Some(_)) | Signal::Nudged)
     }
 
     /// What an acquisition is told of a queue that cannot be used.
     pub fn falsify_unable(&self, reply: Reply) -> Reply {
-        if self.broken == Some(Switch::UnreachedIsRefused) { Reply::QueueFull } else { reply }
+        if self.broken == Some(Bug::UnreachedIsRefused) { Reply::QueueFull } else { reply }
     }
 
     /// What a waiter learns of its failed claim.
     pub fn falsify_setback(&self, claim_failure: &mut ClaimFailure) {
         match self.broken {
-            Some(Switch::HeadGivesUpItsVote) => claim_failure.best = false,
-            Some(Switch::HeadsNeverGiveWay) => claim_failure.holder = true,
+            Some(Bug::HeadGivesUpItsVote) => claim_failure.best = false,
+            Some(Bug::HeadsNeverGiveWay) => claim_failure.holder = true,
             _ => {}
         }
     }
 
-    /// The request that a switch makes of a release, if its lock was handed over in a queue.
+    /// The request that an injected bug makes of a release, if its lock was handed over in a queue.
     pub fn falsify_release_in_queue(&self, tenure: usize, operation: &mut Operation) {
-        if let (Some(Switch::OwnQueueForgotten), Some(_), Operation::HandOver { key, owner, .. }) =
+        if let (Some(Bug::OwnQueueForgotten), Some(_), Operation::HandOver { key, owner, .. }) =
             (self.broken, self.tenures[tenure].waiter, &*operation)
         {
             *operation = Operation::Release { key: key.clone(), owner: *owner, asks: false };
         }
     }
 
-    /// The request that a switch makes of an undo.
+    /// The request that an injected bug makes of an undo.
     pub fn falsify_undo(&self, tenure: usize, operation: &mut Operation) {
         let undo = self.tenures[tenure].lease.end() == Some(End::NotAcquired);
-        if let (Some(Switch::UndoWithoutHandOver), true, Operation::HandOver { key, owner, .. }) =
+        if let (Some(Bug::UndoWithoutHandOver), true, Operation::HandOver { key, owner, .. }) =
             (self.broken, undo, &*operation)
         {
             *operation = Operation::Release { key: key.clone(), owner: *owner, asks: false };
@@ -92,12 +92,12 @@ impl World {
         earlier.filter(|record| record.key == key && record.retired).map(|record| record.owner).next()
     }
 
-    /// A claim has been sent: a switch may count some of it already.
+    /// A claim has been sent: an injected bug may count some of it already.
     pub fn falsify_claim(&mut self, tenure: usize) {
         let Some(waiter) = self.tenures[tenure].waiter else { return };
         let over = |world: &Self| world.waiters[waiter].claim != Some(tenure);
         match self.broken {
-            Some(Switch::WakeUpIsGrant) => {
+            Some(Bug::WakeUpIsGrant) => {
                 for node in self.plan.quorums[self.tenures[tenure].client].all() {
                     if !over(self) {
                         self.grant_falsely(tenure, node);
@@ -105,7 +105,7 @@ impl World {
                 }
                 self.drain(tenure);
             }
-            Some(Switch::VoteIsGrant) if !over(self) => {
+            Some(Bug::VoteIsGrant) if !over(self) => {
                 let node = self.waiters[waiter].waiter.node();
                 self.grant_falsely(tenure, node);
                 self.drain(tenure);
@@ -115,16 +115,16 @@ impl World {
     }
 }
 
-/// What a node does to its queue instead while a switch is on. `None` if it does the usual.
-pub fn keep_line_falsely(
-    switch: Option<Switch>,
+/// What a node does to its queue instead while an injected bug is on. `None` if it does the usual.
+pub fn keep_queue_falsely(
+    bug: Option<Bug>,
     node: &mut Node,
     operation: &Operation,
     released: Option<Owner>,
     local: Instant,
 ) -> Option<Reply> {
-    match (switch?, operation) {
-        (Switch::HandsOverToReleased, Operation::HandOver { key, hand_over, .. }) => {
+    match (bug?, operation) {
+        (Bug::HandsOverToReleased, Operation::HandOver { key, hand_over, .. }) => {
             let reply = node.store.execute(operation, local);
             let (Reply::HandedOver, Some(released)) = (&reply, released) else { return Some(reply) };
             node.store.remove(key);
@@ -132,11 +132,11 @@ pub fn keep_line_falsely(
             node.store.execute(&claim, local);
             Some(reply)
         }
-        (Switch::ReleasesWithoutHandOver, Operation::HandOver { key, owner, .. }) => {
+        (Bug::ReleasesWithoutHandOver, Operation::HandOver { key, owner, .. }) => {
             let release = Operation::Release { key: key.clone(), owner: *owner, asks: false };
             Some(node.store.execute(&release, local))
         }
-        (Switch::LinesAreNotLeft, Operation::HandOver { key, owner, .. }) => {
+        (Bug::QueuesAreNotLeft, Operation::HandOver { key, owner, .. }) => {
             let own = node.carries_at(key, *owner, local);
             let release = Operation::Release { key: key.clone(), owner: *owner, asks: false };
             (!own).then(|| node.store.execute(&release, local))

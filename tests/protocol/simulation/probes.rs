@@ -6,14 +6,14 @@
 use std::time::Duration;
 
 use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::restart::{MarkerSeen, Reading, Standing};
+use redquorum::protocol::restart::{Eligibility, MarkerSeen, Reading};
 use redquorum::protocol::time::Instant;
 
-use super::broken::Switch;
+use super::bugs::Bug;
 use super::clock::{MILLI, TrueTime};
 use super::counters::Seen;
 use super::draw::Draw;
-use super::laws::{self, Law};
+use super::invariants::{self, Invariant};
 use super::node::Presence;
 use super::plan::Plan;
 use super::trace::note;
@@ -21,7 +21,7 @@ use super::world::{Event, World};
 
 /// How clients watch their nodes in one history.
 #[derive(Debug)]
-pub struct Looks {
+pub struct Probes {
     draw: Draw,
     /// A node tells its connected clients when it forgets. Otherwise only regular looks show it.
     pub told: bool,
@@ -29,12 +29,12 @@ pub struct Looks {
     every: u64,
     /// Per mille of faults that come together with one of these.
     share: u64,
-    looks: Vec<Look>,
+    probes: Vec<Probe>,
 }
 
 /// One look at a node, on its way there and back.
 #[derive(Debug)]
-struct Look {
+struct Probe {
     connection: usize,
     doubts: u64,
     began: Instant,
@@ -45,7 +45,7 @@ struct Look {
 
 /// What a client knows of a node from its looks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Looked {
+pub struct Probed {
     /// When the last answered look began, and the last look of all.
     pub at: Instant,
     began: Instant,
@@ -57,10 +57,10 @@ pub struct Looked {
     /// The time since which the client has remembered what the node told.
     pub known_since: TrueTime,
     /// The known run of the node, and the count that was raised in it.
-    pub beat: Option<(u64, u64)>,
+    pub probe_counter: Option<(u64, u64)>,
 }
 
-impl Looked {
+impl Probed {
     /// The look was made on a new connection, with all questions.
     pub fn settle(&mut self, read: Instant) {
         (self.at, self.began, self.settled) = (read, read, self.doubts);
@@ -82,23 +82,23 @@ enum Fault {
     StandStill,
 }
 
-impl Looks {
-    pub fn draw(seed: u64, plan: &Plan, broken: Option<Switch>) -> Self {
+impl Probes {
+    pub fn draw(seed: u64, plan: &Plan, broken: Option<Bug>) -> Self {
         let mut draw = Draw::new(seed ^ 0x6c6f_6f6b_7321);
         let told = match broken {
-            Some(Switch::FlushUnheard) => true,
-            Some(Switch::StandingGoesOn | Switch::StandstillUnnoticed) => false,
+            Some(Bug::FlushUnheard) => true,
+            Some(Bug::EligibilityNeverExpires | Bug::StandstillUnnoticed) => false,
             _ => draw.chance(700),
         };
         let share = if plan.calm { 0 } else { draw.pick(&[0, 50, 200]) };
-        let share = if broken.is_some_and(Switch::is_about_looks) { 500 } else { share };
+        let share = if broken.is_some_and(Bug::is_about_probes) { 500 } else { share };
         let every = plan.guard() / 16;
-        Self { draw, told, every, share, looks: Vec::new() }
+        Self { draw, told, every, share, probes: Vec::new() }
     }
 
     /// The connection of a look.
-    pub fn connection(&self, look: usize) -> usize {
-        self.looks[look].connection
+    pub fn connection(&self, probe: usize) -> usize {
+        self.probes[probe].connection
     }
 
     fn lasts(&self) -> Duration {
@@ -108,84 +108,84 @@ impl Looks {
 
 impl World {
     /// At the beginning: plans the first regular look of each client at each node.
-    pub fn begin_looks(&mut self) {
-        if !self.looks.told && self.looks.share > 0 {
+    pub fn begin_probes(&mut self) {
+        if !self.probes.told && self.probes.share > 0 {
             for link in 0..self.links.len() {
-                let first = self.looks.draw.below(self.looks.every);
-                self.schedule(first, Event::Look(link));
+                let first = self.probes.draw.below(self.probes.every);
+                self.schedule(first, Event::Probe(link));
             }
         }
     }
 
     /// A regular look, and the moment of the next, for as long as a task may want a lock.
-    pub fn look_regularly(&mut self, link: usize) {
-        self.look(link);
+    pub fn probe_regularly(&mut self, link: usize) {
+        self.probe(link);
         if !self.tasks.iter().all(super::task::Task::is_done) {
-            self.schedule(self.now + self.looks.every, Event::Look(link));
+            self.schedule(self.now + self.probes.every, Event::Probe(link));
         }
     }
 
     /// A client looks at a node, on its connection and in order.
-    fn look(&mut self, link: usize) {
+    fn probe(&mut self, link: usize) {
         let client = link / self.nodes.len();
         let Some(connection) = self.links[link].connection else { return };
         let began = self.client_now(client);
-        let looked = &mut self.links[link].looked;
-        looked.began = began;
-        if looked.doubts != looked.settled && !std::mem::replace(&mut looked.again, true) {
-            self.schedule(self.now + self.looks.every, Event::LookAgain(link));
+        let probed = &mut self.links[link].probed;
+        probed.began = began;
+        if probed.doubts != probed.settled && !std::mem::replace(&mut probed.again, true) {
+            self.schedule(self.now + self.probes.every, Event::ProbeAgain(link));
         }
         if self.connections[connection].stalled || self.connections[connection].broken {
             return;
         }
-        let doubts = self.links[link].looked.doubts;
-        let look = self.looks.looks.len();
-        self.looks.looks.push(Look { connection, doubts, began, sent: self.now, told: None });
-        let way = self.looks_way(link);
+        let doubts = self.links[link].probed.doubts;
+        let probe = self.probes.probes.len();
+        self.probes.probes.push(Probe { connection, doubts, began, sent: self.now, told: None });
+        let way = self.probes_way(link);
         let line = &mut self.connections[connection];
         line.last_arrival = line.last_arrival.max(self.now + way);
         let at = line.last_arrival;
-        self.schedule(at, Event::LookArrives(look));
+        self.schedule(at, Event::ProbeArrives(probe));
     }
 
     /// A look may have got lost.
-    pub fn look_again(&mut self, link: usize) {
-        let looked = &mut self.links[link].looked;
-        looked.again = false;
-        if looked.doubts != looked.settled {
-            self.look(link);
+    pub fn probe_again(&mut self, link: usize) {
+        let probed = &mut self.links[link].probed;
+        probed.again = false;
+        if probed.doubts != probed.settled {
+            self.probe(link);
         }
     }
 
-    fn looks_way(&mut self, link: usize) -> u64 {
-        self.plan.latency * self.links[link].speed / 1_000 * self.looks.draw.between(500, 1_500) / 1_000
+    fn probes_way(&mut self, link: usize) -> u64 {
+        self.plan.latency * self.links[link].speed / 1_000 * self.probes.draw.between(500, 1_500) / 1_000
     }
 
     /// A look reaches its node, which answers.
-    pub fn look_arrives(&mut self, look: usize) {
-        let connection = self.looks.looks[look].connection;
+    pub fn probe_arrives(&mut self, probe: usize) {
+        let connection = self.probes.probes[probe].connection;
         let line = &self.connections[connection];
         let (client, node) = (line.client, line.node);
         if line.closed || line.broken || line.mute || !self.nodes[node].answers() {
             return;
         }
         let link = self.link_of(client, node);
-        let known = self.links[link].looked.beat.map(|(run, _)| run);
-        let [mut first, second] = self.nodes[node].reading(self.now, self.looks.looks[look].began, known);
+        let known = self.links[link].probed.probe_counter.map(|(run, _)| run);
+        let [mut first, second] = self.nodes[node].reading(self.now, self.probes.probes[probe].began, known);
         // On an old connection the run cannot have changed.
         first.run = None;
-        let raised = self.nodes[node].raise_beat();
-        self.looks.looks[look].told = Some(([first, second], raised));
-        let way = self.looks_way(link);
+        let raised = self.nodes[node].raise_probe_counter();
+        self.probes.probes[probe].told = Some(([first, second], raised));
+        let way = self.probes_way(link);
         let line = &mut self.connections[connection];
         line.last_reply = line.last_reply.max(self.now + way);
         let at = line.last_reply;
-        self.schedule(at, Event::LookAnswered(look));
+        self.schedule(at, Event::ProbeAnswered(probe));
     }
 
     /// The answer to a look reaches its client.
-    pub fn look_answered(&mut self, look: usize) {
-        let Look { connection, doubts, began, sent, ref mut told } = self.looks.looks[look];
+    pub fn probe_answered(&mut self, probe: usize) {
+        let Probe { connection, doubts, began, sent, ref mut told } = self.probes.probes[probe];
         let Some((readings, raised)) = told.take() else { return };
         let (client, node) = (self.connections[connection].client, self.connections[connection].node);
         if self.connections[connection].closed {
@@ -195,13 +195,13 @@ impl World {
         let received = self.client_now(client);
         let readings = readings.map(|reading| Reading { sent: began, received, ..reading });
         self.take_readings(link, readings, sent);
-        self.take_beat(link, raised, received);
-        let looked = &mut self.links[link].looked;
-        (looked.at, looked.settled) = (began, looked.settled.max(doubts));
-        let again = looked.settled != looked.doubts;
+        self.take_probe_counter(link, raised, received);
+        let probed = &mut self.links[link].probed;
+        (probed.at, probed.settled) = (began, probed.settled.max(doubts));
+        let again = probed.settled != probed.doubts;
         self.name_node(link, client, node);
         if again {
-            self.look(link);
+            self.probe(link);
         }
     }
 
@@ -229,12 +229,12 @@ impl World {
     }
 
     /// A client raised a node's count of looks.
-    pub fn take_beat(&mut self, link: usize, raised: u64, now: Instant) {
+    pub fn take_probe_counter(&mut self, link: usize, raised: u64, now: Instant) {
         let run = self.nodes[link % self.nodes.len()].run();
         if self.links[link].memory.handle_count(raised, now).is_some() {
             self.counters.add(Seen::TooYoung);
         }
-        self.links[link].looked.beat = Some((run, raised));
+        self.links[link].probed.probe_counter = Some((run, raised));
     }
 
     /// A node tells all connected clients that it may have forgotten.
@@ -244,7 +244,7 @@ impl World {
             if line.node != node || line.closed || line.broken || line.mute {
                 continue;
             }
-            let way = self.looks_way(self.link_of(line.client, node));
+            let way = self.probes_way(self.link_of(line.client, node));
             let line = &mut self.connections[connection];
             line.last_reply = line.last_reply.max(self.now + way);
             let at = line.last_reply;
@@ -255,36 +255,36 @@ impl World {
     /// A node's message that it may have forgotten reaches a client.
     pub fn hear_of_loss(&mut self, connection: usize) {
         let line = &self.connections[connection];
-        if line.closed || self.broken == Some(Switch::FlushUnheard) {
+        if line.closed || self.broken == Some(Bug::FlushUnheard) {
             return;
         }
         let link = self.link_of(line.client, line.node);
-        self.links[link].looked.doubts += 1;
+        self.links[link].probed.doubts += 1;
         self.counters.add(Seen::ToldOfLoss);
-        self.look(link);
+        self.probe(link);
     }
 
     /// Whether a look still counts: the node has sent no message since, and the look is not too old.
-    pub fn seen(&self, client: usize, node: usize, standing: Standing) -> Standing {
-        let looked = &self.links[self.link_of(client, node)].looked;
-        if looked.doubts != looked.settled {
-            return Standing::UNSEEN;
+    pub fn seen(&self, client: usize, node: usize, eligibility: Eligibility) -> Eligibility {
+        let probed = &self.links[self.link_of(client, node)].probed;
+        if probed.doubts != probed.settled {
+            return Eligibility::UNSEEN;
         }
-        let regular = !self.looks.told && self.looks.share > 0;
-        if !regular || self.broken == Some(Switch::StandingGoesOn) {
-            return standing;
+        let regular = !self.probes.told && self.probes.share > 0;
+        if !regular || self.broken == Some(Bug::EligibilityNeverExpires) {
+            return eligibility;
         }
-        standing.as_seen(looked.at, self.looks.lasts(), self.client_now(client))
+        eligibility.as_seen(probed.at, self.probes.lasts(), self.client_now(client))
     }
 
     /// Before a command that creates a key: if the last look is out of date, a new look is sent first.
-    pub fn look_first(&mut self, client: usize, node: usize) {
+    pub fn probe_first(&mut self, client: usize, node: usize) {
         let link = self.link_of(client, node);
         let now = self.client_now(client);
-        let late = |moment: Instant| now.since(moment) > self.looks.lasts();
-        if self.standing(client, node) == Standing::UNSEEN && late(self.links[link].looked.began) {
-            self.counters.add(Seen::LookedFirst);
-            self.look(link);
+        let late = |moment: Instant| now.since(moment) > self.probes.lasts();
+        if self.eligibility(client, node) == Eligibility::UNSEEN && late(self.links[link].probed.began) {
+            self.counters.add(Seen::ProbedFirst);
+            self.probe(link);
         }
     }
 
@@ -298,37 +298,37 @@ impl World {
         let id = NodeId::new(node);
         let jump = self.links[self.link_of(client, node)].memory.jump();
         let stood = jump.and_then(|jump| self.clients[client].client_clock.handle_jump(id, jump));
-        let goes_on = self.broken != Some(Switch::StandstillUnnoticed);
+        let goes_on = self.broken != Some(Bug::StandstillUnnoticed);
         if let (Some(stood), true) = (stood, goes_on) {
             note!(self, "c{client}: the clock stood still for {:?}", stood.by());
-            self.counters.add(Seen::ClockStoodStill);
+            self.counters.add(Seen::ClockPaused);
             self.clients[client].clock.step(stood.by().as_nanos() as i64);
             self.wake_all(client);
         }
-        if let (Some(stood), true) = (self.clients[client].client_clock.stood_still(), goes_on) {
+        if let (Some(stood), true) = (self.clients[client].client_clock.paused(), goes_on) {
             for node in 0..self.nodes.len() {
                 let link = self.link_of(client, node);
-                self.links[link].memory.handle_stood_still(stood);
+                self.links[link].memory.handle_pause(stood);
             }
         }
         if jump.is_some() && goes_on {
             // The client looks at all nodes, once for each node that shows it.
             let links = (0..self.nodes.len()).map(|node| self.link_of(client, node)).collect::<Vec<_>>();
-            links.into_iter().for_each(|link| self.look(link));
+            links.into_iter().for_each(|link| self.probe(link));
         }
         let quorum = self.plan.quorums[client];
         let Some((until, mut seen)) = self.clients[client].stood.filter(|(until, _)| *until <= sent) else {
             return;
         };
         // A node without a remembered look shows nothing.
-        if self.links[self.link_of(client, node)].looked.known_since < until {
+        if self.links[self.link_of(client, node)].probed.known_since < until {
             seen.insert(id);
         }
         self.clients[client].stood = (!quorum.is_reached_by(seen)).then_some((until, seen));
         if quorum.is_reached_by(seen) {
             for place in 0..self.holders.len() {
-                let finding = laws::mutual_exclusion(self, self.holders[place]);
-                self.demand(Law::MutualExclusion, finding);
+                let finding = invariants::mutual_exclusion(self, self.holders[place]);
+                self.demand(Invariant::MutualExclusion, finding);
             }
         }
     }
@@ -345,30 +345,32 @@ impl World {
                 self.schedule(self.now, Event::WaiterTimer(waiter));
             }
         }
-        self.schedule(self.now, Event::LedgerTimer(client));
+        self.schedule(self.now, Event::CleanupTimer(client));
     }
 
     /// Beside an ordinary fault: one of these.
     pub fn befall_memory(&mut self) {
-        if !self.looks.draw.chance(self.looks.share) {
+        if !self.probes.draw.chance(self.probes.share) {
             return;
         }
         let fault = match self.broken {
-            Some(Switch::FlushUnheard) => Fault::FlushAll,
-            Some(Switch::OlderStateUnnoticed) => Fault::Restore,
-            Some(Switch::ReplicaIsRestart | Switch::CopyUnnoticed) => Fault::Replace,
-            Some(Switch::StandingGoesOn) => Fault::StopAndFlush,
-            Some(Switch::StandstillUnnoticed) => Fault::StandStill,
-            _ if self.looks.told => self.looks.draw.pick(&[Fault::FlushAll, Fault::Restore, Fault::Replace]),
-            _ => self.looks.draw.pick(&[
+            Some(Bug::FlushUnheard) => Fault::FlushAll,
+            Some(Bug::OlderStateUnnoticed) => Fault::Restore,
+            Some(Bug::ReplicaIsRestart | Bug::CopyUnnoticed) => Fault::Replace,
+            Some(Bug::EligibilityNeverExpires) => Fault::StopAndFlush,
+            Some(Bug::StandstillUnnoticed) => Fault::StandStill,
+            _ if self.probes.told => {
+                self.probes.draw.pick(&[Fault::FlushAll, Fault::Restore, Fault::Replace])
+            }
+            _ => self.probes.draw.pick(&[
                 Fault::Restore,
                 Fault::Replace,
                 Fault::StopAndFlush,
                 Fault::StandStill,
             ]),
         };
-        let node = self.looks.draw.below(self.nodes.len() as u64) as usize;
-        let client = self.looks.draw.below(self.clients.len() as u64) as usize;
+        let node = self.probes.draw.below(self.nodes.len() as u64) as usize;
+        let client = self.probes.draw.below(self.clients.len() as u64) as usize;
         note!(self, "fault: {fault:?}, c{client}, {}", NodeId::new(node));
         match fault {
             Fault::FlushAll => self.flush_all(),
@@ -385,7 +387,7 @@ impl World {
         for node in 0..self.nodes.len() {
             if self.nodes[node].presence == Presence::Up {
                 self.forget(node);
-                if self.looks.told {
+                if self.probes.told {
                     self.tell_of_loss(node);
                 }
             }
@@ -396,7 +398,7 @@ impl World {
     fn lose_keys(&mut self, node: usize) {
         self.nodes[node].store.wipe();
         self.fencing.counters_lost();
-        self.forget_lines(node);
+        self.forget_queues(node);
         self.nodes[node].lost_memory = Some(self.now);
     }
 
@@ -407,10 +409,10 @@ impl World {
         }
         self.counters.add(Seen::Restored);
         let links = (0..self.clients.len()).map(|client| self.link_of(client, node));
-        let looked: Vec<_> = links.filter_map(|link| self.links[link].looked.beat).collect();
-        self.nodes[node].lower_beats(&looked);
+        let probed: Vec<_> = links.filter_map(|link| self.links[link].probed.probe_counter).collect();
+        self.nodes[node].lower_probe_counters(&probed);
         self.lose_keys(node);
-        let down = self.looks.draw.below(10 * MILLI);
+        let down = self.probes.draw.below(10 * MILLI);
         self.crash(node, down, false);
     }
 
@@ -432,7 +434,7 @@ impl World {
     }
 
     fn stop_and_flush(&mut self) {
-        let lasts = self.looks.lasts().as_nanos() as u64;
+        let lasts = self.probes.lasts().as_nanos() as u64;
         let stopped = lasts + lasts / 50 + 20 * self.plan.latency;
         for client in 0..self.clients.len() {
             self.pause(client, stopped);
@@ -446,7 +448,7 @@ impl World {
             return;
         }
         // Less than a second is no jump.
-        let still = self.looks.draw.between(1_200, 4_000) * MILLI;
+        let still = self.probes.draw.between(1_200, 4_000) * MILLI;
         let resumes = self.now + still;
         self.pause(client, still);
         let actor = &mut self.clients[client];

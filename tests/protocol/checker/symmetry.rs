@@ -1,4 +1,4 @@
-//! Situations that differ only in what their nodes and clients are called are one.
+//! States that differ only in what their nodes and clients are called are one.
 //!
 //! A *turn* gives nodes and clients other names. The image of a client under a turn is not made by renaming, which
 //! would take a look into each value of the protocol: it is what a client of the other name becomes when it goes
@@ -7,7 +7,7 @@
 
 use super::client::Stimulus;
 use super::scope::{NODES, Scope};
-use super::works::{CallOrigin, ClientCase, NodeCase, NodeOrigin, Works};
+use super::transitions::{CallOrigin, ClientCase, NodeCase, NodeOrigin, Transitions};
 
 /// Other names: the node and client of each place gets the name that stands there.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +110,7 @@ impl Images {
 
     /// For each case that was worked out so far: what comes of it under other names has the other name of what came of
     /// it. Returns how many comparisons that were.
-    pub fn check(&mut self, works: &mut Works) -> usize {
+    pub fn check(&mut self, works: &mut Transitions) -> usize {
         let (clients, nodes) = (works.client_cases(), works.node_cases());
         for turn in 1..self.turns.len() {
             for (case, after) in &clients {
@@ -128,7 +128,7 @@ impl Images {
         (self.turns.len() - 1) * (clients.len() + nodes.len())
     }
 
-    pub fn client(&mut self, works: &mut Works, client: u32, turn: usize) -> u32 {
+    pub fn client(&mut self, works: &mut Transitions, client: u32, turn: usize) -> u32 {
         if let Some(image) = self.clients.get(client, turn) {
             return image;
         }
@@ -146,7 +146,7 @@ impl Images {
         image
     }
 
-    fn client_case(&mut self, works: &mut Works, case: ClientCase, turn: usize) -> ClientCase {
+    fn client_case(&mut self, works: &mut Transitions, case: ClientCase, turn: usize) -> ClientCase {
         let (client, stimulus, step) = case;
         let name = |images: &Self, node: u8| images.turns[turn].nodes[usize::from(node)];
         let stimulus = match stimulus {
@@ -171,12 +171,12 @@ impl Images {
         (self.client(works, client, turn), stimulus, step)
     }
 
-    fn node_case(&mut self, works: &mut Works, case: NodeCase, turn: usize) -> NodeCase {
+    fn node_case(&mut self, works: &mut Transitions, case: NodeCase, turn: usize) -> NodeCase {
         let (node, call, late, step) = case;
         (self.node(works, node, turn), self.call(works, call, turn), late, step)
     }
 
-    pub fn node(&mut self, works: &mut Works, node: u32, turn: usize) -> u32 {
+    pub fn node(&mut self, works: &mut Transitions, node: u32, turn: usize) -> u32 {
         if let Some(image) = self.nodes.get(node, turn) {
             return image;
         }
@@ -205,7 +205,7 @@ impl Images {
 
     /// The call that the image of its client makes in its place: to the other name of its node, and the how manieth
     /// there.
-    pub fn call(&mut self, works: &mut Works, call: u32, turn: usize) -> u32 {
+    pub fn call(&mut self, works: &mut Transitions, call: u32, turn: usize) -> u32 {
         if let Some(image) = self.calls.get(call, turn) {
             return image;
         }
@@ -213,14 +213,14 @@ impl Images {
             CallOrigin::Sent(case, number) => self.sent(works, case, number, turn),
             CallOrigin::Bare(call) => {
                 let image = self.call(works, call, turn);
-                works.without_debt(image)
+                works.without_cleanup(image)
             }
         };
         self.calls.set(call, turn, image);
         image
     }
 
-    fn sent(&mut self, works: &mut Works, case: ClientCase, number: usize, turn: usize) -> u32 {
+    fn sent(&mut self, works: &mut Transitions, case: ClientCase, number: usize, turn: usize) -> u32 {
         let sends = works.take(case).sends.clone();
         let node = sends[number].0;
         let before = sends[..number].iter().filter(|(other, _)| *other == node).count();
@@ -230,7 +230,7 @@ impl Images {
         sends.nth(before).expect("the same calls").1
     }
 
-    fn reply(&mut self, works: &mut Works, reply: u32, turn: usize) -> u32 {
+    fn reply(&mut self, works: &mut Transitions, reply: u32, turn: usize) -> u32 {
         if let Some(image) = self.replies.get(reply, turn) {
             return image;
         }
@@ -245,7 +245,7 @@ impl Images {
         image
     }
 
-    pub fn wire(&mut self, works: &mut Works, wire: u32, turn: usize) -> u32 {
+    pub fn wire(&mut self, works: &mut Transitions, wire: u32, turn: usize) -> u32 {
         if let Some(image) = self.wires.get(wire, turn) {
             return image;
         }

@@ -7,15 +7,15 @@ use redquorum::protocol::quorum::NodeId;
 
 use super::clock::TrueTime;
 use super::counters::Seen;
-use super::laws::{self, Law};
-use super::line_laws;
+use super::invariants::{self, Invariant};
+use super::queue_invariants;
 use super::trace::note;
 use super::waiter::Queued;
 use super::world::World;
 
 /// The queue for one key at one node.
 #[derive(Clone, Debug, Default)]
-pub struct LineWitness {
+pub struct QueueWitness {
     /// The waiters in the order of their arrival.
     pub waiting: Vec<usize>,
     /// The waiters that had the vote, in this order, and neither hold the lock nor have left.
@@ -50,13 +50,13 @@ impl World {
         }
     }
 
-    pub fn line_record(&mut self, key: usize, node: usize) -> &mut LineWitness {
+    pub fn queue_record(&mut self, key: usize, node: usize) -> &mut QueueWitness {
         let place = key * self.nodes.len() + node;
-        &mut self.line_records[place]
+        &mut self.queue_records[place]
     }
 
     /// A node executed a command. `subject` is the command's owner.
-    pub fn witness_line(
+    pub fn witness_queue(
         &mut self,
         node: usize,
         subject: usize,
@@ -78,19 +78,19 @@ impl World {
                         self.see_place(key, node, subject, place.entered);
                         if let Some(next) = holder.filter(|_| change.before != change.after) {
                             self.see_handed(key, node, next);
-                            self.counters.add(Seen::HandedOverByLook);
+                            self.counters.add(Seen::HandedOverByPoll);
                         }
                     }
                     Reply::Voted => {
-                        let by_look = change.before == change.after && self.owners[subject].wake_lost;
-                        if by_look {
+                        let by_poll = change.before == change.after && self.owners[subject].wake_lost;
+                        if by_poll {
                             self.counters.add(Seen::LostWakeUpMadeUpFor);
                         }
                         if earlier.is_none() && change.before != change.after {
                             self.see_vote(key, node, subject, false);
                         }
                         self.owners[subject].nodes[node].in_queue = false;
-                        self.line_record(key, node).idle_vote = Some(subject);
+                        self.queue_record(key, node).idle_vote = Some(subject);
                     }
                     _ => {}
                 }
@@ -99,7 +99,7 @@ impl World {
                 let leaves = matches!(operation, Operation::HandOver { .. });
                 let stood = leaves && std::mem::take(&mut self.owners[subject].nodes[node].in_queue);
                 if let (true, Some(waiter)) = (stood, self.owners[subject].waiter) {
-                    self.line_record(key, node).waiting.retain(|other| *other != waiter);
+                    self.queue_record(key, node).waiting.retain(|other| *other != waiter);
                 }
                 let own = self.owner_of(change.before.as_ref()) == Some(subject);
                 match holder {
@@ -124,34 +124,34 @@ impl World {
         let is_free = self.nodes[node].value(&self.keys[key], self.now).is_none();
         if *reply == Reply::Awaited {
             self.counters.add(Seen::ReleaseAwaited);
-            let until = self.now + line_laws::ANSWER_AND_COMMAND * self.plan.latency;
-            let line = self.line_record(key, node);
+            let until = self.now + queue_invariants::ANSWER_AND_COMMAND * self.plan.latency;
+            let line = self.queue_record(key, node);
             line.awaited = line.awaited.or(Some(until)).filter(|_| is_free && !line.waiting.is_empty());
         } else if is_free && self.plan.calm {
-            let finding = line_laws::release_hands_over(&self.line_record(key, node).waiting, node);
-            self.demand(Law::ReleaseHandsOver, finding);
+            let finding = queue_invariants::release_hands_over(&self.queue_record(key, node).waiting, node);
+            self.demand(Invariant::ReleaseHandsOver, finding);
         }
     }
 
     /// A key that was left free for a hand-over has an owner again, or no waiter is left.
     fn see_taken(&mut self, key: usize, node: usize, change: &Change) {
         let now = self.now;
-        let line = self.line_record(key, node);
+        let line = self.queue_record(key, node);
         if change.after.is_none() {
             line.awaited = line.awaited.filter(|_| !line.waiting.is_empty());
             return;
         }
         let Some(until) = line.awaited.take() else { return };
         if self.plan.calm {
-            let finding = line_laws::hand_over_follows(now, until, node);
-            self.demand(Law::ReleaseHandsOver, finding);
+            let finding = queue_invariants::hand_over_follows(now, until, node);
+            self.demand(Invariant::ReleaseHandsOver, finding);
         }
     }
 
     fn see_handed(&mut self, key: usize, node: usize, next: usize) {
         self.see_vote(key, node, next, true);
         self.owners[next].nodes[node].in_queue = false;
-        self.line_record(key, node).idle_vote = Some(next);
+        self.queue_record(key, node).idle_vote = Some(next);
     }
 
     /// A vote that was not used, and is gone.
@@ -163,66 +163,72 @@ impl World {
         operation: &Operation,
         change: &Change,
     ) {
-        let Some(voted) = self.line_record(key, node).idle_vote else { return };
+        let Some(voted) = self.queue_record(key, node).idle_vote else { return };
         let renames = matches!(operation, Operation::Queue { rename_from: Some(earlier), .. }
             if self.owner_number(*earlier) == Some(voted));
         if self.owner_of(change.before.as_ref()) == Some(voted) {
             if voted == subject || renames {
-                self.line_record(key, node).idle_vote = None;
+                self.queue_record(key, node).idle_vote = None;
             }
             return;
         }
-        self.line_record(key, node).idle_vote = None;
-        self.line_record(key, node).lapsed = Some(voted);
+        self.queue_record(key, node).idle_vote = None;
+        self.queue_record(key, node).lapsed = Some(voted);
         note!(self, "the vote of {} for o{voted} has run out", NodeId::new(node));
         self.counters.add(Seen::VoteRanOut);
         if self.plan.calm {
-            self.demand(Law::VotesAreUsed, line_laws::votes_are_used(Some(voted), node));
+            self.demand(Invariant::VotesAreUsed, queue_invariants::votes_are_used(Some(voted), node));
         }
     }
 
     fn see_place(&mut self, key: usize, node: usize, subject: usize, entered: bool) {
         self.owners[subject].nodes[node].in_queue = true;
-        let finding = laws::settled_stays_clear(&self.owners[subject], node);
-        self.demand(Law::SettledStaysClear, finding);
+        let finding = invariants::settled_stays_clear(&self.owners[subject], node);
+        self.demand(Invariant::SettledStaysClear, finding);
         if self.owners[subject].retired && entered {
-            self.counters.add(Seen::DeadOwnerInLine);
+            self.counters.add(Seen::DeadOwnerInQueue);
         }
         let Some(waiter) = self.owners[subject].waiter else { return };
-        let line = self.line_record(key, node);
+        let line = self.queue_record(key, node);
         if !line.waiting.contains(&waiter) {
             line.waiting.push(waiter);
         }
         let elsewhere = (0..self.nodes.len()).any(|other| {
             let live = |waiter: &usize| !self.waiters[*waiter].over;
-            other != node && self.line_records[key * self.nodes.len() + other].waiting.iter().any(live)
+            other != node && self.queue_records[key * self.nodes.len() + other].waiting.iter().any(live)
         });
         if elsewhere {
-            self.counters.add(Seen::TwoLines);
+            self.counters.add(Seen::TwoQueues);
         }
     }
 
     /// A node gives its vote to an owner: by a hand-over, or because it looked at the right moment.
     fn see_vote(&mut self, key: usize, node: usize, owner: usize, handed: bool) {
         if handed {
-            let finding = line_laws::handed_only_to_the_line(&self.owners[owner], node, owner);
-            self.demand(Law::HandedOnlyToTheLine, finding);
-            self.demand(Law::SettledStaysClear, laws::settled_stays_clear(&self.owners[owner], node));
+            let finding = queue_invariants::handed_only_to_the_queue(&self.owners[owner], node, owner);
+            self.demand(Invariant::HandedOnlyToTheQueue, finding);
+            self.demand(
+                Invariant::SettledStaysClear,
+                invariants::settled_stays_clear(&self.owners[owner], node),
+            );
             self.counters.add(Seen::HandedOver);
         }
         let Some(waiter) = self.owners[owner].waiter else { return };
         if handed && self.clients[self.waiters[waiter].client].deaf {
             self.counters.add(Seen::PollerHandedTo);
         }
-        let waiting = self.line_record(key, node).waiting.clone();
+        let waiting = self.queue_record(key, node).waiting.clone();
         for skipped in waiting.iter().take_while(|other| **other != waiter && waiting.contains(&waiter)) {
             self.see_skipped(key, node, *skipped);
         }
         if self.plan.calm {
-            self.demand(Law::FirstComeFirstServed, line_laws::first_come_first_served(&waiting, waiter));
+            self.demand(
+                Invariant::FirstComeFirstServed,
+                queue_invariants::first_come_first_served(&waiting, waiter),
+            );
         }
         let left = self.waiters[waiter].over;
-        let line = self.line_record(key, node);
+        let line = self.queue_record(key, node);
         line.waiting.retain(|other| *other != waiter);
         if !left && !line.voted.contains(&waiter) {
             line.voted.push(waiter);
@@ -235,7 +241,7 @@ impl World {
         let listens =
             |line: &super::network::Connection| line.listens && (line.client, line.node) == (client, node);
         let present = self.connections.iter().any(listens);
-        let lapsed = self.line_record(key, node).lapsed;
+        let lapsed = self.queue_record(key, node).lapsed;
         let hangs = lapsed.is_some_and(|lapsed| self.owners[lapsed].client == client);
         if !present {
             self.counters.add(Seen::DeadClientSkipped);
@@ -245,20 +251,20 @@ impl World {
     }
 
     /// The waiter's claim was granted.
-    pub fn grant_in_line(&mut self, waiter: usize) {
+    pub fn grant_in_queue(&mut self, waiter: usize) {
         let (key, node) = (self.waiters[waiter].key, self.waiters[waiter].waiter.node().index());
         if self.plan.calm {
-            let finding = line_laws::grants_follow_votes(&self.line_record(key, node).voted, waiter);
-            self.demand(Law::FirstComeFirstServed, finding);
+            let finding = queue_invariants::grants_follow_votes(&self.queue_record(key, node).voted, waiter);
+            self.demand(Invariant::FirstComeFirstServed, finding);
         }
         for node in 0..self.nodes.len() {
-            self.line_record(key, node).voted.retain(|other| *other != waiter);
+            self.queue_record(key, node).voted.retain(|other| *other != waiter);
         }
     }
 
     /// A lease that never waited in the queue is held, while a vote of this key is on its way to a waiter.
-    pub fn grant_beside_the_line(&mut self, key: usize) {
-        let overtaken = (0..self.nodes.len()).any(|node| self.line_record(key, node).idle_vote.is_some());
+    pub fn grant_beside_the_queue(&mut self, key: usize) {
+        let overtaken = (0..self.nodes.len()).any(|node| self.queue_record(key, node).idle_vote.is_some());
         if overtaken {
             self.counters.add(Seen::NewcomerWon);
         }
@@ -272,11 +278,11 @@ impl World {
             if claimed && Some(one) == owner {
                 continue;
             }
-            let finding = laws::release_reaches_every_write(&self.owners[one]);
-            self.demand(Law::ReleaseReachesEveryWrite, finding);
+            let finding = invariants::release_reaches_every_write(&self.owners[one]);
+            self.demand(Invariant::ReleaseReachesEveryWrite, finding);
         }
         for node in 0..self.nodes.len() {
-            self.line_record(key, node).voted.retain(|other| *other != waiter);
+            self.queue_record(key, node).voted.retain(|other| *other != waiter);
         }
     }
 
@@ -306,28 +312,28 @@ impl World {
         let Some(since) = self.waiters[waiter].enters.take() else { return };
         let client = self.waiters[waiter].client;
         let resumed = self.clients[client].clock.at(self.clients[client].paused_until);
-        let finding = line_laws::turn_comes(waiter, self.client_now(client).since(since.max(resumed)));
-        self.demand(Law::TurnComes, finding);
+        let finding = queue_invariants::turn_comes(waiter, self.client_now(client).since(since.max(resumed)));
+        self.demand(Invariant::TurnComes, finding);
     }
 
     /// A waiter looks.
-    pub fn witness_look(&mut self, waiter: usize, node: usize, operation: &Operation) {
+    pub fn witness_poll(&mut self, waiter: usize, node: usize, operation: &Operation) {
         let Operation::Queue { owner, rename_from, polls, .. } = operation else { return };
         let Queued { client, key, place, .. } = self.waiters[waiter];
         let urged = std::mem::take(&mut self.waiters[waiter].urged);
         let now = self.client_now(client);
         self.witness_turn(waiter);
-        let looked_before =
+        let polled_before =
             self.owner_number(*owner).is_some_and(|owner| self.owners[owner].nodes[node].written);
         let idle = place.is_some_and(|(at, _, before)| at == node && before > 1);
-        if rename_from.is_some() || *polls || !looked_before {
+        if rename_from.is_some() || *polls || !polled_before {
             return;
         }
-        self.counters.add(Seen::Looked);
+        self.counters.add(Seen::Polled);
         if idle && !urged {
-            let previous = self.idle_looks.insert((client, key, node), now);
+            let previous = self.idle_polls.insert((client, key, node), now);
             if self.plan.calm {
-                self.demand(Law::OneLooksForAll, line_laws::one_looks_for_all(previous, now));
+                self.demand(Invariant::OnePollsForAll, queue_invariants::one_polls_for_all(previous, now));
             }
         }
     }
@@ -344,16 +350,16 @@ impl World {
             let since = self.links[link].usable_since.max(self.waiters[waiter].since).max(resumed);
             let since = since.max(self.clients[client].ranked);
             if self.is_usable(client, better.index()) {
-                let finding = line_laws::stands_at_the_best_node(waiter, now.since(since), better);
-                self.demand(Law::StandsAtTheBestNode, finding);
+                let finding = queue_invariants::stands_at_the_best_node(waiter, now.since(since), better);
+                self.demand(Invariant::StandsAtTheBestNode, finding);
             }
         }
     }
 
     /// The queues of a node are gone.
-    pub fn forget_lines(&mut self, node: usize) {
+    pub fn forget_queues(&mut self, node: usize) {
         for key in 0..self.keys.len() {
-            *self.line_record(key, node) = LineWitness::default();
+            *self.queue_record(key, node) = QueueWitness::default();
         }
         for record in &mut self.owners {
             record.nodes[node].in_queue = false;

@@ -3,13 +3,13 @@
 
 use redquorum::protocol::message::{Owner, Reply, Unknown};
 
-use super::client::{Client, Effects, Facts, Stimulus};
-use super::judge::Violation;
+use super::client::{Client, Effects, Stimulus, Summary};
+use super::coverage::Sights;
+use super::interning::{Map, Parts, Plain};
 use super::node::{Holding, Node};
-use super::parts::{Map, Parts, Plain};
 use super::scope::{Scope, client_of};
-use super::seen::Sights;
-use super::story;
+use super::state_invariants::Violation;
+use super::trace;
 use super::wire::{Call, Wire};
 
 /// How a client came to be what it is.
@@ -37,7 +37,7 @@ pub enum NodeOrigin {
 pub enum CallOrigin {
     /// It is the call of this number that a case led to.
     Sent(ClientCase, usize),
-    /// It is another one without its debt.
+    /// It is another one without its cleanup.
     Bare(u32),
 }
 
@@ -53,7 +53,7 @@ pub struct Taken {
 
 /// All clients, nodes and calls that there are, and what became of them.
 #[derive(Debug)]
-pub struct Works {
+pub struct Transitions {
     pub scope: Scope,
     pub nodes: Parts<Node>,
     holdings: Vec<Option<Holding>>,
@@ -61,12 +61,12 @@ pub struct Works {
     queues: Vec<Vec<Owner>>,
     pub node_origins: Vec<NodeOrigin>,
     pub clients: Parts<Client>,
-    facts: Vec<Facts>,
+    summary: Vec<Summary>,
     /// `None` for a client that has done nothing yet.
     pub client_origins: Vec<Option<ClientCase>>,
     pub calls: Parts<Call>,
     pub call_origins: Vec<CallOrigin>,
-    /// Calls that go without their debts.
+    /// Calls that go without their cleanups.
     bare: Map<u32, u32>,
     /// The same for all calls of a wire.
     bare_wires: Map<u32, u32>,
@@ -87,7 +87,7 @@ pub struct Works {
     pub story: Option<Vec<String>>,
 }
 
-impl Works {
+impl Transitions {
     pub fn new(scope: Scope) -> Self {
         Self {
             scope,
@@ -96,7 +96,7 @@ impl Works {
             queues: Vec::new(),
             node_origins: Vec::new(),
             clients: Parts::default(),
-            facts: Vec::new(),
+            summary: Vec::new(),
             client_origins: Vec::new(),
             calls: Parts::default(),
             call_origins: Vec::new(),
@@ -116,8 +116,8 @@ impl Works {
         }
     }
 
-    pub fn facts(&self, client: u32) -> &Facts {
-        &self.facts[client as usize]
+    pub fn summary(&self, client: u32) -> &Summary {
+        &self.summary[client as usize]
     }
 
     pub fn holding(&self, node: u32) -> Option<Holding> {
@@ -184,10 +184,10 @@ impl Works {
     }
 
     fn keep_client(&mut self, client: Client, origin: Option<ClientCase>) -> u32 {
-        let facts = client.facts(&self.scope);
+        let summary = client.summary(&self.scope);
         let number = self.clients.number(client);
-        if number as usize == self.facts.len() {
-            self.facts.push(facts);
+        if number as usize == self.summary.len() {
+            self.summary.push(summary);
             self.client_origins.push(origin);
         }
         number
@@ -264,7 +264,7 @@ impl Works {
             (case, (wake_up.owner, before.into_iter().any(dead)))
         }));
         if let Some(lines) = &mut self.story {
-            lines.push(format!("  {}: {}", story::of_operation(operation), story::of_reply(&reply)));
+            lines.push(format!("  {}: {}", trace::of_operation(operation), trace::of_reply(&reply)));
         }
         let worked_out =
             (self.keep_node(changed, NodeOrigin::Executed(case), step), self.keep_reply(reply, Some(case)));
@@ -284,12 +284,12 @@ impl Works {
         after
     }
 
-    /// The same call without its debt, if nothing depends on that as long as the connection lasts.
-    pub fn without_debt(&mut self, call: u32) -> u32 {
+    /// The same call without its cleanup, if nothing depends on that as long as the connection lasts.
+    pub fn without_cleanup(&mut self, call: u32) -> u32 {
         if let Some(known) = self.bare.get(&call) {
             return *known;
         }
-        let bare = match self.calls.get(call).without_debt() {
+        let bare = match self.calls.get(call).without_cleanup() {
             None => call,
             Some(bare) => {
                 let number = self.calls.number(bare);
@@ -309,8 +309,8 @@ impl Works {
             return *known;
         }
         let mut wire = self.wires.get(number).clone();
-        wire.requests.iter_mut().for_each(|call| *call = self.without_debt(*call));
-        wire.replies.iter_mut().for_each(|(call, _)| *call = self.without_debt(*call));
+        wire.requests.iter_mut().for_each(|call| *call = self.without_cleanup(*call));
+        wire.replies.iter_mut().for_each(|(call, _)| *call = self.without_cleanup(*call));
         let bare = self.wires.number(wire);
         self.bare_wires.insert(number, bare);
         bare
@@ -318,7 +318,7 @@ impl Works {
 
     /// Whether an answer to a call would change anything for its client, which is this one.
     pub fn is_heard(&self, client: u32, call: u32) -> bool {
-        let (call, facts) = (self.calls.get(call), self.facts(client));
-        !facts.dead && (call.debt.is_some() || call.settles() || facts.owner == call.owner())
+        let (call, summary) = (self.calls.get(call), self.summary(client));
+        !summary.dead && (call.cleanup.is_some() || call.settles() || summary.owner == call.owner())
     }
 }

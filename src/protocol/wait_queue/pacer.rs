@@ -3,8 +3,8 @@
 //! When a node fails, all waiters of a client go to another node's queue. When it returns, all go back. If they all asked at
 //! once, the node would do nothing else for some time, and extensions of held locks would come too late.
 //!
-//! The pace follows the node. By Little's law (number under way = rate × time of each), errands that start a sixteenth of an
-//! answer's time apart keep sixteen of a client under way. A count would need to see each errand's end, and a waiter whose
+//! The pace follows the node. By Little's law (number under way = rate × time of each), requests that start a sixteenth of an
+//! answer's time apart keep sixteen of a client under way. A count would need to see each request's end, and a waiter whose
 //! task is not polled has none.
 
 use std::collections::{HashMap, VecDeque};
@@ -13,47 +13,47 @@ use std::time::Duration;
 use crate::protocol::message::{Key, Owner};
 use crate::protocol::time::Instant;
 
-/// The usual number of errands of one client under way at one node.
+/// The usual number of requests of one client under way at one node.
 const UNDER_WAY: u32 = 16;
 
 /// After a pause this many go at once, and one more. So a client with few waiters never waits.
 pub const BURST: u32 = 32;
 
-/// The distance between two errands while nothing is known of the node, and its bounds.
+/// The distance between two requests while nothing is known of the node, and its bounds.
 const FIRST: Duration = Duration::from_micros(60);
 const LEAST: Duration = Duration::from_micros(20);
 const MOST: Duration = Duration::from_millis(10);
 
 /// The reason why a waiter asks a node's queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Errand {
+pub enum QueueRequest {
     /// To enter.
     Enter,
     /// To follow its group, which moves here from another node.
     Follow,
     /// To look, because its entry may be gone.
-    Look,
+    Poll,
 }
 
-/// The errands to one node that are still to come. The keys take turns, and within a key the order is kept.
+/// The requests to one node that are still to come. The keys take turns, and within a key the order is kept.
 #[derive(Clone, Debug)]
-pub struct Entrance {
+pub struct EnqueuePacer {
     /// Whose turn it is next.
     keys: VecDeque<Key>,
-    errands: HashMap<Key, VecDeque<(Owner, Errand)>>,
+    requests: HashMap<Key, VecDeque<(Owner, QueueRequest)>>,
     next: Instant,
     distance: Duration,
     burst: u32,
 }
 
-impl Entrance {
-    /// An entrance that lets this many and one more go at once after a pause.
+impl EnqueuePacer {
+    /// A pacer that lets this many and one more go at once after a pause.
     pub fn new(burst: u32) -> Self {
-        let (keys, errands) = Default::default();
-        Self { keys, errands, next: Instant::default(), distance: FIRST, burst }
+        let (keys, requests) = Default::default();
+        Self { keys, requests, next: Instant::default(), distance: FIRST, burst }
     }
 
-    /// Whether an errand may go now without waiting for a turn. If so, it counts.
+    /// Whether a request may go now without waiting for a turn. If so, it counts.
     pub fn enter_at_once(&mut self, now: Instant) -> bool {
         let free = self.keys.is_empty() && self.next <= now;
         if free {
@@ -62,32 +62,32 @@ impl Entrance {
         free
     }
 
-    /// Takes an errand, behind all others for this key.
-    pub fn push(&mut self, key: &Key, owner: Owner, errand: Errand) {
-        let errands = self.errands.entry(key.clone()).or_default();
-        if errands.is_empty() {
+    /// Takes a request, behind all others for this key.
+    pub fn push(&mut self, key: &Key, owner: Owner, request: QueueRequest) {
+        let requests = self.requests.entry(key.clone()).or_default();
+        if requests.is_empty() {
             self.keys.push_back(key.clone());
         }
-        errands.push_back((owner, errand));
+        requests.push_back((owner, request));
     }
 
-    /// The next errand, if one may go now. It costs a turn only after [`Entrance::gone`].
-    pub fn pop(&mut self, now: Instant) -> Option<(Owner, Errand)> {
+    /// The next request, if one may go now. It costs a turn only after [`EnqueuePacer::gone`].
+    pub fn pop(&mut self, now: Instant) -> Option<(Owner, QueueRequest)> {
         if self.next > now {
             return None;
         }
         let key = self.keys.pop_front()?;
-        let errands = self.errands.get_mut(&key)?;
-        let errand = errands.pop_front();
-        if errands.is_empty() {
-            self.errands.remove(&key);
+        let requests = self.requests.get_mut(&key)?;
+        let request = requests.pop_front();
+        if requests.is_empty() {
+            self.requests.remove(&key);
         } else {
             self.keys.push_back(key);
         }
-        errand
+        request
     }
 
-    /// An errand went.
+    /// A request went.
     pub fn gone(&mut self, now: Instant) {
         self.next = self.next.max(now.before(self.distance * self.burst)).after(self.distance);
     }
@@ -97,7 +97,7 @@ impl Entrance {
         (!self.keys.is_empty()).then_some(self.next)
     }
 
-    /// The node took this long for an errand. A longer time counts at once, a shorter one gradually.
+    /// The node took this long for a request. A longer time counts at once, a shorter one gradually.
     pub fn took(&mut self, took: Duration) {
         self.distance = (took / UNDER_WAY).max(self.distance / 8 * 7).clamp(LEAST, MOST);
     }
@@ -120,14 +120,14 @@ mod tests {
     }
 
     /// How many go within this time from `now` on, checked every millisecond.
-    fn gone(entrance: &mut Entrance, now: Instant, time: Duration) -> usize {
+    fn gone(pacer: &mut EnqueuePacer, now: Instant, time: Duration) -> usize {
         let millis = 0..time.as_millis() as u64;
         let each = millis.map(|milli| {
             let now = now.after(Duration::from_millis(milli));
             std::iter::from_fn(|| {
-                let errand = entrance.pop(now)?;
-                entrance.gone(now);
-                Some(errand)
+                let request = pacer.pop(now)?;
+                pacer.gone(now);
+                Some(request)
             })
             .count()
         });
@@ -138,50 +138,50 @@ mod tests {
     #[test]
     fn a_crowd_goes_as_fast_as_the_node_answers() {
         for (took, least, most) in [(800, 19_000, 20_100), (8_000, 1_900, 2_100), (900_000, 100, 140)] {
-            let mut entrance = Entrance::new(BURST);
-            entrance.took(Duration::from_micros(took));
-            (0..30_000).for_each(|_| entrance.push(&key(b'k'), owner(1), Errand::Enter));
-            let gone = gone(&mut entrance, at(0), Duration::from_secs(1));
+            let mut pacer = EnqueuePacer::new(BURST);
+            pacer.took(Duration::from_micros(took));
+            (0..30_000).for_each(|_| pacer.push(&key(b'k'), owner(1), QueueRequest::Enter));
+            let gone = gone(&mut pacer, at(0), Duration::from_secs(1));
             assert!(gone >= least && gone <= most, "{gone} if each takes {took} µs");
         }
-        let mut entrance = Entrance::new(BURST);
-        let free = (0..100).take_while(|_| entrance.enter_at_once(at(0))).count();
+        let mut pacer = EnqueuePacer::new(BURST);
+        let free = (0..100).take_while(|_| pacer.enter_at_once(at(0))).count();
         assert_eq!(free, BURST as usize + 1);
-        assert!(entrance.enter_at_once(at(60)) && !entrance.enter_at_once(at(60)));
+        assert!(pacer.enter_at_once(at(60)) && !pacer.enter_at_once(at(60)));
     }
 
     /// A waiter that comes while others wait for their turn waits behind them.
     #[test]
     fn nobody_overtakes_a_crowd() {
-        let mut entrance = Entrance::new(BURST);
-        entrance.push(&key(b'k'), owner(1), Errand::Follow);
-        assert!(!entrance.enter_at_once(at(0)));
-        assert_eq!(entrance.due(), Some(Instant::default()));
-        assert_eq!(entrance.pop(at(0)), Some((owner(1), Errand::Follow)));
-        assert_eq!((entrance.due(), entrance.pop(at(0))), (None, None));
-        assert!(entrance.enter_at_once(at(0)), "what was not sent cost no turn");
+        let mut pacer = EnqueuePacer::new(BURST);
+        pacer.push(&key(b'k'), owner(1), QueueRequest::Follow);
+        assert!(!pacer.enter_at_once(at(0)));
+        assert_eq!(pacer.due(), Some(Instant::default()));
+        assert_eq!(pacer.pop(at(0)), Some((owner(1), QueueRequest::Follow)));
+        assert_eq!((pacer.due(), pacer.pop(at(0))), (None, None));
+        assert!(pacer.enter_at_once(at(0)), "what was not sent cost no turn");
     }
 
     /// A key with few waiters does not wait for one with many.
     #[test]
     fn keys_take_turns() {
-        let mut entrance = Entrance::new(BURST);
+        let mut pacer = EnqueuePacer::new(BURST);
         for (name, number) in [(b'a', 1), (b'a', 2), (b'a', 3), (b'b', 4), (b'b', 5)] {
-            entrance.push(&key(name), owner(number), Errand::Enter);
+            pacer.push(&key(name), owner(number), QueueRequest::Enter);
         }
-        let order: Vec<_> = std::iter::from_fn(|| entrance.pop(at(0))).map(|(owner, _)| owner).collect();
+        let order: Vec<_> = std::iter::from_fn(|| pacer.pop(at(0))).map(|(owner, _)| owner).collect();
         assert_eq!(order, [1, 4, 2, 5, 3].map(owner));
     }
 
     /// One slow answer slows the crowd at once; it takes many quick ones to forget it.
     #[test]
     fn a_slow_answer_counts_at_once() {
-        let mut entrance = Entrance::new(BURST);
-        entrance.took(Duration::from_millis(80));
-        assert_eq!(entrance.distance, Duration::from_millis(5));
-        entrance.took(Duration::ZERO);
-        assert!(entrance.distance > Duration::from_millis(4));
-        (0..60).for_each(|_| entrance.took(Duration::ZERO));
-        assert_eq!(entrance.distance, LEAST);
+        let mut pacer = EnqueuePacer::new(BURST);
+        pacer.took(Duration::from_millis(80));
+        assert_eq!(pacer.distance, Duration::from_millis(5));
+        pacer.took(Duration::ZERO);
+        assert!(pacer.distance > Duration::from_millis(4));
+        (0..60).for_each(|_| pacer.took(Duration::ZERO));
+        assert_eq!(pacer.distance, LEAST);
     }
 }

@@ -3,10 +3,10 @@
 use redquorum::protocol::message::Operation;
 
 use super::client::Stimulus;
-use super::judge::Violation;
 use super::scope::NODES;
-use super::situation::Situation;
-use super::works::{ClientCase, Taken};
+use super::state::State;
+use super::state_invariants::Violation;
+use super::transitions::{ClientCase, Taken};
 use super::world::World;
 
 impl World {
@@ -17,8 +17,8 @@ impl World {
     }
 
     /// Whether this connection lasts from now on.
-    fn lasts(&self, situation: &Situation, client: u8, node: u8) -> bool {
-        let rest = situation.rest();
+    fn lasts(&self, state: &State, client: u8, node: u8) -> bool {
+        let rest = state.rest();
         rest.cuts & self.cut(client, node) == 0 && (rest.crashes == 0 || node != self.scope().crashing)
     }
 
@@ -28,8 +28,8 @@ impl World {
     /// - An answer to a claim that decides nothing. What the client does next, it does by the answer that decides.
     /// - A release of a key that the node does not have: no other client gives it one.
     ///
-    /// And nothing depends on the debt of a release whose answer is sure to come.
-    pub(super) fn calm_down(&mut self, next: &mut Situation) -> Result<(), Violation> {
+    /// And nothing depends on the cleanup of a release whose answer is sure to come.
+    pub(super) fn calm_down(&mut self, next: &mut State) -> Result<(), Violation> {
         if self.scope().plain {
             return Ok(());
         }
@@ -46,34 +46,32 @@ impl World {
     /// Whether a client only takes note of an answer.
     fn decides_nothing(&mut self, case: ClientCase) -> bool {
         let story = self.works.story.take();
-        let before = *self.works.facts(case.0);
+        let before = *self.works.summary(case.0);
         let Taken { client, sends, violation, .. } = self.works.take(case);
         let (after, quiet) = (*client, sends.is_empty() && violation.is_none());
         self.works.story = story;
-        quiet && *self.works.facts(after) == before
+        quiet && *self.works.summary(after) == before
     }
 
     /// Whether a call is a release of a key that the node does not have, and no client waits for its answer.
-    fn finds_nothing(&self, situation: &Situation, node: usize, call: u32) -> bool {
+    fn finds_nothing(&self, state: &State, node: usize, call: u32) -> bool {
         let call = self.works.calls.get(call);
-        let has = self
-            .works
-            .holding(situation.words[node])
-            .is_some_and(|holding| Some(holding.owner) == call.owner());
+        let has =
+            self.works.holding(state.words[node]).is_some_and(|holding| Some(holding.owner) == call.owner());
         // Where no client waits, a hand-over is a release.
         let releases = match call.operation {
             Operation::Release { .. } => true,
             Operation::HandOver { .. } => !self.scope().keeps_queue(node),
             _ => false,
         };
-        releases && call.debt.is_none() && !call.settles() && !has
+        releases && call.cleanup.is_none() && !call.settles() && !has
     }
 
-    fn calm_wire(&mut self, next: &mut Situation, client: u8, node: u8) -> Result<(), Violation> {
+    fn calm_wire(&mut self, next: &mut State, client: u8, node: u8) -> Result<(), Violation> {
         let (place, there) = (usize::from(client), usize::from(node));
         loop {
             let number = self.works.bare_wire(next.wire(place, there));
-            next.words[Situation::wire_place(place, there)] = number;
+            next.words[State::wire_place(place, there)] = number;
             let wire = self.works.wires.get(number);
             let own = next.client(place);
             if !wire.replies.iter().all(|(call, _)| self.works.is_heard(own, *call)) {

@@ -1,5 +1,5 @@
-//! The laws of waiting in the queue, each with a checker. Like those of `laws.rs` they look at what really happened. The
-//! queue is only advice, so mutual exclusion does not depend on these laws. `docs/guide.md` has the promises.
+//! The invariants of waiting in the queue, each with a checker. Like those of `invariants.rs` they look at what really happened. The
+//! queue is only advice, so mutual exclusion does not depend on these invariants. `docs/guide.md` has the promises.
 //!
 //! Some are checked only in *calm* histories: no message is lost, no client stands still, none polls.
 
@@ -11,7 +11,7 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::rank::QUEUE_LIFE;
 
 use super::clock::TrueTime;
-use super::laws::{Finding, require};
+use super::invariants::{Finding, require};
 use super::witness::OwnerWitness;
 use super::world::World;
 
@@ -29,7 +29,7 @@ pub fn grants_follow_votes(voted: &[usize], granted: usize) -> Finding {
 
 /// A node gives its vote only to an owner in its queue. So it never gives it to one that was released there, or whose place
 /// another owner took over.
-pub fn handed_only_to_the_line(record: &OwnerWitness, node: usize, owner: usize) -> Finding {
+pub fn handed_only_to_the_queue(record: &OwnerWitness, node: usize, owner: usize) -> Finding {
     require(record.nodes[node].in_queue, || {
         format!("{} hands over to o{owner}, not in the queue", NodeId::new(node))
     })
@@ -82,7 +82,7 @@ pub fn place_is_kept(before: Option<(usize, u64, u32)>, node: usize, score: u64)
 
 /// Idle waiters look at most once a second for each client, key and node, however many they are. First waiters, waiters that
 /// poll, and waiters with a reason to look are exceptions. Calm histories.
-pub fn one_looks_for_all(previous: Option<Instant>, now: Instant) -> Finding {
+pub fn one_polls_for_all(previous: Option<Instant>, now: Instant) -> Finding {
     let least = Duration::from_secs(1);
     let pause = previous.map_or(least, |previous| now.since(previous));
     require(pause >= least, || format!("the next look after {pause:?}"))
@@ -106,9 +106,9 @@ pub fn turn_comes(waiter: usize, waited: Duration) -> Finding {
     require(waited <= Duration::from_secs(1), || format!("w{waiter} waits for its turn for {waited:?}"))
 }
 
-/// A waiter that has left a queue has no entry in it, unless a debt was left to the queue's life. When that life is over,
+/// A waiter that has left a queue has no entry in it, unless a cleanup was left to the queue's life. When that life is over,
 /// there is none at all.
-pub fn no_leftovers_in_line(world: &mut World, life_is_over: bool) -> Finding {
+pub fn no_leftovers_in_queue(world: &mut World, life_is_over: bool) -> Finding {
     for node in 0..world.nodes.len() {
         let now = world.nodes[node].clock.at(world.now);
         for key in 0..world.keys.len() {

@@ -1,4 +1,4 @@
-//! One situation of the whole world as a few numbers, and what can happen next in it.
+//! One state of the whole world as a few numbers, and what can happen next in it.
 
 use super::scope::NODES;
 
@@ -11,13 +11,13 @@ pub(super) const WORDS: usize = NODES + CLIENTS + CLIENTS * NODES + 1;
 /// The bit for a client that may still die.
 pub(super) const MAY_DIE: u8 = 128;
 
-/// One situation: the numbers of its parts.
+/// One state: the numbers of its parts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Situation {
+pub struct State {
     pub(super) words: [u32; WORDS],
 }
 
-/// What a situation has beside its parts.
+/// What a state has beside its parts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rest {
     pub(super) step: u8,
@@ -29,7 +29,7 @@ pub(super) struct Rest {
     pub(super) token: u8,
 }
 
-impl Situation {
+impl State {
     pub(super) fn client(&self, client: usize) -> u32 {
         self.words[NODES + client]
     }
@@ -51,7 +51,7 @@ impl Situation {
         self.words[WORDS - 1] = u32::from_le_bytes([step, cuts, crashes, token]);
     }
 
-    /// A number that differs for nearly all situations.
+    /// A number that differs for nearly all states.
     pub fn hash(&self) -> u64 {
         let mix = |hash: u64, word: &u32| {
             (hash.rotate_left(5) ^ u64::from(*word)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
