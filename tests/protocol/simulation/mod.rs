@@ -80,7 +80,7 @@ fn every_broken_rule_is_found() {
         let run = run_seeds(0..MOST_SEEDS, Some(*bug));
         match run.failure {
             Some(failure) => {
-                println!("{:>6} seeds  {name}: {what}, by {:?}", failure.seed + 1, bug.invariant())
+                println!("{:>6} seeds  {name}: {what} Found by {:?}", failure.seed + 1, bug.invariant())
             }
             None => unnoticed.push(*name),
         }

@@ -127,7 +127,7 @@ impl Failure {
 /// One seed with its whole trace, under an injected bug if one is named.
 pub fn replay(seed: u64) {
     let broken = std::env::var("REDQUORUM_BROKEN").ok();
-    let broken = broken.map(|name| Bug::named(&name).unwrap_or_else(|| panic!("no switch is called {name}")));
+    let broken = broken.map(|name| Bug::named(&name).unwrap_or_else(|| panic!("no bug is called {name}")));
     let mut world = World::new(seed, broken, Trace::new(true));
     let violation = world.run();
     for line in world.trace.lines() {
