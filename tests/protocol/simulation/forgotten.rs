@@ -32,9 +32,7 @@ impl World {
         let answers = self.nodes[node].answers() && !line.mute && !line.stalled;
         if answers && (forgotten || self.broken == Some(Bug::ForgottenTooSoon)) {
             let way = self.way(connection);
-            let line = &mut self.connections[connection];
-            line.last_reply = line.last_reply.max(self.now + way);
-            let at = line.last_reply;
+            let at = self.reply_arrival(connection, way);
             return self.schedule(at, Event::ToldOfEarlier(connection));
         }
         self.schedule(self.now + pause, Event::AskedOfEarlier { connection, pause: 2 * pause });

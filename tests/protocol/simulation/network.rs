@@ -260,10 +260,15 @@ impl World {
             return;
         }
         let way = self.way(connection);
-        let line = &mut self.connections[connection];
-        line.last_reply = line.last_reply.max(self.now + way);
-        let at = line.last_reply;
+        let at = self.reply_arrival(connection, way);
         self.schedule(at, Event::Answer(call));
+    }
+
+    /// When a reply that is sent now arrives. It does not overtake earlier ones on its connection.
+    pub fn reply_arrival(&mut self, connection: usize, way: u64) -> TrueTime {
+        let last = &mut self.connections[connection].last_reply;
+        *last = (*last).max(self.now + way);
+        *last
     }
 
     /// An answer reaches its client.

@@ -177,9 +177,7 @@ impl World {
         let raised = self.nodes[node].raise_probe_counter();
         self.probes.probes[probe].told = Some(([first, second], raised));
         let way = self.probes_way(link);
-        let line = &mut self.connections[connection];
-        line.last_reply = line.last_reply.max(self.now + way);
-        let at = line.last_reply;
+        let at = self.reply_arrival(connection, way);
         self.schedule(at, Event::ProbeAnswered(probe));
     }
 
@@ -245,9 +243,7 @@ impl World {
                 continue;
             }
             let way = self.probes_way(self.link_of(line.client, node));
-            let line = &mut self.connections[connection];
-            line.last_reply = line.last_reply.max(self.now + way);
-            let at = line.last_reply;
+            let at = self.reply_arrival(connection, way);
             self.schedule(at, Event::ToldOfLoss(connection));
         }
     }

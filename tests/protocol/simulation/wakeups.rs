@@ -66,9 +66,7 @@ impl World {
             return;
         }
         let way = self.way(connection);
-        let line = &mut self.connections[connection];
-        line.last_reply = line.last_reply.max(self.now + way);
-        let mut at = line.last_reply;
+        let mut at = self.reply_arrival(connection, way);
         if trouble {
             self.faults += 1;
             let late = self.draw.spread(self.plan.latency, 1_500 * MILLI);
