@@ -8,7 +8,7 @@ use crate::client::nested::refuse_nested;
 use crate::client::nodes::warn_about_rejected_logins;
 use crate::client::parts_file::{CLOSE_TIMEOUT, check_overwrite, print_result, save_parts};
 use crate::config::args::GlobalArgs;
-use crate::config::duration::{Wait, parse_duration, parse_wait};
+use crate::config::duration::{WaitArgs, parse_duration};
 use crate::config::{Config, TTL};
 use crate::exit::{self, Failure};
 use crate::output::Output;
@@ -38,13 +38,8 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub ttl: Option<Duration>,
 
-    /// How long to wait for the lock: a time, 0 for one attempt, or `forever` [default: 30s]
-    #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = parse_wait, default_value_if("nonblock", "true", "0"))]
-    pub wait: Option<Wait>,
-
-    /// Fails at once if the lock is held: the same as --wait 0
-    #[arg(long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
-    nonblock: bool,
+    #[command(flatten)]
+    pub wait: WaitArgs,
 
     /// Asks for a fencing token, and prints it
     #[arg(short, long)]

@@ -41,7 +41,7 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
     let timeout = |timeout: Option<Duration>| timeout.map_or("adaptive".to_owned(), duration);
     let pem = |file: &Option<PemFile>| file.as_ref().map(|file| file.path.display().to_string());
     let ttl = config.ttl.unwrap_or(TTL);
-    let wait = match config.wait(None) {
+    let wait = match config.wait(Default::default()) {
         Wait::AtMost(limit) => duration(limit),
         Wait::No => "0".to_owned(),
         Wait::Forever => "forever".to_owned(),

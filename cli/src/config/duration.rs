@@ -23,6 +23,18 @@ impl Wait {
     }
 }
 
+// Not a doc comment, which clap would take for the description of the command.
+#[derive(clap::Args, Clone, Copy, Debug, Default)]
+pub struct WaitArgs {
+    /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or `forever` [default: 30s]
+    #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = parse_wait, default_value_if("nonblock", "true", "0"))]
+    pub(super) wait: Option<Wait>,
+
+    /// Fails at once if the lock is held: the same as --wait 0
+    #[arg(long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
+    nonblock: bool,
+}
+
 pub fn parse_wait(text: &str) -> Result<Wait, String> {
     match text {
         "forever" => Ok(Wait::Forever),

@@ -141,8 +141,8 @@ impl Config {
     }
 
     /// How long to wait for a lock. A flag is stronger than the file.
-    pub fn wait(&self, given: Option<Wait>) -> Wait {
-        given.or(self.wait).unwrap_or(Wait::AtMost(WAIT))
+    pub fn wait(&self, given: duration::WaitArgs) -> Wait {
+        given.wait.or(self.wait).unwrap_or(Wait::AtMost(WAIT))
     }
 
     /// A client for locks with this TTL. If there is time to wait for the lock, there is time to wait for the nodes.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::ValueHint;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 
-use crate::config::duration::{Wait, parse_duration, parse_wait};
+use crate::config::duration::{WaitArgs, parse_duration};
 use crate::exit::Failure;
 
 /// Runs a command while holding a lock.
@@ -27,13 +27,8 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub ttl: Option<Duration>,
 
-    /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or `forever` [default: 30s]
-    #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = parse_wait, default_value_if("nonblock", "true", "0"))]
-    pub wait: Option<Wait>,
-
-    /// Fails at once if the lock is held: the same as --wait 0
-    #[arg(long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
-    nonblock: bool,
+    #[command(flatten)]
+    pub wait: WaitArgs,
 
     /// Asks for a fencing token
     #[arg(short, long)]
