@@ -47,7 +47,7 @@ pub(crate) async fn acquire(
                     if !retries.allow(shared, &failed.round).await {
                         acquisition.handle_failure(failed, random(), shared.clock.now());
                     }
-                    if matches!(acquisition.step(), Step::Fail | Step::CheckAvailability) {
+                    if acquisition.awaits_undo() {
                         Box::pin(driver.undone()).await;
                     }
                 }

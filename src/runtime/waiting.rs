@@ -245,7 +245,7 @@ impl<'a> Queued<'a> {
         let doubt = driver.surrender();
         self.waiter.claim_failed(doubt, claim_failure, self.now());
         acquisition.handle_claim_failed(failed, self.now());
-        if matches!(acquisition.step(), Step::Fail | Step::CheckAvailability) {
+        if acquisition.awaits_undo() {
             driver.undone().await;
         }
         Ok(None)

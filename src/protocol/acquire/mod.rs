@@ -208,6 +208,11 @@ impl Acquisition {
         }
     }
 
+    /// Whether the undo of a failed attempt must be awaited: an error may be returned next, and the caller may exit on it.
+    pub fn awaits_undo(&self) -> bool {
+        matches!(self.step(), Step::Fail | Step::CheckAvailability)
+    }
+
     /// An attempt failed. `random` is uniform over all its values.
     pub fn handle_failure(&mut self, failed: Failed, random: u64, now: Instant) {
         if self.state != State::Attempting {
