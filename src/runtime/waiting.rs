@@ -105,8 +105,8 @@ impl<'a> Queued<'a> {
     /// Hands the nodes the waiter's commands, and the waiter new owners.
     fn settle(&mut self) -> Result<(), NotAcquired> {
         self.pump();
-        if let Some(missed) = self.waiter.poll_missed() {
-            self.shared.wakeups.took(missed, self.request.terms.timeouts.reply);
+        if let Some((node, waited)) = self.waiter.poll_missed() {
+            self.shared.wakeups.took(node, waited);
         }
         while self.waiter.wants_owner() {
             let (owner, node) = (new_owner(self.request)?, self.waiter.node());

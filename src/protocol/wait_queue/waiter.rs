@@ -178,7 +178,7 @@ pub struct Waiter {
     /// It is its turn to enter.
     turn: bool,
     /// A node did not answer in time.
-    missed: Option<NodeId>,
+    missed: Option<(NodeId, Duration)>,
     /// Since when the key has no end, or when it last claimed nevertheless.
     endless: Option<Instant>,
     /// The last claim failed by keys that have no end.
@@ -337,8 +337,8 @@ impl Waiter {
         }
     }
 
-    /// The node that did not answer in time since the last call of this function.
-    pub fn poll_missed(&mut self) -> Option<NodeId> {
+    /// The node that did not answer in time since the last call of this function, and how long it was given.
+    pub fn poll_missed(&mut self) -> Option<(NodeId, Duration)> {
         self.missed.take()
     }
 
@@ -529,8 +529,8 @@ impl Waiter {
     /// The node did not answer, could not be asked, or refused for now.
     fn missed(&mut self, renaming: Option<Entry>, reply: Reply, now: Instant) {
         self.misses += 1;
-        if matches!(reply, Reply::Unknown(Unknown::Timeout(_))) {
-            self.missed = Some(self.node_now());
+        if let Reply::Unknown(Unknown::Timeout(waited)) = reply {
+            self.missed = Some((self.node_now(), waited));
         }
         let lost_vote = renaming.is_some();
         self.forget(renaming);

@@ -156,9 +156,8 @@ impl World {
     /// Sends the waiter's requests to the nodes, and gives it new owners.
     fn settle_waiter(&mut self, number: usize) {
         self.pump_waiter(number);
-        if let Some(missed) = self.waiters[number].waiter.poll_missed() {
-            let (client, timeout) = (self.waiters[number].client, self.plan.reply_timeout);
-            self.clients[client].groups.took(missed, timeout);
+        if let Some((node, waited)) = self.waiters[number].waiter.poll_missed() {
+            self.clients[self.waiters[number].client].groups.took(node, waited);
         }
         while self.waiters[number].waiter.wants_owner() {
             let Queued { client, key, task, owner: earlier, .. } = self.waiters[number];

@@ -703,10 +703,12 @@ fn a_useless_node_is_left() {
 #[test]
 fn a_miss_is_told_once() {
     let mut waiter = standing(true, place(0, None));
+    let adapted = Duration::from_millis(600);
+    waiter.set_reply_timeout(adapted);
     waiter.handle_timeout(at(51));
     drain(&mut waiter, C1, at(51));
-    waiter.handle_timeout(at(251));
-    assert_eq!(waiter.poll_missed(), Some(waiter.ranks.as_slice()[0]));
+    waiter.handle_timeout(at(651));
+    assert_eq!(waiter.poll_missed(), Some((waiter.ranks.as_slice()[0], adapted)));
     assert_eq!(waiter.poll_missed(), None);
 }
 
