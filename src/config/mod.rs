@@ -282,10 +282,7 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn ms(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
+    use crate::protocol::fixtures::ms;
 
     fn three() -> Quorum {
         Quorum::of(3).unwrap()

@@ -68,10 +68,7 @@ fn fraction(upper: Duration, random: u64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn ms(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
+    use crate::protocol::fixtures::ms;
 
     /// Held: growing, never beyond the longest pause, never far beyond the holder's expiry.
     #[test]

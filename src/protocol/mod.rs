@@ -11,6 +11,8 @@ pub mod acquire;
 pub mod answer;
 pub mod backoff;
 pub mod fencing;
+#[cfg(test)]
+pub(crate) mod fixtures;
 pub mod in_doubt;
 pub mod lease;
 pub mod lists_in_use;

@@ -135,10 +135,7 @@ impl NameWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn at(millis: u64) -> Instant {
-        Instant::default().after(Duration::from_millis(millis))
-    }
+    use crate::protocol::fixtures::at;
 
     /// A node that is away is tried again within 0.3 s, always. One that refuses is tried less and less often, down to once
     /// in 2 s.

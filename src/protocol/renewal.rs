@@ -101,19 +101,7 @@ pub fn pause_after_failure(began: Instant, now: Instant, remaining: Duration) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::validity::Drift;
-
-    fn ms(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
-
-    fn at(millis: u64) -> Instant {
-        Instant::default().after(ms(millis))
-    }
-
-    fn ttl(millis: u64) -> Ttl {
-        Ttl::new(ms(millis), Drift::default(), ms(millis)).unwrap()
-    }
+    use crate::protocol::fixtures::{at, ms, ttl};
 
     /// Due at a third of the TTL from the start of the confirmed round, or earlier by up to a third of that.
     #[test]

@@ -116,10 +116,7 @@ impl Timeouts {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const fn ms(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
+    use crate::protocol::fixtures::ms;
 
     #[test]
     fn the_estimate_follows_its_samples() {

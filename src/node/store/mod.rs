@@ -263,16 +263,7 @@ fn millis(now: Instant) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::validity::Drift;
-
-    fn at(millis: u64) -> Instant {
-        Instant::default().after(Duration::from_millis(millis))
-    }
-
-    fn ttl(millis: u64) -> Ttl {
-        let duration = Duration::from_millis(millis);
-        Ttl::new(duration, Drift::default(), duration).unwrap()
-    }
+    use crate::protocol::fixtures::{at, ttl};
 
     /// A key is there through the millisecond in which its life ends, and gone in the next.
     #[test]

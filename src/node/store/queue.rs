@@ -392,16 +392,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::protocol::fixtures::owner;
     use crate::protocol::message::{HolderValue, Operation};
 
     const HAND_OVER: u64 = 500;
 
     fn at(millis: u64) -> Instant {
         Instant::default().after(Duration::from_millis(100_000 + millis))
-    }
-
-    fn owner(byte: u8) -> Owner {
-        Owner::from_bytes([byte; 16])
     }
 
     fn client(byte: u8) -> ClientId {

@@ -1,16 +1,9 @@
 //! One acquisition, by hand.
 
 use super::*;
+use crate::protocol::fixtures::{at, ms};
 use crate::protocol::message::{HolderValue, NotSent, Owner, Uncounted};
 use crate::protocol::restart::Eligibility;
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
-
-fn at(millis: u64) -> Instant {
-    Instant::default().after(ms(millis))
-}
 
 fn three() -> Quorum {
     Quorum::of(3).unwrap()

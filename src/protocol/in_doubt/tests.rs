@@ -4,18 +4,14 @@ use crate::protocol::message::{
     ClientId, ConnectionId, Holder, Key, NotSent, Operation, Owner, Reply, Unknown,
 };
 use crate::protocol::quorum::NodeId;
-use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 
 use super::cleanup_queue::*;
 use super::*;
+use crate::protocol::fixtures::at;
 
 const C1: ConnectionId = ConnectionId(1);
 const C2: ConnectionId = ConnectionId(2);
-
-fn at(millis: u64) -> Instant {
-    Instant::default().after(Duration::from_millis(millis))
-}
 
 fn ttl() -> Ttl {
     Ttl::new(Duration::from_secs(10), Drift::default(), Duration::from_secs(10)).unwrap()

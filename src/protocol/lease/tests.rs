@@ -1,6 +1,7 @@
 //! The life of a lease, step by step: one law each.
 
 use super::*;
+use crate::protocol::fixtures::{at, ttl};
 use crate::protocol::message::{Holder, Uncounted, Unknown};
 use crate::protocol::restart::Eligibility;
 
@@ -9,15 +10,6 @@ mod joint;
 mod voted;
 
 const C1: ConnectionId = ConnectionId(1);
-
-fn at(millis: u64) -> Instant {
-    Instant::default().after(Duration::from_millis(millis))
-}
-
-fn ttl(millis: u64) -> Ttl {
-    let duration = Duration::from_millis(millis);
-    Ttl::new(duration, Drift::default(), duration).unwrap()
-}
 
 fn terms(nodes: usize) -> Terms {
     Terms {

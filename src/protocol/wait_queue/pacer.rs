@@ -106,13 +106,10 @@ impl EnqueuePacer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::fixtures::owner;
 
     fn at(micros: u64) -> Instant {
         Instant::default().after(Duration::from_secs(9) + Duration::from_micros(micros))
-    }
-
-    fn owner(number: u8) -> Owner {
-        Owner::from_bytes([number; 16])
     }
 
     fn key(name: u8) -> Key {

@@ -1,8 +1,8 @@
 use std::task::Wake;
 
 use super::*;
+use crate::protocol::fixtures::at;
 use crate::protocol::restart::{Adoption, Eligibility, Id, Jump, Marker, MarkerSeen, Memory, Role};
-use crate::protocol::time::Instant;
 
 fn found() -> MarkerSeen {
     MarkerSeen::Found(Marker { id: Id::of(b"x"), since: 0 })
@@ -18,10 +18,6 @@ fn node_table() -> Arc<NodeTable> {
 
 fn server_info(run: &str, marker: &str) -> ServerInfo {
     ServerInfo { run_id: Some(run.into()), marker: Some(marker.as_bytes().into()), ..ServerInfo::default() }
-}
-
-fn at(millis: u64) -> Instant {
-    Instant::default().after(Duration::from_millis(millis))
 }
 
 /// Of two addresses with the same run or marker the later one does not vote, until it is another server again.

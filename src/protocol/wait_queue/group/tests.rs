@@ -1,6 +1,7 @@
 //! The waiters of one client, by hand.
 
 use super::*;
+use crate::protocol::fixtures::{at, owner};
 use crate::protocol::message::{ConnectionId, Holder, Operation, Place as QueuePlace, Reply};
 use crate::protocol::quorum::Quorum;
 use crate::protocol::wait_queue::rank::{NodeName, Ranks, rank};
@@ -8,14 +9,6 @@ use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::WaiterSettings;
 
 const C1: ConnectionId = ConnectionId(1);
-
-fn at(millis: u64) -> Instant {
-    Instant::default().after(Duration::from_millis(millis))
-}
-
-fn owner(byte: u8) -> Owner {
-    Owner::from_bytes([byte; 16])
-}
 
 fn client() -> ClientId {
     ClientId::from_bytes([9; 16])

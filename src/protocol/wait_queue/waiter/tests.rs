@@ -2,6 +2,7 @@
 
 use super::claims::FIRST_RETRY;
 use super::*;
+use crate::protocol::fixtures::{at, owner};
 use crate::protocol::message::Holder;
 use crate::protocol::quorum::Quorum;
 use crate::protocol::round::Round;
@@ -10,14 +11,6 @@ use crate::protocol::wait_queue::signal::{Signal, Signals};
 
 const C1: ConnectionId = ConnectionId(1);
 const C2: ConnectionId = ConnectionId(2);
-
-fn at(millis: u64) -> Instant {
-    Instant::default().after(Duration::from_millis(millis))
-}
-
-fn owner(byte: u8) -> Owner {
-    Owner::from_bytes([byte; 16])
-}
 
 /// One holder has the other nodes.
 fn held_by_one() -> ClaimFailure {
