@@ -13,6 +13,98 @@ use crate::client::options::Options;
 use crate::client::target::{Acquired, Kind, Target};
 use crate::protocol::acquire::Wait;
 
+impl Redlock {
+    /// Acquires the lock named `key`, with the client's settings. Waits for it, for 30 s by default.
+    ///
+    /// Prefer this call if the client's settings fit. It is the same as `redlock.lock(key).await`. Use
+    /// [`Redlock::lock`] if one lock needs other settings: `redlock.lock(key).ttl(…).await`.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError::TimedOut`], with the last cause, when the wait ends. Some errors end the wait early:
+    /// [`AcquireError::NodesTooYoung`] if the restart delay is longer than the wait, [`AcquireError::TokensExhausted`]
+    /// for a fenced request, [`AcquireError::Closed`], [`AcquireError::RuntimeEnded`], [`AcquireError::Invalid`] and
+    /// [`AcquireError::NoRandomness`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// If you drop the future, the client deletes its keys in the background, on every node that may have set one. You
+    /// also lose your place in the queue: the next acquire of that key joins at the end.
+    ///
+    /// To wait and do other work in a loop, make the future once and poll it again. It keeps its place:
+    ///
+    /// ```no_run
+    /// # async fn tick() {}
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::AcquireError> {
+    /// let mut acquire = std::pin::pin!(redlock.acquire("orders"));
+    /// let guard = loop {
+    ///     tokio::select! {
+    ///         guard = &mut acquire => break guard?,
+    ///         () = tick() => {}
+    ///     }
+    /// };
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Always poll a future that you keep. If you do not, it may hold the lock until the TTL ends, and you do not know
+    /// it.
+    ///
+    /// # Fairness
+    ///
+    /// Waiters in the queue of one node get the lock in the order of their arrival, across processes. A new client may
+    /// get it between a release and the next waiter's claim. If the queue's node fails, the waiters move to the next
+    /// node. Without the queue ([`RedlockBuilder::without_wait_queue`]) there is no order.
+    ///
+    /// [`RedlockBuilder::without_wait_queue`]: crate::RedlockBuilder::without_wait_queue
+    pub async fn acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
+        self.lock(key).await
+    }
+
+    /// Asks for the lock named `key` once, without waiting: one round to all nodes.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// match redlock.try_acquire("nightly-report").await {
+    ///     Ok(guard) => println!("my turn, for {:?}", guard.remaining()),
+    ///     Err(error) if error.is_contention() => println!("another client is working on it"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError::Held`], [`AcquireError::NoQuorum`], [`AcquireError::NodesTooYoung`] or
+    /// [`AcquireError::TooSlow`], each with every node's answer; [`AcquireError::Closed`];
+    /// [`AcquireError::RuntimeEnded`]; [`AcquireError::Invalid`]; [`AcquireError::NoRandomness`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// As with [`Redlock::acquire`].
+    ///
+    /// # Fairness
+    ///
+    /// While clients wait in the queue, this call gets the lock only between a release and the next waiter's claim.
+    pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
+        self.lock(key).without_waiting().await
+    }
+
+    /// A request for the lock named `key`, with its own settings. The client sends it when you `.await` it.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use std::time::Duration;
+    /// let guard = redlock.lock("report").ttl(Duration::from_secs(3)).fenced().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
+        LockRequest::of(self.clone(), key.as_ref().into(), Kind::Plain, |acquired| acquired.first)
+    }
+}
+
 /// A request for a lock: set what it needs, then `.await` it.
 ///
 /// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the guard that it yields.
@@ -42,13 +134,6 @@ pub struct LockRequest<G = LockGuard> {
     pub(super) redlock: Redlock,
     pub(super) target: Target,
     into_guard: fn(Acquired) -> G,
-}
-
-impl LockRequest {
-    /// A request for a plain lock.
-    pub(super) fn new(redlock: Redlock, name: Box<[u8]>) -> Self {
-        Self::of(redlock, name, Kind::Plain, |acquired| acquired.first)
-    }
 }
 
 impl<G> LockRequest<G> {

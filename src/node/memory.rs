@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::handle::{Call, Inbox};
 use super::store::{Store, WakeUp};
-use super::{Call, Inbox};
 use crate::clock::Clock;
 use crate::protocol::message::{NotSent, Operation, Reply, Unknown};
 use crate::protocol::quorum::NodeId;
