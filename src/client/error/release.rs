@@ -69,7 +69,7 @@ impl fmt::Display for ReleaseError {
         match self {
             Self::Expired { key, .. } => write!(f, "lock \"{key}\" had expired before it was released")?,
             Self::TakenOver { key, .. } => {
-                write!(f, "lock \"{key}\" was revoked or taken over before it was released")?
+                write!(f, "lock \"{key}\" was taken over or revoked before it was released")?
             }
             Self::Closed { key, .. } => {
                 write!(

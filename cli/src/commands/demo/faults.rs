@@ -14,6 +14,7 @@ const SAMPLES: usize = 20;
 pub async fn hung_node(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result {
     console.step("One node hangs");
     let (healthy, _) = sample(a).await?;
+    demo.settle().await?;
     nodes.last(1).iter().for_each(Node::hang);
     let (hung, skipped) = sample(a).await?;
     console.say(format!(
@@ -23,7 +24,7 @@ pub async fn hung_node(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result {
         nodes.len()
     ));
     demo.check(skipped, "worker-a does not wait for that node")?;
-    recover(demo).await
+    demo.settle().await
 }
 
 pub async fn lost_replies(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result {
@@ -48,7 +49,7 @@ pub async fn lost_replies(demo @ Demo { console, nodes, a, .. }: &Demo) -> Resul
     )?;
 
     let healed = Instant::now();
-    recover(demo).await?;
+    demo.settle().await?;
     demo.check(
         eventually(async || Ok(a.pending_cleanups() == 0 && nodes.count(&key).await? == 0)).await?,
         format!("{} after the network is back, worker-a has cleaned up", time(healed.elapsed())),
@@ -65,7 +66,7 @@ pub async fn no_quorum(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result {
     )?;
     error.iter().for_each(|error| console.quote(error));
 
-    recover(demo).await?;
+    demo.settle().await?;
     let guard = a.acquire("backup").await?;
     demo.check(guard.is_valid(), "locking resumes when the nodes are back")?;
     release(guard).await
@@ -91,17 +92,4 @@ async fn disconnect(client: &Redlock, nodes: &[Node]) -> Result {
     let down = || client.nodes().iter().filter(|node| matches!(node.health, Health::Down(_))).count();
     let noticed = eventually(async || Ok(down() >= nodes.len())).await?;
     if noticed { Ok(()) } else { Err("the client did not notice the outage".into()) }
-}
-
-/// Ends all faults, and waits until every node replies to both clients, and so has worked off its backlog.
-async fn recover(Demo { nodes, a, b, .. }: &Demo) -> Result {
-    nodes.heal();
-    for client in [a, b] {
-        let all_reply =
-            async || Ok(client.inspect("order").await?.nodes().iter().all(|node| node.state.is_ok()));
-        if !eventually(all_reply).await? {
-            return Err("a node did not come back".into());
-        }
-    }
-    Ok(())
 }

@@ -22,6 +22,19 @@ pub struct Demo {
 }
 
 impl Demo {
+    /// Ends all faults, and waits until every node replies to both clients, and so has worked off its backlog.
+    pub async fn settle(&self) -> Result {
+        self.nodes.heal();
+        for client in [&self.a, &self.b] {
+            let all_reply =
+                async || Ok(client.inspect("order").await?.nodes().iter().all(|node| node.state.is_ok()));
+            if !eventually(all_reply).await? {
+                return Err("a node does not reply; run `redquorum doctor`".into());
+            }
+        }
+        Ok(())
+    }
+
     pub fn check(&self, holds: bool, claim: impl Display) -> Result {
         self.console.verdict(holds, &claim);
         if holds { Ok(()) } else { Err(format!("expected that {claim}").into()) }
