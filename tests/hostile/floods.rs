@@ -39,7 +39,7 @@ fn scripts_and_deletes(cluster: &Cluster) -> u64 {
     cluster.iter().flat_map(|server| commands.map(|command| server.commandstats(command))).sum()
 }
 
-/// Law: wake-ups that name a key and its value delete nothing, neither outside the prefix nor under it, and cause no command
+/// Wake-ups that name a key and its value delete nothing, neither outside the prefix nor under it, and cause no command
 /// at all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wake_ups_delete_no_keys() {
@@ -83,7 +83,7 @@ async fn wake_ups_delete_no_keys() {
     redlock.close(SOON).await;
 }
 
-/// Law: a flood of wake-ups, many or large, costs no held lock and no connection, and the client's memory does not grow.
+/// A flood of wake-ups, many or large, costs no held lock and no connection, and the client's memory does not grow.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_wake_ups_costs_no_lock() {
     let _alone = MEMORY.lock().await;

@@ -5,8 +5,8 @@
 //! can lie at every stage, the handshake included, and the server behind it is a real one.
 
 mod floods;
+mod sanitizing;
 mod streams;
-mod words;
 
 use std::future::IntoFuture;
 use std::panic;
@@ -297,7 +297,7 @@ fn traps() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// Law: one node that answers anything, at any stage, costs its own vote at most.
+/// One node that answers anything, at any stage, costs its own vote at most.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_liar_costs_one_vote() {
     panics();
@@ -319,7 +319,7 @@ async fn one_liar_costs_one_vote() {
     assert_eq!(panics(), 0);
 }
 
-/// Law: with lies from all nodes, nothing hangs and nothing panics. Once they are honest again, all is well: keys that were
+/// With lies from all nodes, nothing hangs and nothing panics. Once they are honest again, all is well: keys that were
 /// lost or left behind through the lies end with their TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn liars_everywhere_are_survived() {
@@ -359,7 +359,7 @@ fn for_so_long() -> Duration {
 /// Held by tests that look at the memory of this process, which they share.
 static MEMORY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Law: each of the traps, in place of any of the first replies, ends the connection or is taken as a normal answer.
+/// Each of the traps, in place of any of the first replies, ends the connection or is taken as a normal answer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn traps_catch_nobody() {
     let _alone = MEMORY.lock().await;
@@ -385,7 +385,7 @@ async fn traps_catch_nobody() {
     assert!(resident() < before + (64 << 20), "{} bytes more", resident() - before);
 }
 
-/// Law: a connection is given up if one reply was lost on it, or one came too many. It is never silent, but from then on
+/// A connection is given up if one reply was lost on it, or one came too many. It is never silent, but from then on
 /// every answer would belong to another call. There is one exception: if no call is under way when a reply too many comes,
 /// it is thrown away, and the connection is in step again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -446,7 +446,7 @@ async fn a_connection_out_of_step_is_given_up() {
     }
 }
 
-/// Law: a reply without end is given up at the limit for silence, and its memory is freed.
+/// A reply without end is given up at the limit for silence, and its memory is freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endless_reply_is_given_up() {
     let _alone = MEMORY.lock().await;

@@ -53,7 +53,7 @@ async fn streaming(begin: &'static [u8], again: &'static [u8]) -> String {
     url
 }
 
-/// Law: two of five nodes send without end, from the first byte on. The locks on the other three are as good as always, and
+/// Two of five nodes send without end, from the first byte on. The locks on the other three are as good as always, and
 /// the client takes at most 64 MiB more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_without_end_are_bounded() {
@@ -83,7 +83,7 @@ async fn streams_without_end_are_bounded() {
     }
 }
 
-/// Law: an answer that is too large, in place of any reply, ends the connection, and the reason is told. A string that is
+/// An answer that is too large, in place of any reply, ends the connection, and the reason is told. A string that is
 /// too long does not end it: the string is cut.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_too_much_is_told() {
@@ -104,7 +104,7 @@ async fn what_was_too_much_is_told() {
     }
 }
 
-/// Law: a user with the same rights may put a value of any size under a lock's key. The client treats it as a holder like
+/// A user with the same rights may put a value of any size under a lock's key. The client treats it as a holder like
 /// any other. At most two connections end for it, if the server closes them instead of sending such a value, and the
 /// client's other locks stay held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

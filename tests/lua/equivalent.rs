@@ -1,6 +1,6 @@
 //! Changes of the scripts that make no difference, so that no test can notice them.
 
-use crate::changes::Change;
+use crate::mutants::Change;
 
 /// A change that makes no difference in any place.
 pub struct Equivalent {

@@ -1,6 +1,6 @@
 //! Histories of one server: the operations, the time that passes, the changes by others, and the expected results.
 //!
-//! [`Store`] computes the expected results. `rights.rs` has the rules for users that lack a right. The scripts themselves are not read here.
+//! [`Store`] computes the expected results. `permissions.rs` has the rules for users that lack a right. The scripts themselves are not read here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,8 +21,8 @@ use redquorum::testing::script_command;
 
 mod legacy;
 
-use crate::lives::{BLIND, Nature, natures};
-use crate::rights::{DENIED, DENIED_ERROR, Denied};
+use crate::permissions::{DENIED, DENIED_ERROR, Denied};
+use crate::ttls::{BLIND, Nature, natures};
 
 /// The clients that listen on their channels. Others count as dead.
 pub const LISTENING: [u8; 2] = [1, 2];

@@ -15,7 +15,7 @@ use crate::history::{self, Sent};
 
 const RECORDER: &[u8] = include_bytes!("lua54.lua");
 
-/// Trailing arguments that a history adds for the fault injection of `bench.rs`.
+/// Trailing arguments that a history adds for the fault injection of `runner.rs`.
 const INJECTED: usize = 9;
 
 #[test]

@@ -7,16 +7,16 @@
 
 #![cfg(unix)]
 
-mod bench;
-mod changes;
 mod costs;
 mod crowd;
 mod equivalent;
 mod history;
-mod lives;
 mod lua54;
+mod mutants;
+mod permissions;
 mod primitives;
-mod rights;
+mod runner;
+mod ttls;
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -24,11 +24,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 use std::{fs, thread};
 
-use bench::{Bench, Digests};
-use changes::{Change, changes};
 use equivalent::EQUIVALENT;
 use harness::Server;
 use history::History;
+use mutants::{Change, changes};
+use runner::{Bench, Digests};
 
 /// Enough histories to notice every change that can be noticed.
 const HISTORIES: u64 = 1_000;
@@ -79,7 +79,7 @@ fn load(bench: &mut Bench, scripts: &BTreeSet<Vec<u8>>) -> Digests {
     each.collect()
 }
 
-/// Law: in every history, the scripts' answers and the data on the server are those that `Store` computes.
+/// In every history, the scripts' answers and the data on the server are those that `Store` computes.
 #[test]
 fn scripts_do_what_the_store_does() {
     let server = Server::start();
@@ -111,7 +111,7 @@ fn a_tenth_of_all_changes_is_noticed() {
     notice(10);
 }
 
-/// Law: every small change of a script is noticed, except those that make no difference.
+/// Every small change of a script is noticed, except those that make no difference.
 #[test]
 #[ignore = "some minutes"]
 fn every_change_is_noticed() {

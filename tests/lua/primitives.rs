@@ -15,7 +15,7 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
 use redquorum::testing::{script_command, script_reply};
 
-use crate::bench::{BEFORE, PASS};
+use crate::runner::{BEFORE, PASS};
 
 /// Time passes in hours, and TTLs end at half hours. So the real duration of a test does not matter.
 const HOUR: u64 = 3_600;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redquorum::*;
 
-/// Law: every public type can be stored anywhere and sent to any thread.
+/// Every public type can be stored anywhere and sent to any thread.
 #[test]
 fn all_types_go_from_thread_to_thread() {
     fn check<T: Send + Sync + Unpin + Debug + 'static>() {}
@@ -40,7 +40,7 @@ fn all_types_go_from_thread_to_thread() {
     check::<blocking::LockGuard>();
 }
 
-/// Law: every future can be spawned. The signatures promise it, so that it stays true.
+/// Every future can be spawned. The signatures promise it, so that it stays true.
 #[test]
 fn all_futures_may_be_spawned() {
     fn send<F: Future + Send>(_: impl FnOnce(Redlock) -> F) {}
@@ -70,7 +70,7 @@ fn all_futures_may_be_spawned() {
     }
 }
 
-/// Law: every error can go through channels, boxes and threads, can be stored, and is small enough to be returned by value.
+/// Every error can go through channels, boxes and threads, can be stored, and is small enough to be returned by value.
 #[test]
 fn errors_travel_and_are_small() {
     fn check<T: Error + Send + Sync + Unpin + Clone + Display + 'static>() -> usize {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use redquorum::Redlock;
 use redquorum::testing::MemoryCluster;
 
-/// Law: a client of a part of the nodes goes by their clock, too. Its locks end when their keys do.
+/// A client of a part of the nodes goes by their clock, too. Its locks end when their keys do.
 #[tokio::test(start_paused = true)]
 async fn a_part_of_the_nodes_has_their_clock() {
     let cluster = MemoryCluster::new(4);
@@ -20,7 +20,7 @@ async fn a_part_of_the_nodes_has_their_clock() {
     assert!(cluster.node(0).holder("k").is_none());
 }
 
-/// Law: a fencing token is as long as one from real nodes. A column that is too narrow for it fails in tests already.
+/// A fencing token is as long as one from real nodes. A column that is too narrow for it fails in tests already.
 #[tokio::test(start_paused = true)]
 async fn tokens_are_as_long_as_real_ones() {
     let cluster = MemoryCluster::new(3);

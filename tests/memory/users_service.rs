@@ -73,7 +73,7 @@ async fn service(cluster: &MemoryCluster, printing: Duration) -> Invoices {
     Invoices::new(cluster.builder().build().await.expect("nodes in memory"), printing)
 }
 
-/// Law: each number is given once, and none is left out, even if many ask at the same time.
+/// Each number is given once, and none is left out, even if many ask at the same time.
 #[tokio::test(start_paused = true)]
 async fn each_number_once() {
     let cluster = MemoryCluster::new(3);
@@ -86,7 +86,7 @@ async fn each_number_once() {
     assert_eq!(numbers, Vec::from_iter(1..=10));
 }
 
-/// Law: customers do not notice a minority of nodes that hangs.
+/// Customers do not notice a minority of nodes that hangs.
 #[tokio::test(start_paused = true)]
 async fn a_hung_minority_is_not_noticed() {
     let cluster = MemoryCluster::new(5);
@@ -99,7 +99,7 @@ async fn a_hung_minority_is_not_noticed() {
     assert!(started.elapsed() < PRINTING + Duration::from_millis(10), "{:?}", started.elapsed());
 }
 
-/// Law: without a majority of nodes, customers are told so within their longest waiting time, whatever is wrong with the
+/// Without a majority of nodes, customers are told so within their longest waiting time, whatever is wrong with the
 /// nodes. When the fault is over, the service works again.
 #[tokio::test(start_paused = true)]
 async fn without_a_majority_it_is_unavailable() {
@@ -119,7 +119,7 @@ async fn without_a_majority_it_is_unavailable() {
     }
 }
 
-/// Law: the service tells a lock that others hold from an outage.
+/// The service tells a lock that others hold from an outage.
 #[tokio::test(start_paused = true)]
 async fn while_another_process_is_at_it_it_is_busy() {
     let cluster = MemoryCluster::new(3);
@@ -133,7 +133,7 @@ async fn while_another_process_is_at_it_it_is_busy() {
     assert_eq!(invoices.number().await, Ok(1));
 }
 
-/// Law: if the lock is lost in the middle of a long print, nothing is written, and the customer is told in time.
+/// If the lock is lost in the middle of a long print, nothing is written, and the customer is told in time.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_written_without_the_lock() {
     let cluster = MemoryCluster::new(3);
@@ -151,7 +151,7 @@ async fn nothing_is_written_without_the_lock() {
     assert!((600..610).contains(&told), "within a TTL: {told} s");
 }
 
-/// Law: if a node forgets everything in the middle of the work, no other client gets the lock, and the work goes on.
+/// If a node forgets everything in the middle of the work, no other client gets the lock, and the work goes on.
 #[tokio::test(start_paused = true)]
 async fn a_wiped_node_lets_nobody_in() {
     let cluster = MemoryCluster::new(3);
@@ -170,7 +170,7 @@ async fn a_wiped_node_lets_nobody_in() {
     assert!(waited >= PRINTING / 2 + PRINTING, "only after the first had ended: {waited:?}");
 }
 
-/// Law: a machine that was suspended for an hour does not go on with an old lock.
+/// A machine that was suspended for an hour does not go on with an old lock.
 #[tokio::test]
 async fn a_suspended_machine_is_interrupted() {
     let clock = ManualClock::new();
@@ -187,7 +187,7 @@ async fn a_suspended_machine_is_interrupted() {
     assert_eq!((outcome, invoices.last()), (Err(NotNumbered::Interrupted), 0));
 }
 
-/// Law: whatever went wrong, no key stays on the nodes in the end.
+/// Whatever went wrong, no key stays on the nodes in the end.
 #[tokio::test(start_paused = true)]
 async fn nothing_stays_on_the_nodes() {
     let cluster = MemoryCluster::new(3);

@@ -540,7 +540,7 @@ fn refused(server: &Server, user: &str) -> BTreeSet<String> {
     used.map(|fields| field(fields, "object").to_lowercase()).collect()
 }
 
-/// Law: the documented rights are the least possible. Each is really used. Without it, exactly that is lost which the
+/// The documented rights are the least possible. Each is really used. Without it, exactly that is lost which the
 /// documentation names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_documented_right_is_needed_for_what_is_documented() {
@@ -614,7 +614,7 @@ async fn each_documented_right_is_needed_for_what_is_documented() {
     again.lock("forgotten").wait(SOON).await.expect("the TTL frees it").release().await.expect("released");
 }
 
-/// Law: if the user may not give a queue an end, no part of the queue is written. So a client that waited without success
+/// If the user may not give a queue an end, no part of the queue is written. So a client that waited without success
 /// leaves no key without an end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_may_not_be_given_an_end_is_not_written() {
@@ -671,7 +671,7 @@ fn is_documented(right: &str, lost: &BTreeSet<&str>) -> bool {
     all && (right == "`select`" || !losses.is_empty())
 }
 
-/// Law: the documented patterns are the least possible as well. Without the pattern of keys, the pattern of channels or the
+/// The documented patterns are the least possible as well. Without the pattern of keys, the pattern of channels or the
 /// password, the client gets the right error, or loses exactly what is documented.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn patterns_and_password_are_needed() {

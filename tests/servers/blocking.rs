@@ -81,19 +81,19 @@ fn are_served_in_turn(redlock: &Redlock) {
     assert_eq!(*order.lock().expect("no panic"), [0, 1, 2, 3, 4, 5, 6, 7]);
 }
 
-/// Law: threads that contend are served one at a time, first come, first served.
+/// Threads that contend are served one at a time, first come, first served.
 #[test]
 fn threads_are_served_in_turn() {
     are_served_in_turn(&memory().1);
 }
 
-/// Law: the same on real servers.
+/// The same on real servers.
 #[test]
 fn threads_are_served_in_turn_by_servers() {
     are_served_in_turn(&on_servers(&Cluster::start(3)));
 }
 
-/// Law: many threads and clients try again and again without a queue. Two never hold the lock at once.
+/// Many threads and clients try again and again without a queue. Two never hold the lock at once.
 #[test]
 fn never_two_at_a_time_on_servers() {
     let cluster = Cluster::start(3);
@@ -120,7 +120,7 @@ fn never_two_at_a_time_on_servers() {
     assert_eq!(held.load(Ordering::SeqCst), 80);
 }
 
-/// Law: a wait ends at its limit, and says who held the lock.
+/// A wait ends at its limit, and says who held the lock.
 #[test]
 fn waits_no_longer_than_it_was_told() {
     let (_cluster, redlock) = memory();
@@ -135,7 +135,7 @@ fn waits_no_longer_than_it_was_told() {
     assert!(took < SLACK, "{took:?}");
 }
 
-/// Law: a guard that is dropped on another thread, while the client is busy elsewhere, releases its lock.
+/// A guard that is dropped on another thread, while the client is busy elsewhere, releases its lock.
 #[test]
 fn a_guard_dropped_on_another_thread_releases() {
     for keep in [false, true] {
@@ -150,7 +150,7 @@ fn a_guard_dropped_on_another_thread_releases() {
     }
 }
 
-/// Law: calls work inside an async runtime of either kind, any number of times within one poll of a task, with timers too.
+/// Calls work inside an async runtime of either kind, any number of times within one poll of a task, with timers too.
 /// The client can be dropped there as well.
 #[test]
 fn works_inside_a_runtime() {
@@ -183,7 +183,7 @@ fn works_inside_a_runtime() {
     }
 }
 
-/// Law: a lock that is kept alive is held beyond its TTL, although no thread of the caller does anything.
+/// A lock that is kept alive is held beyond its TTL, although no thread of the caller does anything.
 #[test]
 fn a_kept_lock_outlives_its_ttl() {
     let cluster = MemoryCluster::new(3);
@@ -212,7 +212,7 @@ fn told_by_the_end_of_validity() {
     assert!(took + ms(5) >= validity && took < validity + SLACK, "{took:?} of {validity:?}");
 }
 
-/// Law: if the lock is lost in the middle of the work, the guard tells the work. The work runs to its end, and the call
+/// If the lock is lost in the middle of the work, the guard tells the work. The work runs to its end, and the call
 /// returns an error, not the result.
 #[test]
 fn work_is_told_of_a_loss() {
@@ -236,7 +236,7 @@ fn work_is_told_of_a_loss() {
     soon("what was left is released", || holders(&cluster) == 0);
 }
 
-/// Law: the work's result is returned, and the lock is released by then.
+/// The work's result is returned, and the lock is released by then.
 #[test]
 fn work_comes_back_and_the_lock_is_free() {
     let (cluster, redlock) = memory();
@@ -247,7 +247,7 @@ fn work_comes_back_and_the_lock_is_free() {
     assert!(holders(&cluster) <= 1, "a quorum has confirmed");
 }
 
-/// Law: work that panics releases its lock, and the client goes on.
+/// Work that panics releases its lock, and the client goes on.
 #[test]
 fn work_that_panics_releases() {
     let (cluster, redlock) = memory();
@@ -260,7 +260,7 @@ fn work_that_panics_releases() {
     redlock.acquire(KEY).expect("free again").release().expect("held until now");
 }
 
-/// Law: closing ends the waits of all threads at once, and says whether all releases are settled.
+/// Closing ends the waits of all threads at once, and says whether all releases are settled.
 #[test]
 fn close_ends_waits() {
     let (_cluster, redlock) = memory();
@@ -284,7 +284,7 @@ fn close_ends_waits() {
     assert!(redlock.close(SOON), "nothing is open");
 }
 
-/// Law: a client changes its nodes while other threads use it, and waits for the locks on the earlier ones.
+/// A client changes its nodes while other threads use it, and waits for the locks on the earlier ones.
 #[test]
 fn nodes_change_while_threads_lock() {
     let (cluster, redlock) = memory();
@@ -303,7 +303,7 @@ fn nodes_change_while_threads_lock() {
     assert_eq!(redlock.nodes().len(), 1);
 }
 
-/// Law: a guard keeps its client alive. Dropping the last of both waits until the lock is free.
+/// A guard keeps its client alive. Dropping the last of both waits until the lock is free.
 #[test]
 fn the_last_guard_outlives_its_client_and_is_waited_for() {
     for keep in [false, true] {
@@ -320,7 +320,7 @@ fn the_last_guard_outlives_its_client_and_is_waited_for() {
     }
 }
 
-/// Law: the end of a client waits only a short time for a node that does not answer. The other nodes are free by then.
+/// The end of a client waits only a short time for a node that does not answer. The other nodes are free by then.
 #[test]
 fn the_end_waits_half_a_second_for_a_silent_node() {
     let cluster = Cluster::start(3);
@@ -337,7 +337,7 @@ fn the_end_waits_half_a_second_for_a_silent_node() {
     soon("executed when the node goes on", || cluster[0].get(KEY).is_none());
 }
 
-/// Law: a program that simply ends leaves no lock behind. The client used one thread.
+/// A program that simply ends leaves no lock behind. The client used one thread.
 #[test]
 fn a_script_leaves_nothing_behind() {
     let cluster = Cluster::start(3);
@@ -381,7 +381,7 @@ fn threads() -> usize {
     names.filter(|name| name.trim() == "redquorum").count()
 }
 
-/// Law: wrong settings and unreachable nodes give the same errors as in the async interface.
+/// Wrong settings and unreachable nodes give the same errors as in the async interface.
 #[test]
 fn building_tells_what_is_wrong() {
     assert!(matches!(Redlock::builder().build_blocking(), Err(BuildError::NoNodes)));
@@ -398,7 +398,7 @@ fn building_tells_what_is_wrong() {
     redlock.acquire(KEY).expect("the nodes are back").release().expect("held until now");
 }
 
-/// Law: extend and release tell a lost lock from a held one.
+/// Extend and release tell a lost lock from a held one.
 #[test]
 fn guards_tell_what_became_of_the_lock() {
     let (cluster, redlock) = memory();
@@ -416,7 +416,7 @@ fn guards_tell_what_became_of_the_lock() {
     assert!(matches!(released, Err(ReleaseError::Expired { .. })), "{released:?}");
 }
 
-/// Law: fencing tokens rise from thread to thread.
+/// Fencing tokens rise from thread to thread.
 #[test]
 fn tokens_rise() {
     let (_cluster, redlock) = memory();
@@ -429,7 +429,7 @@ fn tokens_rise() {
     assert_eq!(redlock.acquire(KEY).expect("free again").fencing_token(), None);
 }
 
-/// Law: a lock goes from one interface to the other and back, and is held all the time.
+/// A lock goes from one interface to the other and back, and is held all the time.
 #[test]
 fn a_lock_goes_from_face_to_face() {
     let (cluster, redlock) = memory();
@@ -450,7 +450,7 @@ fn a_lock_goes_from_face_to_face() {
     guard.release().expect("held until now");
 }
 
-/// Law: the client's settings apply to requests of either kind, and each request can change them.
+/// The client's settings apply to requests of either kind, and each request can change them.
 #[test]
 fn requests_can_do_without_keeping() {
     let cluster = MemoryCluster::new(3);
@@ -466,7 +466,7 @@ fn requests_can_do_without_keeping() {
     assert_eq!(guard.lost(SOON), Some(Lost::MaxHoldReached));
 }
 
-/// Law: all waits use the client's clock, which a test can move by hand, and which jumps after the machine was suspended.
+/// All waits use the client's clock, which a test can move by hand, and which jumps after the machine was suspended.
 #[test]
 fn waits_follow_the_clients_clock() {
     let clock = ManualClock::new();
@@ -496,7 +496,7 @@ fn waits_follow_the_clients_clock() {
     });
 }
 
-/// Law: types that threads share can be shared.
+/// Types that threads share can be shared.
 #[test]
 fn all_of_it_goes_from_thread_to_thread() {
     fn check<T: Send + Sync + Unpin + 'static>() {}

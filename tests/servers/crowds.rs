@@ -96,7 +96,7 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
     ("READONLY", &["REPLICAOF", "127.0.0.1", "1"], &["REPLICAOF", "NO", "ONE"]),
 ];
 
-/// Law: the queue's node refuses for two seconds. The waiters wait at the next node meanwhile, come back, and keep their
+/// The queue's node refuses for two seconds. The waiters wait at the next node meanwhile, come back, and keep their
 /// places. 3 s after the end of the fault, no waiter asks more often than usual, and a newcomer stands behind them. A node that
 /// was a replica gets a new marker, so the queue may be at another node from then on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -142,7 +142,7 @@ async fn a_node_that_refuses_for_a_moment_keeps_its_queue() {
     }
 }
 
-/// Law: a node that is flushed gets its waiters back. Its new marker ranks it better or worse, and each queue hands over at full
+/// A node that is flushed gets its waiters back. Its new marker ranks it better or worse, and each queue hands over at full
 /// speed nevertheless. Of 40 queues, some come to another node, and some stay at a node that no newcomer goes to.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flushed_node_slows_no_hand_over() {
@@ -271,7 +271,7 @@ async fn measured<T>(
     (done, Cost { scripts: count() - before, one_line, ping })
 }
 
-/// Law: a crowd of 1 000 moves with about three scripts for each waiter. Beside other tests, answers come late, and four times
+/// A crowd of 1 000 moves with about three scripts for each waiter. Beside other tests, answers come late, and four times
 /// as many are allowed. A storm takes twenty times as many.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crowd_moves_without_a_storm() {
@@ -285,7 +285,7 @@ async fn a_large_crowd_moves_without_a_storm() {
     crowd(20_000, 5, 1).await;
 }
 
-/// Law: the first in the queue tries once a second to claim a key without an end, whether the queue's node has the key or
+/// The first in the queue tries once a second to claim a key without an end, whether the queue's node has the key or
 /// not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_without_an_end_is_asked_for_once_a_second() {

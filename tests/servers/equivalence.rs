@@ -308,7 +308,7 @@ fn close(expected: &Holder, real: &Holder) -> bool {
     }
 }
 
-/// Law: for every sequence of operations, foreign writes and script flushes, both nodes give the same answers and keep the
+/// For every sequence of operations, foreign writes and script flushes, both nodes give the same answers and keep the
 /// same data.
 #[test]
 fn memory_and_server_answer_alike() {

@@ -48,7 +48,7 @@ async fn longest_life(cluster: &Cluster) -> Duration {
     lives().max().expect("a counter")
 }
 
-/// Law: many holders of several clients take the lock. Some wait in the queue, and some are killed in the middle. Each token
+/// Many holders of several clients take the lock. Some wait in the queue, and some are killed in the middle. Each token
 /// is greater than all earlier ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_from_holder_to_holder() {
@@ -77,7 +77,7 @@ async fn tokens_rise_from_holder_to_holder() {
     assert!(seen.is_sorted_by(|earlier, later| earlier < later), "{seen:?}");
 }
 
-/// Law: tokens rise while the nodes lose their memory one after the other, without getting it back.
+/// Tokens rise while the nodes lose their memory one after the other, without getting it back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_while_nodes_are_wiped_in_turn() {
     let cluster = Cluster::start(3);
@@ -94,7 +94,7 @@ async fn tokens_rise_while_nodes_are_wiped_in_turn() {
     }
 }
 
-/// Law: tokens rise while nodes are away in turn, so that their counters fall behind. The counter of each node that grants
+/// Tokens rise while nodes are away in turn, so that their counters fall behind. The counter of each node that grants
 /// is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_while_nodes_are_away_in_turn() {
@@ -121,7 +121,7 @@ async fn tokens_rise_while_nodes_are_away_in_turn() {
     }
 }
 
-/// Law: a client whose clock is ten years ahead moves tokens by ten seconds. One whose clock is behind does not move them.
+/// A client whose clock is ten years ahead moves tokens by ten seconds. One whose clock is behind does not move them.
 /// Tokens rise all the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_clock_moves_tokens_by_ten_seconds() {
@@ -142,7 +142,7 @@ async fn a_wrong_clock_moves_tokens_by_ten_seconds() {
     }
 }
 
-/// Law: close to 2^53, the acquire and each node's answer say that tokens are used up, and the attempt leaves no key. The
+/// Close to 2^53, the acquire and each node's answer say that tokens are used up, and the attempt leaves no key. The
 /// same lock can still be acquired without a token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn counters_at_their_end_are_an_error() {
@@ -176,7 +176,7 @@ async fn counters_at_their_end_are_an_error() {
     assert_eq!(token(&redlock, "k").await, FencingToken::new(END - 1), "the last there is");
 }
 
-/// Law: if one node's counter is set to any number, it costs at most that node's vote. Tokens go on, and no other node's
+/// If one node's counter is set to any number, it costs at most that node's vote. Tokens go on, and no other node's
 /// counter is raised by it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_nodes_number_spends_no_tokens() {
@@ -212,7 +212,7 @@ async fn one_nodes_number_spends_no_tokens() {
     assert_eq!(clients::count(&report, told), 1, "{report}");
 }
 
-/// Law: parts with a token that no lock can have are refused, and no counter is raised.
+/// Parts with a token that no lock can have are refused, and no counter is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn parts_with_a_forged_token_are_refused() {
     let cluster = Cluster::start(3);
@@ -229,7 +229,7 @@ async fn parts_with_a_forged_token_are_refused() {
     assert_eq!(guard.fencing_token(), Some(token));
 }
 
-/// Law: if other data of any type has a counter's name, no fenced lock can be acquired, and the error says so. A lock that
+/// If other data of any type has a counter's name, no fenced lock can be acquired, and the error says so. A lock that
 /// is already held stays held for its validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_no_counter_is_no_holder() {
@@ -256,7 +256,7 @@ async fn what_is_no_counter_is_no_holder() {
     }
 }
 
-/// Law: a lock that is resumed in another client keeps its own counters, whose names come from the prefix. Counters of a
+/// A lock that is resumed in another client keeps its own counters, whose names come from the prefix. Counters of a
 /// client with another prefix do not count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_is_resumed_under_its_own_prefix() {
@@ -273,7 +273,7 @@ async fn a_lock_is_resumed_under_its_own_prefix() {
     assert_eq!(cluster.iter().find_map(strays), None);
 }
 
-/// Law: a counter is kept for the retention and up to an eighth longer, counted from the later of two times: the node's and
+/// A counter is kept for the retention and up to an eighth longer, counted from the later of two times: the node's and
 /// the counter's own. Without a counter, tokens rise by the clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn counters_are_kept_for_their_retention() {
@@ -301,7 +301,7 @@ async fn counters_are_kept_for_their_retention() {
     assert!(token(&short, "k").await > first);
 }
 
-/// Law: extensions keep the counter for as long as the lock is held, both by hand and when it is kept alive. They also bring
+/// Extensions keep the counter for as long as the lock is held, both by hand and when it is kept alive. They also bring
 /// a lost counter back, whether the lock's key was lost too or not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extensions_carry_the_counter_along() {
@@ -341,7 +341,7 @@ async fn extensions_carry_the_counter_along() {
     assert_eq!(fences(&cluster[0]), 1, "none for the plain lock");
 }
 
-/// Law: holders without a token do not touch the counters. The next holder with a token gets a greater one than the last
+/// Holders without a token do not touch the counters. The next holder with a token gets a greater one than the last
 /// holder with a token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfenced_holders_leave_counters_alone() {
@@ -371,7 +371,7 @@ async fn unfenced_holders_leave_counters_alone() {
     assert!(token(&redlock, "k").await > first);
 }
 
-/// Law: with contention, fenced and unfenced holders mixed and waiting in the queue, fenced tokens rise.
+/// With contention, fenced and unfenced holders mixed and waiting in the queue, fenced tokens rise.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_through_the_line() {
     let cluster = Cluster::start(3);
@@ -399,7 +399,7 @@ async fn tokens_rise_through_the_line() {
     assert!(seen.is_sorted_by(|earlier, later| earlier < later), "{seen:?}");
 }
 
-/// Law: a lock that is resumed in another client keeps its token, and that client keeps its counters.
+/// A lock that is resumed in another client keeps its token, and that client keeps its counters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resumed_lock_keeps_its_token() {
     let cluster = Cluster::start(3);
@@ -417,7 +417,7 @@ async fn a_resumed_lock_keeps_its_token() {
     .await;
 }
 
-/// Law: without fencing, no key is left on the servers. With fencing, one counter for each name is left. It expires, and has
+/// Without fencing, no key is left on the servers. With fencing, one counter for each name is left. It expires, and has
 /// the prefix and the hash tag of the key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_left_is_one_counter_a_name_that_expires() {
@@ -455,7 +455,7 @@ async fn what_is_left_is_one_counter_a_name_that_expires() {
     assert!(matches!(reserved, Err(AcquireError::Invalid(InvalidRequest::ReservedKey { .. }))));
 }
 
-/// Law: a retention is refused before anything is sent if a held lock's counter could end, or if servers cannot compute with
+/// A retention is refused before anything is sent if a held lock's counter could end, or if servers cannot compute with
 /// it.
 #[tokio::test]
 async fn impossible_retentions_are_refused() {

@@ -58,7 +58,7 @@ async fn life(kind: &str, redlock: Redlock, other: Redlock, key: String) {
     }
 }
 
-/// Law: a set that a frozen node executes when it goes on is deleted again within a second, however long its lock was held
+/// A set that a frozen node executes when it goes on is deleted again within a second, however long its lock was held
 /// since, and however the lock ended. The free lock can then be had with another node down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ghost_after_a_long_freeze_is_cleared() {
@@ -129,7 +129,7 @@ async fn leave_a_set_unanswered(cluster: &Cluster, redlock: &Redlock, ttl: Durat
     eventually(SOON, "the outcome is open", || redlock.pending_cleanups() > 0).await;
 }
 
-/// Law: once a node says that it has forgotten the earlier connection, one answer settles the debt. It does not matter how long
+/// Once a node says that it has forgotten the earlier connection, one answer settles the debt. It does not matter how long
 /// the key could live.
 #[tokio::test]
 async fn a_node_that_goes_on_is_owed_nothing() {
@@ -146,7 +146,7 @@ async fn a_node_that_goes_on_is_owed_nothing() {
     assert!(began.elapsed() < SOON, "closing took {:?}", began.elapsed());
 }
 
-/// Law: a node whose process is gone, or that says nothing, is waited for no longer than a key could live.
+/// A node whose process is gone, or that says nothing, is waited for no longer than a key could live.
 #[tokio::test]
 async fn closing_does_not_wait_for_a_node_that_is_gone() {
     for is_killed in [true, false] {

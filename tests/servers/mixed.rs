@@ -58,7 +58,7 @@ fn is_shown(holder: Option<&str>, value: &Option<String>) -> bool {
     })
 }
 
-/// Law: over nodes of all versions, a lock works as over nodes of one: acquired, refused with the holder's name, extended,
+/// Over nodes of all versions, a lock works as over nodes of one: acquired, refused with the holder's name, extended,
 /// kept, fenced and released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_lock_lives_on_all_lines() {
@@ -104,7 +104,7 @@ async fn one_lock_lives_on_all_lines() {
     cluster.no_key("kept", SOON).await;
 }
 
-/// Law: a node of any version can keep the queue for a key. The waiters get the lock in the order in which they came, each
+/// A node of any version can keep the queue for a key. The waiters get the lock in the order in which they came, each
 /// as soon as the last holder has released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_line_keeps_lines_alike() {
@@ -159,7 +159,7 @@ async fn every_line_keeps_lines_alike() {
     assert!(kept.iter().all(|keys| *keys >= 2), "{kept:?} lines of {WAITERS}");
 }
 
-/// Law: a refusal names the holder, even if some of the nodes cannot tell who holds a key.
+/// A refusal names the holder, even if some of the nodes cannot tell who holds a key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_names_the_holder_where_some_nodes_cannot() {
     let Some(lines) = lines() else { return };
@@ -199,7 +199,7 @@ async fn a_refusal_names_the_holder_where_some_nodes_cannot() {
     cluster.no_key("k", SOON).await;
 }
 
-/// Law: a node may become an older or a newer server while a client runs. The client finds out again what the server can do.
+/// A node may become an older or a newer server while a client runs. The client finds out again what the server can do.
 /// A held lock stays held, no caller notices, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_becomes_another_server_under_a_running_client() {
@@ -298,7 +298,7 @@ async fn refusal_names(holder: &Redlock, other: &Redlock, index: usize) -> bool 
     named
 }
 
-/// Law: a call of a script by its digest may arrive late, when the node has lost its scripts. On every version, the script
+/// A call of a script by its digest may arrive late, when the node has lost its scripts. On every version, the script
 /// is then sent again as text, and does its work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_digest_at_a_node_without_scripts_is_sent_again() {

@@ -131,7 +131,7 @@ async fn clean(cluster: &Cluster) {
     eventually(ms(2_000), "no key is left", none_left).await;
 }
 
-/// Law: if a server has its own commands for it, locks work without scripts: they are taken, extended, kept, waited for and
+/// If a server has its own commands for it, locks work without scripts: they are taken, extended, kept, waited for and
 /// released. Waiters are served in no order. No key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_do_without_scripts() {
@@ -203,7 +203,7 @@ async fn refused_before_a_set(cluster: &Cluster, redlock: &Redlock) {
     assert_eq!(before, after, "nothing was set");
 }
 
-/// Law: if the server has no such commands, a lock is refused before the first SET, and the error names the missing right.
+/// If the server has no such commands, a lock is refused before the first SET, and the error names the missing right.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_could_not_be_released_is_not_set() {
     let Some(program) = server_where(|version| !has_set_ifeq(version)) else {
@@ -219,7 +219,7 @@ async fn what_could_not_be_released_is_not_set() {
     }
 }
 
-/// Law: one node without scripts takes part as far as it can. Its missing rights change nothing for the other nodes.
+/// One node without scripts takes part as far as it can. Its missing rights change nothing for the other nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_without_scripts_is_one_of_three() {
     let cluster = servers(&server_binary(), Refused::Forbidden);

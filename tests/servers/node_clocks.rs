@@ -44,7 +44,7 @@ async fn without(proxies: &[Proxy], away: usize, redlock: &Redlock) {
     until_votes(redlock, |outcomes| matches!(outcomes[away], Outcome::NotSent(_))).await;
 }
 
-/// Law: tokens rise after a node lost its counters, although the clocks of all nodes that grant are a minute behind. If the
+/// Tokens rise after a node lost its counters, although the clocks of all nodes that grant are a minute behind. If the
 /// client has seen one node with the right clock, the other nodes do not hold its tokens back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_though_the_granting_nodes_are_behind() {
@@ -76,7 +76,7 @@ async fn tokens_rise_though_the_granting_nodes_are_behind() {
     assert!(last > next, "{last} after {next}");
 }
 
-/// Law: if a client's clock is years ahead, tokens are at most ten seconds ahead of the latest clock of all nodes.
+/// If a client's clock is years ahead, tokens are at most ten seconds ahead of the latest clock of all nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_foremost_node_holds_a_client_back() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
@@ -95,7 +95,7 @@ async fn the_foremost_node_holds_a_client_back() {
     assert!(token <= now + 10_000_000 && token > now + 5_000_000, "{token} at {now}");
 }
 
-/// Law: tokens rise when clients change to nodes whose clocks are a minute behind. The clocks of the earlier nodes still count.
+/// Tokens rise when clients change to nodes whose clocks are a minute behind. The clocks of the earlier nodes still count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_over_a_change_to_nodes_that_are_behind() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };

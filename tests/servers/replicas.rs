@@ -43,7 +43,7 @@ async fn aged(cluster: &Cluster) {
     .await;
 }
 
-/// Law: if a node becomes another's replica, only its own vote is lost. Clients can be built meanwhile. After its promotion
+/// If a node becomes another's replica, only its own vote is lost. Clients can be built meanwhile. After its promotion
 /// it gets a marker of its own and votes again, for clients that saw it as a replica and for others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_leaves_its_primary_the_vote() {
@@ -75,7 +75,7 @@ async fn a_replica_leaves_its_primary_the_vote() {
     }
 }
 
-/// Law: a node that gets its first replica keeps its vote, although it begins another replication history. Clients look at a node
+/// A node that gets its first replica keeps its vote, although it begins another replication history. Clients look at a node
 /// every 5 s.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_replica_costs_no_vote() {
@@ -90,7 +90,7 @@ async fn the_first_replica_costs_no_vote() {
     until(&redlock, "a look has passed", &[0, 1, 2], |_| in_step.elapsed() > ms(6_000)).await;
 }
 
-/// Law: if a name leads to another server of the list, only the name's own vote is lost. Clients can be built as long as the
+/// If a name leads to another server of the list, only the name's own vote is lost. Clients can be built as long as the
 /// other servers are a quorum. Otherwise the error says why not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_that_leads_to_another_node_costs_its_own_vote_alone() {
@@ -117,7 +117,7 @@ async fn a_name_that_leads_to_another_node_costs_its_own_vote_alone() {
     assert!(refused.contains("connected to 2 of 5") && refused.contains("same server as n4"), "{refused}");
 }
 
-/// Law: if a name leads to another server of the list, that server confirms a held lock once. So after the holder has lost
+/// If a name leads to another server of the list, that server confirms a held lock once. So after the holder has lost
 /// another node, its lock ends before the next client gets it. And no such host takes over another client's lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_server_under_two_names_keeps_no_lock_alive() {
@@ -145,7 +145,7 @@ async fn one_server_under_two_names_keeps_no_lock_alive() {
     next.release().await.expect("released");
 }
 
-/// Law: after a planned failover behind one name, a running client finds the new primary. The old one is still there, as a
+/// After a planned failover behind one name, a running client finds the new primary. The old one is still there, as a
 /// replica, so no connection ends by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_demoted_primary_is_left() {

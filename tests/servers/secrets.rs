@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clients::{SOON, builder, ms, until_votes};
-use harness::Ear;
+use harness::LogCapture;
 use harness::{Cluster, Proxy, Server};
 use redquorum::{IntoNode, Outcome, Redlock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -11,31 +11,31 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 const SECRET: &str = "S3ntinel";
 
 /// All texts that a client gives about itself and about its errors.
-async fn exercise(ear: &Ear, redlock: &Redlock) {
-    ear.note(format!("{redlock:?} {:?}", redlock.nodes()));
-    redlock.nodes().iter().for_each(|node| ear.note(node));
+async fn exercise(logs: &LogCapture, redlock: &Redlock) {
+    logs.note(format!("{redlock:?} {:?}", redlock.nodes()));
+    redlock.nodes().iter().for_each(|node| logs.note(node));
     let seen = redlock.inspect("k").await;
-    ear.note(format!("{seen:?}"));
-    seen.iter().for_each(|seen| ear.note(seen));
+    logs.note(format!("{seen:?}"));
+    seen.iter().for_each(|seen| logs.note(seen));
     let request = redlock.lock("k");
-    ear.note(format!("{request:?}"));
+    logs.note(format!("{request:?}"));
     match request.without_waiting().await {
         Ok(mut guard) => {
-            ear.note(format!("{guard:?} {:?} {}", guard.report(), guard.report()));
-            ear.note(format!("{:?}", guard.extend(clients::TTL).await));
-            ear.note(format!("{:?}", guard.extend(Duration::MAX).await));
+            logs.note(format!("{guard:?} {:?} {}", guard.report(), guard.report()));
+            logs.note(format!("{:?}", guard.extend(clients::TTL).await));
+            logs.note(format!("{:?}", guard.extend(Duration::MAX).await));
             if let Ok(parts) = guard.into_parts().await {
-                ear.note(format!("{parts:?}"));
+                logs.note(format!("{parts:?}"));
                 match redlock.resume(parts).await {
-                    Ok(guard) => ear.note(format!("{:?}", guard.release().await)),
-                    Err(error) => ear.note(format!("{error:#} {error:?}")),
+                    Ok(guard) => logs.note(format!("{:?}", guard.release().await)),
+                    Err(error) => logs.note(format!("{error:#} {error:?}")),
                 }
             }
         }
-        Err(error) => ear.note(format!("{error:#} {error:?} {error:#?}")),
+        Err(error) => logs.note(format!("{error:#} {error:?} {error:#?}")),
     }
     if let Err(error) = redlock.lock("k").wait(ms(50)).await {
-        ear.note(format!("{error:#} {error:?}"));
+        logs.note(format!("{error:#} {error:?}"));
     }
 }
 
@@ -48,8 +48,8 @@ async fn passwords_never_show() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
     let counting = metrics::set_default_local_recorder(&recorder);
     let metrics = recorder.handle();
-    let ear = Ear::default();
-    let listening = tracing::subscriber::set_default(ear.clone());
+    let logs = LogCapture::default();
+    let listening = tracing::subscriber::set_default(logs.clone());
     let cluster = Cluster::start_with(4, |i| {
         let server = Server::builder().args(["--requirepass", if i == 1 { "another" } else { SECRET }]);
         if i == 2 { server.args(["--rename-command", "HELLO", ""]) } else { server }
@@ -67,29 +67,29 @@ async fn passwords_never_show() {
     ];
 
     let building = builder(nodes.clone()).client_name("client");
-    ear.note(format!("{building:?} {:?}", nodes[0].as_str().into_node()));
+    logs.note(format!("{building:?} {:?}", nodes[0].as_str().into_node()));
     let redlock = building.lazy().build().await.expect("a lazy client");
     tokio::time::sleep(ms(500)).await;
-    exercise(&ear, &redlock).await;
+    exercise(&logs, &redlock).await;
     proxy.reset();
-    exercise(&ear, &redlock).await;
+    exercise(&logs, &redlock).await;
     redlock.close(ms(200)).await;
-    exercise(&ear, &redlock).await;
+    exercise(&logs, &redlock).await;
 
     let strict = builder(nodes[4..].to_vec()).connect_timeout(ms(300)).build().await;
-    ear.note(format!("{strict:?} {:#}", strict.as_ref().expect_err("no quorum")));
+    logs.note(format!("{strict:?} {:#}", strict.as_ref().expect_err("no quorum")));
     let working = builder([nodes[0].clone()]).build().await.expect("one node");
     until_votes(&working, |outcomes| outcomes[0] == Outcome::Granted).await;
-    exercise(&ear, &working).await;
+    exercise(&logs, &working).await;
     // A wait in the queue says most.
     let held = working.acquire("held").await.expect("free");
-    ear.note(format!("{:?}", working.lock("held").wait(ms(300)).await.map(drop)));
+    logs.note(format!("{:?}", working.lock("held").wait(ms(300)).await.map(drop)));
     drop(held);
     cluster[0].command(&["CONFIG", "SET", "requirepass", "changed"]);
     cluster[0].command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     until_votes(&working, |outcomes| matches!(outcomes[0], Outcome::NotSent(_))).await;
     tokio::time::sleep(ms(300)).await;
-    exercise(&ear, &working).await;
+    exercise(&logs, &working).await;
     for malformed in [
         format!("redis://user:{SECRET}@host:port"),
         format!("redis://user:{SECRET}@host:6379/x"),
@@ -102,17 +102,17 @@ async fn passwords_never_show() {
         format!("ftp://user:{SECRET}@host"),
     ] {
         let error = builder([malformed.clone()]).lazy().build().await.map(drop);
-        ear.note(format!("{error:?}"));
+        logs.note(format!("{error:?}"));
         if let Err(error) = error {
-            ear.note(error);
+            logs.note(error);
         }
     }
     drop((listening, counting));
     let labels = metrics.render();
     assert!(labels.contains("redquorum_node_up{node=\"127.0.0.1:"), "{labels}");
-    ear.note(labels);
+    logs.note(labels);
 
-    let heard = ear.heard();
+    let heard = logs.text();
     let shows: Vec<_> = heard.lines().filter(|line| line.contains(SECRET)).collect();
     assert!(shows.is_empty(), "{shows:#?}");
     // The log lines were really collected: each kind of fault is among them.
@@ -127,20 +127,20 @@ async fn passwords_never_show() {
 #[tokio::test]
 async fn percent_encoded_passwords_are_hidden_too() {
     let password = "S3nt:@/inel %41";
-    let ear = Ear::default();
-    let _listening = tracing::subscriber::set_default(ear.clone());
+    let logs = LogCapture::default();
+    let _listening = tracing::subscriber::set_default(logs.clone());
     let cluster = Cluster::start_with(2, |i| {
         let server = Server::builder().args(["--requirepass", if i == 0 { password } else { "another" }]);
         if i == 1 { server.args(["--rename-command", "HELLO", ""]) } else { server }
     });
 
     let good = builder([cluster[0].url_with(None, Some(password), 0)]).build().await.expect("one node");
-    exercise(&ear, &good).await;
+    exercise(&logs, &good).await;
     let bad = builder([cluster[1].url_with(None, Some(password), 0)]).connect_timeout(ms(300)).build().await;
-    ear.note(format!("{bad:?} {}", bad.as_ref().expect_err("no quorum")));
+    logs.note(format!("{bad:?} {}", bad.as_ref().expect_err("no quorum")));
     assert!(good.close(SOON).await);
 
-    let heard = ear.heard();
+    let heard = logs.text();
     for secret in [password, "S3nt", "inel %41", "S3nt%3A"] {
         assert!(!heard.contains(secret), "{secret:?} shows:\n{heard}");
     }
@@ -150,8 +150,8 @@ async fn percent_encoded_passwords_are_hidden_too() {
 #[tokio::test]
 async fn pieces_of_a_repeated_password_are_hidden() {
     let password = "S3ntinel".repeat(40);
-    let ear = Ear::default();
-    let _listening = tracing::subscriber::set_default(ear.clone());
+    let logs = LogCapture::default();
+    let _listening = tracing::subscriber::set_default(logs.clone());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("listen");
     let port = listener.local_addr().expect("an address").port();
     let repeated = password[..100].to_owned();
@@ -171,8 +171,8 @@ async fn pieces_of_a_repeated_password_are_hidden() {
     let built = builder(nodes).connect_timeout(ms(300)).build().await;
 
     let error = built.expect_err("no node");
-    ear.note(format!("{error:#} {error:?}"));
+    logs.note(format!("{error:#} {error:?}"));
     assert!(format!("{error:#}").contains("authentication failed"), "{error:#}");
-    assert!(!ear.heard().contains(SECRET), "{}", ear.heard());
+    assert!(!logs.text().contains(SECRET), "{}", logs.text());
     server.abort();
 }

@@ -347,7 +347,7 @@ fn without_holders(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     [&b"EVAL"[..], script, b"1", key, value, ttl].map(<[u8]>::to_vec).into()
 }
 
-/// Law: a held lock is never granted again, not even by a server that reports a version whose `SET … NX GET` it does not have.
+/// A held lock is never granted again, not even by a server that reports a version whose `SET … NX GET` it does not have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_is_no_proof_of_an_answer() {
     let cluster = Cluster::start(1);

@@ -66,7 +66,7 @@ async fn holder(cluster: &Cluster) -> Redlock {
     builder(cluster.urls()).ttl(TTL).build().await.expect("nodes")
 }
 
-/// Law: on a runtime with one thread, work may block the thread for longer than its lock lasts. The caller is told so, and
+/// On a runtime with one thread, work may block the thread for longer than its lock lasts. The caller is told so, and
 /// gets the work's output.
 #[tokio::test(flavor = "current_thread")]
 async fn work_that_starves_its_only_thread_is_told() {
@@ -84,7 +84,7 @@ async fn work_that_starves_its_only_thread_is_told() {
     is_told(outcome, rival.into_inner().expect("begun"));
 }
 
-/// Law: the same on a runtime of many threads, if all of them are blocked.
+/// The same on a runtime of many threads, if all of them are blocked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_starves_all_threads_is_told() {
     let (cluster, folder) = (Cluster::start(3), tempfile::tempdir().expect("a folder"));
@@ -103,7 +103,7 @@ async fn work_that_starves_all_threads_is_told() {
     is_told(outcome, rival.into_inner().expect("begun"));
 }
 
-/// Law: the blocking interface returns the same error. Here the lock ends at its maximum hold.
+/// The blocking interface returns the same error. Here the lock ends at its maximum hold.
 #[test]
 fn both_faces_say_the_same() {
     let cluster = Cluster::start(3);

@@ -87,7 +87,7 @@ async fn mismatched_ports_are_told_apart() {
     }
 }
 
-/// Law: a server has to prove by its certificate who it is. Another authority, another name and a past date are refused,
+/// A server has to prove by its certificate who it is. Another authority, another name and a past date are refused,
 /// each with the cause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_that_does_not_fit_is_refused() {
@@ -154,7 +154,7 @@ async fn trusts_the_platforms_roots() {
     assert!(most < before + (16 << 20), "{} MiB more", (most - before) >> 20);
 }
 
-/// Law: a node whose certificate is trusted by the platform works like any other, and its answers are limited as over plain
+/// A node whose certificate is trusted by the platform works like any other, and its answers are limited as over plain
 /// TCP. Other roots of the platform may be broken.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_platforms_roots_are_trusted_and_answers_are_bounded() {

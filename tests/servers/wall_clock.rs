@@ -63,7 +63,7 @@ fn real_micros() -> u64 {
     u64::try_from(now.tv_sec * 1_000_000 + now.tv_nsec / 1_000).expect("after 1970")
 }
 
-/// Law: the wall clock jumps an hour ahead or back. No lock ends early or late, extensions and waits work, and there is
+/// The wall clock jumps an hour ahead or back. No lock ends early or late, extensions and waits work, and there is
 /// never a second holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stepped_wall_clock_changes_nothing() {
@@ -120,14 +120,14 @@ async fn steps_its_clock() {
     assert!(redlock.close(SOON).await, "all debts settled");
 }
 
-/// Law: four processes take the lock in turn, while the nodes lose their memory one after the other. Each token is greater
+/// Four processes take the lock in turn, while the nodes lose their memory one after the other. Each token is greater
 /// than all earlier ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_over_processes_while_nodes_are_wiped() {
     tokens_rise(300, 2, None).await;
 }
 
-/// Law: the same with one process's clock ten years ahead. Tokens are never more than ten seconds ahead of the time.
+/// The same with one process's clock ten years ahead. Tokens are never more than ten seconds ahead of the time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_ten_years_ahead_moves_tokens_by_ten_seconds() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };

@@ -232,7 +232,7 @@ impl Kind {
         Self::StoodStill,
     ];
 
-    /// Those that a client has to notice by looking at its nodes: see [`super::looks`].
+    /// Those that a client has to notice by looking at its nodes: see [`super::probed_faults`].
     pub const NOTICED: [Self; 5] =
         [Self::SteppedNode, Self::FlushedAll, Self::StoodStill, Self::Promoted, Self::Restored];
 

@@ -8,12 +8,12 @@
 
 #![cfg(target_os = "linux")]
 
-mod change;
 mod checker;
 mod history;
-mod known;
-mod looks;
+mod node_status;
 mod nodes;
+mod probed_faults;
+mod reconfiguration;
 mod servers;
 mod storm;
 mod time;
@@ -104,7 +104,7 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
         &requests,
         &aftermath.faults,
         &aftermath.lives,
-        if changing { &change::LISTS } else { &[&[0, 1, 2, 3, 4]] },
+        if changing { &reconfiguration::LISTS } else { &[&[0, 1, 2, 3, 4]] },
     );
 
     let figures = figures(&aftermath, &requests, &findings, &planned, length, long);
@@ -206,7 +206,7 @@ fn figures(
     let (value, bar, met) = none(missing.count());
     figure("planned kinds of fault that came never, or to no lock", value, bar, met);
     if let Some(steps) = aftermath.steps {
-        let enough = steps >= change::expected(length);
+        let enough = steps >= reconfiguration::expected(length);
         figure(
             "steps of a change of nodes that all clients took",
             steps.to_string(),

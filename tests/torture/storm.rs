@@ -13,11 +13,11 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::change::Changes;
 use super::checker::Lives;
 use super::history::{Fault, Hold, Kind, Request, Target};
-use super::looks;
 use super::nodes::{NODES, Nodes};
+use super::probed_faults;
+use super::reconfiguration::Changes;
 use super::time::{Nanos, Time};
 use super::{TTL, ms};
 use harness::{Mode, Proxy, faketime, set_clock, with_clock_in};
@@ -349,7 +349,7 @@ impl Storm {
             self.ended.push((place, client.child.id(), client.born, self.time.now()));
         }
         // The keys of killed clients end with their TTL, on a clock that may have been set back since.
-        let deadline = Instant::now() + 2 * TTL + looks::FARTHEST;
+        let deadline = Instant::now() + 2 * TTL + probed_faults::FARTHEST;
         let leftovers = loop {
             let left = self.nodes.lock_keys();
             if left.is_empty() || Instant::now() > deadline {

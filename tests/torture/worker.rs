@@ -9,9 +9,9 @@ use std::time::Duration;
 use redquorum::{AcquireError, LockGuard, LockRequest, Redlock};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::change;
 use super::history::{Pen, READER};
-use super::known::Notebook;
+use super::node_status::Notebook;
+use super::reconfiguration;
 use super::time::{Nanos, Time};
 use super::{TTL, ms};
 
@@ -20,9 +20,9 @@ pub const TASKS: usize = 11;
 
 /// Runs until a file says that the storm is over.
 pub async fn run(nodes: Vec<String>, folder: &Path) {
-    let step = change::asked(folder);
+    let step = reconfiguration::asked(folder);
     let (present, next) = match step {
-        Some(step) => change::lists(step, &nodes),
+        Some(step) => reconfiguration::lists(step, &nodes),
         None => (nodes.clone(), Vec::new()),
     };
     let builder = Redlock::builder()
@@ -59,7 +59,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
     let mut tasks = tasks.collect::<Vec<_>>();
     if let Some(step) = step {
         let place = std::env::var("REDQUORUM_CHILD_PLACE").expect("a place").parse().expect("a number");
-        tasks.push(tokio::spawn(change::follow(
+        tasks.push(tokio::spawn(reconfiguration::follow(
             redlock.clone(),
             nodes,
             folder.to_owned(),

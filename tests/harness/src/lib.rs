@@ -6,11 +6,11 @@
 //! All calls block for milliseconds at most and need no runtime. A [`Proxy`] runs on a thread of its own, so neither a busy
 //! test runtime nor paused tokio time changes the faults that it makes.
 
-mod alone;
 mod cluster;
-mod ear;
 mod faketime;
+mod isolation;
 mod kvrocks;
+mod log_capture;
 mod matrix;
 mod port;
 mod proxy;
@@ -23,11 +23,11 @@ mod tls;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-pub use alone::alone;
 pub use cluster::Cluster;
-pub use ear::Ear;
 pub use faketime::{faketime, set_clock, stop_clock, with_clock_in};
+pub use isolation::alone;
 pub use kvrocks::Kvrocks;
+pub use log_capture::LogCapture;
 pub use matrix::server_where;
 pub use port::Port;
 pub use proxy::{Flow, Mode, Proxy, Traffic};

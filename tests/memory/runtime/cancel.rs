@@ -9,7 +9,7 @@ use super::support::{KEY, WEATHERS, Weather, cancelled_after, nothing_is_left};
 /// More polls than any operation needs in these scenarios. A longer wait is cut there.
 const MOST_POLLS: usize = 40;
 
-/// Law: an acquire that is dropped at any await leaves nothing behind.
+/// An acquire that is dropped at any await leaves nothing behind.
 #[tokio::test(start_paused = true)]
 async fn acquire_cancelled_at_every_await_leaves_nothing() {
     for weather in WEATHERS {
@@ -30,7 +30,7 @@ async fn acquire_cancelled_at_every_await_leaves_nothing() {
     }
 }
 
-/// Law: if a release is dropped at any await, the lock is released all the same.
+/// If a release is dropped at any await, the lock is released all the same.
 #[tokio::test(start_paused = true)]
 async fn release_cancelled_at_every_await_releases() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
@@ -50,7 +50,7 @@ async fn release_cancelled_at_every_await_releases() {
     }
 }
 
-/// Law: an extension that is dropped at any await leaves the lock held, extendable and releasable.
+/// An extension that is dropped at any await leaves the lock held, extendable and releasable.
 #[tokio::test(start_paused = true)]
 async fn extend_cancelled_at_every_await_keeps_the_lock() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
@@ -77,7 +77,7 @@ async fn extend_cancelled_at_every_await_keeps_the_lock() {
     }
 }
 
-/// Law: a client closed at any moment of a wait ends the wait with `Closed`, and leaves nothing behind.
+/// A client closed at any moment of a wait ends the wait with `Closed`, and leaves nothing behind.
 #[tokio::test(start_paused = true)]
 async fn close_at_any_time_ends_every_wait() {
     for millis in (0..600).step_by(29) {

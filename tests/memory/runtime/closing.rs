@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use harness::Ear;
+use harness::LogCapture;
 use redquorum::testing::MemoryCluster;
 use redquorum::{AcquireError, BuildError, InvalidRequest, ResumeError};
 
 use super::support::{KEY, cancelled_after, holders};
 
-/// Law: close says "all settled" only if that is true: a debt that no task has taken up yet counts.
+/// Close says "all settled" only if that is true: a debt that no task has taken up yet counts.
 #[tokio::test(start_paused = true)]
 async fn close_counts_debts_that_nobody_took_up_yet() {
     let cluster = MemoryCluster::new(3);
@@ -32,7 +32,7 @@ async fn close_counts_debts_that_nobody_took_up_yet() {
     assert_eq!(holders(&cluster), 0, "settled means deleted");
 }
 
-/// Law: a closing client serves no new requests, so it is not ready, although its nodes are well.
+/// A closing client serves no new requests, so it is not ready, although its nodes are well.
 #[tokio::test(start_paused = true)]
 async fn a_closing_client_has_no_quorum() {
     let cluster = MemoryCluster::new(3);
@@ -51,7 +51,7 @@ async fn a_closing_client_has_no_quorum() {
     assert!(!closing.is_finished() && !redlock.has_quorum());
 }
 
-/// Law: a client that is closing grants no lock, at whatever point its acquire was, and leaves no key of it.
+/// A client that is closing grants no lock, at whatever point its acquire was, and leaves no key of it.
 #[tokio::test(start_paused = true)]
 async fn no_lock_is_born_on_a_closing_client() {
     for polls in 1..10 {
@@ -78,7 +78,7 @@ async fn no_lock_is_born_on_a_closing_client() {
     }
 }
 
-/// Law: a client that is closing resumes no lock. The parts stay good for another client.
+/// A client that is closing resumes no lock. The parts stay good for another client.
 #[tokio::test(start_paused = true)]
 async fn a_closing_client_resumes_nothing() {
     let cluster = MemoryCluster::new(3);
@@ -99,7 +99,7 @@ async fn a_closing_client_resumes_nothing() {
     assert!(closing.await.unwrap());
 }
 
-/// Law: a client whose runtime has ended says so at once, instead of waiting for answers that cannot come.
+/// A client whose runtime has ended says so at once, instead of waiting for answers that cannot come.
 #[test]
 fn client_of_an_ended_runtime_is_closed() {
     let build = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -115,7 +115,7 @@ fn client_of_an_ended_runtime_is_closed() {
     assert!(started.elapsed() < Duration::from_secs(1));
 }
 
-/// Law: a kept lock whose client's runtime has ended is left to its TTL, and close says so.
+/// A kept lock whose client's runtime has ended is left to its TTL, and close says so.
 #[test]
 fn close_counts_kept_locks_of_an_ended_runtime() {
     let build = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -152,7 +152,7 @@ fn any_executor_may_poll() {
     .unwrap();
 }
 
-/// Law: a name that servers refuse is refused at once. Otherwise the client would have no name there, and the doctor would not
+/// A name that servers refuse is refused at once. Otherwise the client would have no name there, and the doctor would not
 /// see it in a change of nodes.
 #[tokio::test(start_paused = true)]
 async fn a_name_that_servers_refuse_is_refused() {
@@ -166,14 +166,14 @@ async fn a_name_that_servers_refuse_is_refused() {
     assert!(redlock.client_name().starts_with("billing-1.example:eu/west@"));
 }
 
-/// Law: if foreign code panics in a task of the client, the client closes, and says so to all who ask. It does not go on without
+/// If foreign code panics in a task of the client, the client closes, and says so to all who ask. It does not go on without
 /// that task.
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_a_task_closes_the_client() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().build().await.unwrap();
     let guard = redlock.lock(KEY).keep_alive().await.unwrap();
-    let _log = tracing::subscriber::set_default(Ear::full());
+    let _log = tracing::subscriber::set_default(LogCapture::full());
 
     // The renewal warns of the loss.
     cluster.nodes().iter().for_each(|node| _ = node.forget(KEY));
@@ -184,7 +184,7 @@ async fn a_panic_in_a_task_closes_the_client() {
     assert!(matches!(redlock.acquire(KEY).await, Err(AcquireError::Closed)));
 }
 
-/// Law: a pause of zero is refused, since the other tasks of the thread would never run. With the shortest pause they run.
+/// A pause of zero is refused, since the other tasks of the thread would never run. With the shortest pause they run.
 #[tokio::test(start_paused = true)]
 async fn waiting_leaves_others_their_turn() {
     let cluster = MemoryCluster::new(3);
@@ -208,7 +208,7 @@ async fn waiting_leaves_others_their_turn() {
     assert!(others.is_finished());
 }
 
-/// Law: two spellings of one server's address are one server, which would vote twice. So the client is refused if the other
+/// Two spellings of one server's address are one server, which would vote twice. So the client is refused if the other
 /// nodes are no quorum.
 #[tokio::test]
 async fn one_server_under_two_names_is_refused() {

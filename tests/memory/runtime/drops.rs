@@ -5,9 +5,9 @@ use std::time::Duration;
 use redquorum::testing::MemoryCluster;
 
 use super::support::{KEY, nothing_is_left};
-use harness::Ear;
+use harness::LogCapture;
 
-/// Law: a guard dropped on a plain thread, outside every runtime, releases its lock.
+/// A guard dropped on a plain thread, outside every runtime, releases its lock.
 #[tokio::test(start_paused = true)]
 async fn dropped_on_a_plain_thread() {
     let cluster = MemoryCluster::new(3);
@@ -19,11 +19,11 @@ async fn dropped_on_a_plain_thread() {
     nothing_is_left(&cluster, &redlock, "plain thread").await;
 }
 
-/// Law: if a result is open for a while and then settled, there is no warning.
+/// If a result is open for a while and then settled, there is no warning.
 #[tokio::test(start_paused = true)]
 async fn debts_that_are_settled_are_no_trouble() {
-    let ear = Ear::default();
-    let _listening = tracing::subscriber::set_default(ear.clone());
+    let logs = LogCapture::default();
+    let _listening = tracing::subscriber::set_default(logs.clone());
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().build().await.unwrap();
     cluster.node(1).crash();
@@ -32,10 +32,10 @@ async fn debts_that_are_settled_are_no_trouble() {
     cluster.node(1).heal();
 
     nothing_is_left(&cluster, &redlock, "a node was away").await;
-    assert!(!ear.heard().contains("left to their TTL"), "{}", ear.heard());
+    assert!(!logs.text().contains("left to their TTL"), "{}", logs.text());
 }
 
-/// Law: a panic while the lock is held releases it while unwinding.
+/// A panic while the lock is held releases it while unwinding.
 #[tokio::test(start_paused = true)]
 async fn dropped_while_unwinding() {
     let cluster = MemoryCluster::new(3);
@@ -51,7 +51,7 @@ async fn dropped_while_unwinding() {
     nothing_is_left(&cluster, &redlock, "unwinding").await;
 }
 
-/// Law: an aborted task releases what it held or was about to hold.
+/// An aborted task releases what it held or was about to hold.
 #[tokio::test(start_paused = true)]
 async fn dropped_with_an_aborted_task() {
     let cluster = MemoryCluster::new(3);
@@ -73,7 +73,7 @@ async fn dropped_with_an_aborted_task() {
     }
 }
 
-/// Law: guards that outlive their runtime, and clients too, are dropped without a panic and without a hang.
+/// Guards that outlive their runtime, and clients too, are dropped without a panic and without a hang.
 #[test]
 fn dropped_after_the_runtime_has_ended() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().unwrap();
@@ -89,7 +89,7 @@ fn dropped_after_the_runtime_has_ended() {
     drop(redlock);
 }
 
-/// Law: a runtime can shut down at once while guards are held, waits go on and tasks watch for a loss.
+/// A runtime can shut down at once while guards are held, waits go on and tasks watch for a loss.
 #[test]
 fn runtime_shuts_down_with_everything_under_way() {
     let started = std::time::Instant::now();
@@ -112,7 +112,7 @@ fn runtime_shuts_down_with_everything_under_way() {
     assert!(started.elapsed() < Duration::from_secs(2));
 }
 
-/// Law: when the last handle is gone, the client's tasks end. Before that they write all releases that were begun.
+/// When the last handle is gone, the client's tasks end. Before that they write all releases that were begun.
 #[tokio::test(start_paused = true)]
 async fn last_handle_dropped_ends_all_tasks() {
     let baseline = tokio::runtime::Handle::current().metrics().num_alive_tasks();
@@ -136,7 +136,7 @@ async fn last_handle_dropped_ends_all_tasks() {
     }
 }
 
-/// Law: close waits for guards that are still held, up to its deadline, and says whether all was settled.
+/// Close waits for guards that are still held, up to its deadline, and says whether all was settled.
 #[tokio::test(start_paused = true)]
 async fn close_waits_for_guards() {
     let cluster = MemoryCluster::new(3);

@@ -86,7 +86,7 @@ async fn every_call(redlock: Redlock, server: &str) {
     kept.release().await.unwrap();
 }
 
-/// Law: every executor may poll a client's futures, also one without timers, and each call ends. The futures use the timers
+/// Every executor may poll a client's futures, also one without timers, and each call ends. The futures use the timers
 /// of the client's runtime.
 #[test]
 fn every_executor_may_poll_every_call() {
@@ -102,7 +102,7 @@ fn every_executor_may_poll_every_call() {
     }
 }
 
-/// Law: after the client's runtime has ended, each call ends on every executor, with an error that says so.
+/// After the client's runtime has ended, each call ends on every executor, with an error that says so.
 #[test]
 fn a_client_outlives_its_runtime_on_every_executor() {
     let server = harness::Server::start();
@@ -155,7 +155,7 @@ fn a_client_outlives_its_runtime_on_every_executor() {
     }
 }
 
-/// Law: a client that was built in another test's runtime says which of the two has ended. A wait ends when that runtime
+/// A client that was built in another test's runtime says which of the two has ended. A wait ends when that runtime
 /// ends.
 #[test]
 fn a_static_client_over_two_runtimes_says_why() {
@@ -178,7 +178,7 @@ fn a_static_client_over_two_runtimes_says_why() {
     drop(guard);
 }
 
-/// Law: when the client's runtime ends, all waiters end at once: those in the queue, and those that wait until the nodes are
+/// When the client's runtime ends, all waiters end at once: those in the queue, and those that wait until the nodes are
 /// old enough to vote.
 #[test]
 fn waiters_end_with_the_runtime_of_the_client() {
@@ -212,7 +212,7 @@ fn waiters_end_with_the_runtime_of_the_client() {
     }
 }
 
-/// Law: a thread may wait by the handle of the client's runtime, and that may end meanwhile. Tokio's own timers would panic.
+/// A thread may wait by the handle of the client's runtime, and that may end meanwhile. Tokio's own timers would panic.
 #[test]
 fn a_thread_inside_an_ending_runtime_is_told() {
     let server = harness::Server::start();
@@ -245,7 +245,7 @@ fn a_thread_inside_an_ending_runtime_is_told() {
     }
 }
 
-/// Law: a runtime that exists, but runs nothing, holds up no call of a guard. What was left to do is done when it goes on.
+/// A runtime that exists, but runs nothing, holds up no call of a guard. What was left to do is done when it goes on.
 #[test]
 fn a_runtime_that_stands_still_holds_nobody_up() {
     let server = harness::Server::start();
@@ -276,7 +276,7 @@ fn a_runtime_that_stands_still_holds_nobody_up() {
     assert_eq!([KEY, "own", "handed on"].map(|key| server.exists(key)), [false, false, true]);
 }
 
-/// Law: a runtime without timers or I/O is refused with an error that says what is missing, and nothing else happens.
+/// A runtime without timers or I/O is refused with an error that says what is missing, and nothing else happens.
 #[test]
 fn a_bare_runtime_is_refused() {
     let server = harness::Server::start();
@@ -290,7 +290,7 @@ fn a_bare_runtime_is_refused() {
     assert!(built.is_ok(), "{built:?}");
 }
 
-/// Law: after close, extensions and releases end at once, and their errors say so, even before any task has noticed the
+/// After close, extensions and releases end at once, and their errors say so, even before any task has noticed the
 /// close.
 #[tokio::test]
 async fn a_closed_client_extends_nothing() {
@@ -309,7 +309,7 @@ async fn a_closed_client_extends_nothing() {
     assert!(matches!(released, Err(ReleaseError::Closed { .. })), "{released:?}");
 }
 
-/// Law: tries in a loop without a pause leave their thread to other tasks now and then. Otherwise a client in the same runtime
+/// Tries in a loop without a pause leave their thread to other tasks now and then. Otherwise a client in the same runtime
 /// could never connect again.
 #[test]
 fn tries_in_a_loop_let_the_client_connect_again() {
@@ -334,7 +334,7 @@ fn tries_in_a_loop_let_the_client_connect_again() {
     });
 }
 
-/// Law: a loop of extensions while the nodes are down does not use up the processor.
+/// A loop of extensions while the nodes are down does not use up the processor.
 #[tokio::test]
 async fn extending_in_a_loop_is_paced() {
     let server = harness::Server::start();

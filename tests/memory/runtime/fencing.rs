@@ -38,7 +38,7 @@ fn counters(cluster: &MemoryCluster) -> Vec<u64> {
     cluster.nodes().iter().map(|node| node.fencing_counter(KEY).unwrap_or(0)).collect()
 }
 
-/// Law: if a fenced acquire is dropped at any await, also in its second round, it leaves only counters behind. The next
+/// If a fenced acquire is dropped at any await, also in its second round, it leaves only counters behind. The next
 /// holder has a greater token than the last one.
 #[tokio::test(start_paused = true)]
 async fn cancelled_at_every_await_leaves_nothing() {
@@ -74,7 +74,7 @@ async fn cancelled_at_every_await_leaves_nothing() {
     }
 }
 
-/// Law: tokens rise from holder to holder through the queue, and each waiter that is woken gets a token of its own.
+/// Tokens rise from holder to holder through the queue, and each waiter that is woken gets a token of its own.
 #[tokio::test(start_paused = true)]
 async fn those_in_line_get_rising_tokens() {
     let cluster = MemoryCluster::new(3);
@@ -91,7 +91,7 @@ async fn those_in_line_get_rising_tokens() {
     }
 }
 
-/// Law: a kept lock has the same token for as long as it is held, and its counters stay on a quorum. A node that lost its
+/// A kept lock has the same token for as long as it is held, and its counters stay on a quorum. A node that lost its
 /// memory gets the counter together with the key.
 #[tokio::test(start_paused = true)]
 async fn kept_locks_carry_their_token() {
@@ -111,7 +111,7 @@ async fn kept_locks_carry_their_token() {
     assert_eq!(lost.await, Lost::Released);
 }
 
-/// Law: work under a lock is told its token.
+/// Work under a lock is told its token.
 #[tokio::test(start_paused = true)]
 async fn work_is_told_its_token() {
     let cluster = MemoryCluster::new(3);

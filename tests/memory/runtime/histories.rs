@@ -27,7 +27,7 @@ struct Witness {
 }
 
 impl Witness {
-    /// Law: never two valid leases. Told of each grant with the moment up to which it is valid.
+    /// Never two valid leases. Told of each grant with the moment up to which it is valid.
     fn granted(&mut self, client: usize, guard: &LockGuard, seed: u64) {
         let now = Instant::now();
         self.holders.retain(|(_, until)| *until > now);

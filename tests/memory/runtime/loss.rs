@@ -23,7 +23,7 @@ async fn told_at_the_end_of_validity_with_all_nodes_hung() {
     assert!(told <= validity && told + Duration::from_millis(5) >= validity, "{told:?} of {validity:?}");
 }
 
-/// Law: an extension moves the moment of loss. Tasks that watch for it need not do anything.
+/// An extension moves the moment of loss. Tasks that watch for it need not do anything.
 #[tokio::test(start_paused = true)]
 async fn extension_moves_the_loss() {
     let cluster = MemoryCluster::new(3);
@@ -71,7 +71,7 @@ fn futures_now<T>(future: std::pin::Pin<&mut impl Future<Output = T>>) -> Option
     }
 }
 
-/// Law: if a majority does not have the holder's value, the lock is lost. The extension says so at once, and so do the
+/// If a majority does not have the holder's value, the lock is lost. The extension says so at once, and so do the
 /// watchers' futures.
 #[tokio::test(start_paused = true)]
 async fn majority_that_forgot_is_a_loss() {
@@ -92,7 +92,7 @@ async fn majority_that_forgot_is_a_loss() {
     assert_eq!(cluster.node(2).holder(KEY), None, "the rest of ours is gone");
 }
 
-/// Law: an extension sets the key again on a node that had lost it, once a quorum confirmed.
+/// An extension sets the key again on a node that had lost it, once a quorum confirmed.
 #[tokio::test(start_paused = true)]
 async fn extension_heals_a_node_that_forgot() {
     let cluster = MemoryCluster::new(5);

@@ -5,17 +5,17 @@
 //! under the paused clock, so minutes pass in milliseconds. Only two tests in `closing` use a server and the real clock.
 
 mod cancel;
-mod changing;
 mod closing;
 mod drops;
 mod executors;
 mod fencing;
-mod guard;
 mod histories;
-mod keep;
-mod line;
 mod loss;
 mod parts;
+mod queue;
+mod reconfiguration;
+mod renewal;
+mod restart_delay;
 mod scope;
 pub mod support;
 mod wakeups;

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::support::{KEY, TTL, cancelled_after, client, heal, holders, nothing_is_left};
 
-/// Law: a lock goes from one client to the other without being free for a moment, whether either side keeps it alive or not.
+/// A lock goes from one client to the other without being free for a moment, whether either side keeps it alive or not.
 /// The first guard is then over.
 #[tokio::test(start_paused = true)]
 async fn goes_over_without_a_gap() {
@@ -68,7 +68,7 @@ async fn late_parts_are_refused() {
     assert_eq!(cluster.node(0).executed(), before);
 }
 
-/// Law: a confirmation that comes after the end of the old validity does not count.
+/// A confirmation that comes after the end of the old validity does not count.
 #[tokio::test(start_paused = true)]
 async fn late_confirmations_are_none() {
     let cluster = MemoryCluster::new(3);
@@ -83,7 +83,7 @@ async fn late_confirmations_are_none() {
     nothing_is_left(&cluster, &there, "refused").await;
 }
 
-/// Law: if a majority has lost the lock or given it to another client, the other process cannot resume it. The other
+/// If a majority has lost the lock or given it to another client, the other process cannot resume it. The other
 /// client's key is not touched.
 #[tokio::test(start_paused = true)]
 async fn lost_parts_are_refused() {
@@ -101,7 +101,7 @@ async fn lost_parts_are_refused() {
     assert_eq!(cluster.node(2).holder(KEY), None, "the rest of it is released");
 }
 
-/// Law: an outage gives the parts back and releases nothing. With them the lock can be resumed afterwards.
+/// An outage gives the parts back and releases nothing. With them the lock can be resumed afterwards.
 #[tokio::test(start_paused = true)]
 async fn an_outage_gives_the_parts_back() {
     let cluster = MemoryCluster::new(3);
@@ -119,7 +119,7 @@ async fn an_outage_gives_the_parts_back() {
     assert!(guard.is_valid() && holders(&cluster) == 3);
 }
 
-/// Law: a lost lock has no parts, nor has a lock that is lost while it is taken apart.
+/// A lost lock has no parts, nor has a lock that is lost while it is taken apart.
 #[tokio::test(start_paused = true)]
 async fn a_lost_lock_has_no_parts() {
     let cluster = MemoryCluster::new(3);
@@ -134,7 +134,7 @@ async fn a_lost_lock_has_no_parts() {
     nothing_is_left(&cluster, &redlock, "no parts").await;
 }
 
-/// Law: taking apart and resuming may be dropped at any await. The lock is then released or in the parts, and never kept
+/// Taking apart and resuming may be dropped at any await. The lock is then released or in the parts, and never kept
 /// alive without an owner.
 #[tokio::test(start_paused = true)]
 async fn cancelled_at_every_await_leaves_nothing() {
@@ -164,7 +164,7 @@ async fn cancelled_at_every_await_leaves_nothing() {
     }
 }
 
-/// Law: taking a lock apart waits for the answers that are owed, and no longer.
+/// Taking a lock apart waits for the answers that are owed, and no longer.
 #[tokio::test(start_paused = true)]
 async fn taking_apart_waits_for_answers_only() {
     for millis in [0, 5] {
@@ -179,7 +179,7 @@ async fn taking_apart_waits_for_answers_only() {
     }
 }
 
-/// Law: if a node owed an answer when a lock was first taken apart, the parts are good on this machine only. That stays so
+/// If a node owed an answer when a lock was first taken apart, the parts are good on this machine only. That stays so
 /// through any number of owners.
 #[tokio::test(start_paused = true)]
 async fn what_is_owed_is_owed_through_every_hand() {
@@ -200,7 +200,7 @@ async fn what_is_owed_is_owed_through_every_hand() {
     nothing_is_left(&cluster, &there, "released by the last").await;
 }
 
-/// Law: parts can be serialised. On another machine they are good only if no node owed an answer.
+/// Parts can be serialised. On another machine they are good only if no node owed an answer.
 #[tokio::test(start_paused = true)]
 async fn parts_travel_as_text() {
     for hung in [false, true] {

@@ -10,7 +10,7 @@ use redquorum::{AcquireError, LockGuard, Lost, Redlock, WithLockError};
 
 use super::support::{KEY, TTL, WEATHERS, Weather, cancelled_after, client, heal, holders, nothing_is_left};
 
-/// Law: the lock is held for as long as the work takes, for any number of TTLs, and released when the result is there.
+/// The lock is held for as long as the work takes, for any number of TTLs, and released when the result is there.
 #[tokio::test(start_paused = true)]
 async fn held_during_the_work_and_released_after_it() {
     let cluster = MemoryCluster::new(3);
@@ -31,7 +31,7 @@ async fn held_during_the_work_and_released_after_it() {
     nothing_is_left(&cluster, &redlock, "afterwards").await;
 }
 
-/// Law: the work's own error comes back untouched and in time, with all nodes hung when the lock is released.
+/// The work's own error comes back untouched and in time, with all nodes hung when the lock is released.
 #[tokio::test(start_paused = true)]
 async fn own_error_comes_back_though_the_release_goes_wrong() {
     let cluster = MemoryCluster::new(3);
@@ -50,7 +50,7 @@ async fn own_error_comes_back_though_the_release_goes_wrong() {
     nothing_is_left(&cluster, &redlock, "afterwards").await;
 }
 
-/// Law: if the nodes lost the lock during short work, only the release shows it. Then the work did not succeed: the error has
+/// If the nodes lost the lock during short work, only the release shows it. Then the work did not succeed: the error has
 /// its output, and says what happened.
 #[tokio::test(start_paused = true)]
 async fn a_loss_that_only_the_release_shows_is_told() {
@@ -77,7 +77,7 @@ async fn a_loss_that_only_the_release_shows_is_told() {
     }
 }
 
-/// Law: if the lock is not acquired, the error is that of the acquire, and the work does not begin.
+/// If the lock is not acquired, the error is that of the acquire, and the work does not begin.
 #[tokio::test(start_paused = true)]
 async fn work_is_not_begun_without_the_lock() {
     let cluster = MemoryCluster::new(3);
@@ -124,7 +124,7 @@ async fn loss_drops_the_work_in_time() {
     nothing_is_left(&cluster, &redlock, "afterwards").await;
 }
 
-/// Law: work that holds the lock for longer than the maximum is dropped at that time.
+/// Work that holds the lock for longer than the maximum is dropped at that time.
 #[tokio::test(start_paused = true)]
 async fn maximum_hold_drops_the_work() {
     let cluster = MemoryCluster::new(3);
@@ -138,7 +138,7 @@ async fn maximum_hold_drops_the_work() {
     nothing_is_left(&cluster, &redlock, "afterwards").await;
 }
 
-/// Law: work may block its thread beyond the end of its lock, so that nothing can stop it. The caller then learns that the
+/// Work may block its thread beyond the end of its lock, so that nothing can stop it. The caller then learns that the
 /// lock was lost, and finds the work's output in the error, also if that output is an error itself. Work that ends exactly
 /// at the end of validity is too late; one nanosecond earlier is in time.
 #[tokio::test(flavor = "current_thread")]
@@ -183,7 +183,7 @@ async fn work_that_outlasts_its_lock_is_no_success() {
     }
 }
 
-/// Law: a panic of the work passes through, and the lock is released.
+/// A panic of the work passes through, and the lock is released.
 #[tokio::test(start_paused = true)]
 async fn panic_releases() {
     let cluster = MemoryCluster::new(3);
@@ -199,7 +199,7 @@ async fn panic_releases() {
     assert_eq!(holders(&cluster), 0);
 }
 
-/// Law: if the call is dropped at any await, under any fault, the work is gone and no key is left.
+/// If the call is dropped at any await, under any fault, the work is gone and no key is left.
 #[tokio::test(start_paused = true)]
 async fn cancelled_at_every_await_leaves_nothing() {
     for weather in WEATHERS {
@@ -224,7 +224,7 @@ async fn cancelled_at_every_await_leaves_nothing() {
     }
 }
 
-/// Law: a closed client drops the work, tells why, and releases the lock within the deadline.
+/// A closed client drops the work, tells why, and releases the lock within the deadline.
 #[tokio::test(start_paused = true)]
 async fn closing_drops_the_work() {
     let cluster = MemoryCluster::new(3);
@@ -339,7 +339,7 @@ where
     tokio::spawn(redlock.lock(KEY).with(async move |_| work.await))
 }
 
-/// Law: work under a lock can be started, and spawned, from methods, traits, trait objects and generic functions.
+/// Work under a lock can be started, and spawned, from methods, traits, trait objects and generic functions.
 #[tokio::test(start_paused = true)]
 async fn work_is_started_from_everywhere() {
     let cluster = MemoryCluster::new(3);

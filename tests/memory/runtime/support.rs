@@ -95,7 +95,7 @@ pub fn heal(cluster: &MemoryCluster) {
     }
 }
 
-/// Law: when the faults are over, no key of the client is left on any node within seconds, far below the TTL. Every debt
+/// When the faults are over, no key of the client is left on any node within seconds, far below the TTL. Every debt
 /// ends at the latest when its key must have expired. Then the lock can be acquired.
 pub async fn nothing_is_left(cluster: &MemoryCluster, redlock: &Redlock, what: &str) {
     heal(cluster);

@@ -215,7 +215,7 @@ async fn pause() {
     tokio::time::sleep(ms(pause)).await;
 }
 
-/// Law: clients of all kinds contend for one name on five servers. There are never two holders at once, no client removes
+/// Clients of all kinds contend for one name on five servers. There are never two holders at once, no client removes
 /// another's lock, all of them get the lock, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn never_two_holders_over_five_servers() {
@@ -248,7 +248,7 @@ async fn with_each(mut law: impl AsyncFnMut(Kind, &Cluster, &Redlock, &mut Other
     }
 }
 
-/// Law: while one client holds the lock, the other is refused, and does not touch the holder's key. It gets the lock as soon
+/// While one client holds the lock, the other is refused, and does not touch the holder's key. It gets the lock as soon
 /// as the holder has released. A refusal names the holder's value.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_respects_the_other() {
@@ -287,7 +287,7 @@ fn names_holders(server: &Server) -> bool {
     server.version().at_least((7, 0), (0, 0))
 }
 
-/// Law: a client of another kind wakes no waiters when it releases. A waiter in this library's queue still gets the lock
+/// A client of another kind wakes no waiters when it releases. A waiter in this library's queue still gets the lock
 /// within one look of 100 ms, whatever the other's value looks like.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_gets_in_when_another_kind_of_client_releases() {
@@ -330,7 +330,7 @@ async fn a_waiter_gets_in_when_another_kind_of_client_releases() {
     with_each(law, TTL).await;
 }
 
-/// Law: if the lock of another kind of client expires, a waiter gets it after its life and one look at the latest. The late
+/// If the lock of another kind of client expires, a waiter gets it after its life and one look at the latest. The late
 /// release does not affect the next holder. The same is true the other way round.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_runs_out_is_the_next_holders() {

@@ -27,7 +27,7 @@ fn at(sorted: &[Duration], share: f64) -> Duration {
     sorted[((sorted.len() as f64 * share) as usize).min(sorted.len() - 1)]
 }
 
-/// Law: while a holder stays, all waiters of one client together look once a second.
+/// While a holder stays, all waiters of one client together look once a second.
 #[tokio::test]
 async fn idle_waiters_look_once_a_second() {
     let cluster = Cluster::start(5);
@@ -52,7 +52,7 @@ async fn idle_waiters_look_once_a_second() {
     holder.release().await.expect("released");
 }
 
-/// Law: the queue's node has lost its memory, while the lock is held on the other nodes. Its free key then causes no storm
+/// The queue's node has lost its memory, while the lock is held on the other nodes. Its free key then causes no storm
 /// of attempts.
 #[tokio::test]
 async fn a_wiped_line_node_causes_no_storm() {
@@ -143,7 +143,7 @@ async fn hand_overs_with_killed_connections(count: usize) -> Vec<Duration> {
     gaps
 }
 
-/// Law: a connection that is killed at any moment costs a hand-over about a second at most.
+/// A connection that is killed at any moment costs a hand-over about a second at most.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_connections_cost_a_second_at_most() {
     let gaps = hand_overs_with_killed_connections(60).await;
@@ -217,7 +217,7 @@ fn simultaneous_starts(rounds: usize) -> Vec<Duration> {
     firsts
 }
 
-/// Law: even if many tasks start at the same instant, one of them soon has the lock, and then all have it in turn.
+/// Even if many tasks start at the same instant, one of them soon has the lock, and then all have it in turn.
 #[test]
 fn simultaneous_starts_find_a_holder() {
     let firsts = simultaneous_starts(20);
@@ -278,7 +278,7 @@ async fn crowd(waiters: usize) -> (u64, Duration) {
     (each, at(&gaps, 0.5))
 }
 
-/// Law: a thousand waiters in one process all get their turn.
+/// A thousand waiters in one process all get their turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crowd_gets_its_turns() {
     crowd(1_000).await;

@@ -95,7 +95,7 @@ fn sets(server: &Server) -> bool {
     server.version().at_least((8, 4), (8, 1))
 }
 
-/// Law: whatever rights a user has, no operation shortens the life of a key with its owner's value. There is one exception:
+/// Whatever rights a user has, no operation shortens the life of a key with its owner's value. There is one exception:
 /// without scripts, an extension sets exactly the life that it asks for. A lease never asks for less than the rest of its
 /// validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -121,7 +121,7 @@ async fn no_operation_shortens_the_life_of_a_key() {
     }
 }
 
-/// Law: an answer that confirms is true: the key lives as long as asked. Only a vote may end sooner, since no client relies
+/// An answer that confirms is true: the key lives as long as asked. Only a vote may end sooner, since no client relies
 /// on it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_confirmed_lives_for_as_long_as_was_asked() {
@@ -174,7 +174,7 @@ async fn what_is_confirmed_lives_for_as_long_as_was_asked() {
     }
 }
 
-/// Law: a lock with a TTL of a second is extended to a minute. After that the renewal task never leaves a key with a shorter
+/// A lock with a TTL of a second is extended to a minute. After that the renewal task never leaves a key with a shorter
 /// life than the holder believes, even if the client may not read the lives of keys. No other client gets the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_keeper_shortens_no_key() {
@@ -207,7 +207,7 @@ async fn a_keeper_shortens_no_key() {
     }
 }
 
-/// Law: an extension never asks for less than the rest of the validity, so that even a server which shortens lives does no
+/// An extension never asks for less than the rest of the validity, so that even a server which shortens lives does no
 /// harm. The test reads the lives from the commands that a server received.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extensions_ask_for_what_is_left() {
@@ -319,7 +319,7 @@ fn natures(server: &Server) -> impl Iterator<Item = Nature> {
     natures.filter(move |nature| nature.old || !is_old)
 }
 
-/// Law: the key's life may end at any point of a script. An answer that confirms is still true: the key has the owner's
+/// The key's life may end at any point of a script. An answer that confirms is still true: the key has the owner's
 /// value, for the life that was asked for. An extension that does not confirm says that the key is absent, or that the
 /// result is unknown.
 #[test]
@@ -366,7 +366,7 @@ fn a_key_that_ends_while_a_script_runs_is_not_confirmed() {
     assert!(absent >= 8, "{absent} extensions found the key gone");
 }
 
-/// Law: the life of a fencing counter may end at any point of a script. After a confirmed claim, raise or extension, there
+/// The life of a fencing counter may end at any point of a script. After a confirmed claim, raise or extension, there
 /// is a counter at the token or above, for its whole retention.
 #[test]
 fn a_counter_that_ends_while_a_script_runs_is_set_again() {
@@ -404,7 +404,7 @@ fn a_counter_that_ends_while_a_script_runs_is_set_again() {
     }
 }
 
-/// Law: the life of a queue may end at any point of a script. A waiter that is told its place is still in the queue, and
+/// The life of a queue may end at any point of a script. A waiter that is told its place is still in the queue, and
 /// every remaining part of the queue has an end.
 #[test]
 fn a_line_that_ends_while_a_script_runs_is_entered_again() {

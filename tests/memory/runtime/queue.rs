@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use harness::Ear;
+use harness::LogCapture;
 use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{AcquireError, LockGuard, Redlock};
 use tokio::task::JoinHandle;
@@ -38,7 +38,7 @@ async fn polled_in_vain(mut future: impl Future + Unpin) -> bool {
     poll_fn(|cx| Poll::Ready(pin!(&mut future).poll(cx).is_pending())).await
 }
 
-/// Law: the clients are served in the order in which they came. Each hand-over takes a few round trips, not a retry pause,
+/// The clients are served in the order in which they came. Each hand-over takes a few round trips, not a retry pause,
 /// and the queue is empty at the end.
 #[tokio::test(start_paused = true)]
 async fn grants_follow_the_order_of_arrival() {
@@ -74,7 +74,7 @@ async fn grants_follow_the_order_of_arrival() {
     assert_eq!(waiting(&cluster), 0);
 }
 
-/// Law: the first waiter that a name ever had gets the lock a round trip later than others.
+/// The first waiter that a name ever had gets the lock a round trip later than others.
 #[tokio::test(start_paused = true)]
 async fn the_first_waiter_is_handed_the_lock() {
     for nodes in [1, 3, 5] {
@@ -95,7 +95,7 @@ async fn the_first_waiter_is_handed_the_lock() {
     }
 }
 
-/// Law: a wait that ends leaves the queue and says who held the lock. It does not delay the next in the queue.
+/// A wait that ends leaves the queue and says who held the lock. It does not delay the next in the queue.
 #[tokio::test(start_paused = true)]
 async fn a_wait_that_ends_leaves_the_line() {
     let cluster = cluster_of(3).await;
@@ -119,21 +119,21 @@ async fn a_wait_that_ends_leaves_the_line() {
     nothing_is_left(&cluster, &redlock, "a wait that ended").await;
 }
 
-/// Law: a client that waits for a lock which it holds itself is told so, by the error and, in a long wait, by the log. Another
+/// A client that waits for a lock which it holds itself is told so, by the error and, in a long wait, by the log. Another
 /// client is not.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_waits_for_itself_is_told() {
     let cluster = cluster_of(3).await;
     let (redlock, other) =
         (cluster.builder().build().await.unwrap(), cluster.builder().build().await.unwrap());
-    let ear = Ear::default();
-    let _listening = tracing::subscriber::set_default(ear.clone());
+    let logs = LogCapture::default();
+    let _listening = tracing::subscriber::set_default(logs.clone());
     let guard = redlock.lock(KEY).keep_alive().await.unwrap();
 
     let once = redlock.try_acquire(KEY).await.unwrap_err();
     let waited = redlock.lock(KEY).wait(ms(700)).await.unwrap_err();
     let others = other.lock(KEY).wait(ms(11_500)).await.unwrap_err();
-    assert!(!ear.heard().contains("holds itself"), "{}", ear.heard());
+    assert!(!logs.text().contains("holds itself"), "{}", logs.text());
     let long = redlock.lock(KEY).wait(ms(11_500)).await.unwrap_err();
     let passed_on = guard.into_parts().await.unwrap();
     let passed = redlock.try_acquire(KEY).await.unwrap_err();
@@ -147,11 +147,11 @@ async fn a_client_that_waits_for_itself_is_told() {
     for foreign in [others, passed] {
         assert!(!foreign.is_held_by_this_client() && foreign.is_contention(), "{foreign}");
     }
-    assert_eq!(ear.heard().matches("holds itself").count(), 1, "{}", ear.heard());
+    assert_eq!(logs.text().matches("holds itself").count(), 1, "{}", logs.text());
     redlock.resume(passed_on).await.unwrap().release().await.unwrap();
 }
 
-/// Law: if a waiter is dropped at any moment around a hand-over, it passes the lock on. The next one has it within a few
+/// If a waiter is dropped at any moment around a hand-over, it passes the lock on. The next one has it within a few
 /// round trips.
 #[tokio::test(start_paused = true)]
 async fn dropped_around_the_hand_over_passes_it_on() {
@@ -180,22 +180,22 @@ async fn dropped_around_the_hand_over_passes_it_on() {
     }
 }
 
-/// Law: an ordinary wait, woken by a release, is no reason for a warning.
+/// An ordinary wait, woken by a release, is no reason for a warning.
 #[tokio::test(start_paused = true)]
 async fn an_ordinary_wait_warns_of_nothing() {
     let cluster = cluster_of(3).await;
-    let ear = Ear::default();
-    let _listening = tracing::subscriber::set_default(ear.clone());
+    let logs = LogCapture::default();
+    let _listening = tracing::subscriber::set_default(logs.clone());
     let redlock = cluster.builder().build().await.unwrap();
     let holder = redlock.acquire(KEY).await.unwrap();
     let waiting = waiter(&redlock, ms(9_000));
     tokio::time::sleep(ms(50)).await;
     holder.release().await.unwrap();
     waiting.await.unwrap().unwrap().0.release().await.unwrap();
-    assert!(!ear.heard().contains("WARN"), "{}", ear.heard());
+    assert!(!logs.text().contains("WARN"), "{}", logs.text());
 }
 
-/// Law: closing a client ends its waits and takes them out of the queue.
+/// Closing a client ends its waits and takes them out of the queue.
 #[tokio::test(start_paused = true)]
 async fn closing_leaves_the_line() {
     let cluster = cluster_of(3).await;
@@ -215,7 +215,7 @@ async fn closing_leaves_the_line() {
     holder.release().await.unwrap();
 }
 
-/// Law: the queue's node is dead, or has come back. In both cases a waiter gets the lock within about a second of its
+/// The queue's node is dead, or has come back. In both cases a waiter gets the lock within about a second of its
 /// release.
 #[tokio::test(start_paused = true)]
 async fn a_dead_line_node_costs_a_second_at_most() {
@@ -243,7 +243,7 @@ async fn a_dead_line_node_costs_a_second_at_most() {
     }
 }
 
-/// Law: if a server forbids wake-ups, waiters look by themselves, and still get the lock in turn.
+/// If a server forbids wake-ups, waiters look by themselves, and still get the lock in turn.
 #[tokio::test(start_paused = true)]
 async fn forbidden_wake_ups_are_made_up_for_by_looking() {
     let cluster = cluster_of(3).await;
@@ -269,7 +269,7 @@ async fn forbidden_wake_ups_are_made_up_for_by_looking() {
     assert!(granted - released < ms(200), "{:?}", granted - released);
 }
 
-/// Law: wake-ups may be forbidden while a client waits. From its next connection on it looks by itself, and the lock is not free
+/// Wake-ups may be forbidden while a client waits. From its next connection on it looks by itself, and the lock is not free
 /// for longer than with a client that began to wait afterwards.
 #[tokio::test(start_paused = true)]
 async fn a_waiter_notices_that_wake_ups_are_forbidden() {
@@ -294,7 +294,7 @@ async fn a_waiter_notices_that_wake_ups_are_forbidden() {
     }
 }
 
-/// Law: after a lost wake-up, the waiter finds the lock by its next look, within a second.
+/// After a lost wake-up, the waiter finds the lock by its next look, within a second.
 #[tokio::test(start_paused = true)]
 async fn a_lost_wake_up_costs_a_second_at_most() {
     let cluster = cluster_of(3).await;
@@ -315,7 +315,7 @@ async fn a_lost_wake_up_costs_a_second_at_most() {
     assert!(granted - released < ms(1_100), "{:?}", granted - released);
 }
 
-/// Law: a waiter that is not polled keeps its place and its vote for some hundred milliseconds. It does not keep the lock
+/// A waiter that is not polled keeps its place and its vote for some hundred milliseconds. It does not keep the lock
 /// from the other waiters of its client, even if it is never polled again.
 #[tokio::test(start_paused = true)]
 async fn a_waiter_that_is_not_polled_does_not_stall_its_client() {
@@ -349,7 +349,7 @@ async fn a_waiter_that_is_not_polled_does_not_stall_its_client() {
     }
 }
 
-/// Law: the same holds if that waiter took the lead from one that had read its answer first.
+/// The same holds if that waiter took the lead from one that had read its answer first.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_stood_later_is_replaced_too() {
     let cluster = cluster_of(3).await;
@@ -375,7 +375,7 @@ async fn a_leader_that_stood_later_is_replaced_too() {
     nothing_is_left(&cluster, &redlock, "a leader that was not polled").await;
 }
 
-/// Law: a future that is kept and polled again keeps its place. One that is dropped and made again goes to the end.
+/// A future that is kept and polled again keeps its place. One that is dropped and made again goes to the end.
 #[tokio::test(start_paused = true)]
 async fn a_future_that_is_kept_keeps_its_place() {
     for kept in [true, false] {
@@ -405,7 +405,7 @@ async fn a_future_that_is_kept_keeps_its_place() {
     }
 }
 
-/// Law: if another kind of client holds the lock, waiters look at a slow pace, and get the lock at the latest after its TTL.
+/// If another kind of client holds the lock, waiters look at a slow pace, and get the lock at the latest after its TTL.
 #[tokio::test(start_paused = true)]
 async fn a_foreign_holder_is_waited_for() {
     let cluster = cluster_of(3).await;
@@ -433,7 +433,7 @@ async fn a_foreign_holder_is_waited_for() {
     assert!(granted - deleted < ms(150), "{:?}", granted - deleted);
 }
 
-/// Law: idle waiters of one client together look once a second, however many they are.
+/// Idle waiters of one client together look once a second, however many they are.
 #[tokio::test(start_paused = true)]
 async fn idle_waiters_share_one_look_a_second() {
     let cluster = cluster_of(3).await;

@@ -174,7 +174,7 @@ async fn flushed_nodes_are_not_taken_for_new() {
     until(&fresh, SOON, "all count", all_count).await;
 }
 
-/// Law: each client leaves a script on a node that has its own marker. So the next one notices a flush, also after the server
+/// Each client leaves a script on a node that has its own marker. So the next one notices a flush, also after the server
 /// forgot its scripts. A replica gets none, since its marker may be another node's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sign_is_left_beside_a_nodes_own_marker() {
@@ -196,7 +196,7 @@ async fn a_sign_is_left_beside_a_nodes_own_marker() {
     );
 }
 
-/// Law: a node that lost its marker is marked anew well within the connect timeout, however short that is.
+/// A node that lost its marker is marked anew well within the connect timeout, however short that is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_marker_does_not_outlast_the_connect_timeout() {
     let cluster = marked().await;

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use clients::{SOON, ms};
-use harness::{Ear, Server};
+use harness::{LogCapture, Server};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use redquorum::{IntoNode, Redlock};
@@ -77,37 +77,37 @@ fn answer(random: &mut StdRng, depth: u32) -> Vec<u8> {
 }
 
 /// All texts that a client gives about itself and about a lock.
-async fn say(ear: &Ear, redlock: &Redlock, key: &str) {
-    redlock.nodes().iter().for_each(|node| ear.note(node));
+async fn say(logs: &LogCapture, redlock: &Redlock, key: &str) {
+    redlock.nodes().iter().for_each(|node| logs.note(node));
     match redlock.inspect(key).await {
-        Ok(found) => ear.note(found),
-        Err(error) => ear.note(error),
+        Ok(found) => logs.note(found),
+        Err(error) => logs.note(error),
     }
     match redlock.lock(key).without_waiting().await {
         Ok(guard) => {
-            ear.note(guard.report());
+            logs.note(guard.report());
             if let Err(error) = guard.release().await {
-                ear.note(error);
+                logs.note(error);
             }
         }
-        Err(error) => ear.note(error),
+        Err(error) => logs.note(error),
     }
     if let Err(error) = redlock.lock(key).fenced().wait(ms(30)).await {
-        ear.note(error);
+        logs.note(error);
     }
 }
 
-/// Law: the client shows and logs no control character from a server, and no password that a server repeats. No server can
+/// The client shows and logs no control character from a server, and no password that a server repeats. No server can
 /// make a line begin in the client's output.
 #[tokio::test]
 async fn no_harmful_word_comes_out() {
-    let ear = Ear::default();
-    let listening = tracing::subscriber::set_default(ear.clone());
+    let logs = LogCapture::default();
+    let listening = tracing::subscriber::set_default(logs.clone());
     let server = Server::builder().args(["--requirepass", SECRET]).start();
     let liar = Liar::start(&server, 33).await;
     let url = liar.url.replace("redis://", &format!("redis://:{SECRET}@"));
     // What the client did not ask for or did not believe is not shown, so chance may take a while to say something harmful.
-    let was_harmful = || ["\\u{1b}", "***"].iter().all(|harmful| ear.heard().contains(harmful));
+    let was_harmful = || ["\\u{1b}", "***"].iter().all(|harmful| logs.text().contains(harmful));
     let (until, mut round) = (Instant::now() + for_so_long(), 0);
     while Instant::now() < until || round < 20 || round < 200 && !was_harmful() {
         let (share, from) = ([0.05, 0.3, 1.0][round % 3], [0, 0, 12, 40][round % 4]);
@@ -118,16 +118,16 @@ async fn no_harmful_word_comes_out() {
             (number >= from && random.random_bool(share)).then(|| answer(random, 2))
         });
         for key in ["k", "\x1b[31m\nFORGED\u{202e}"] {
-            say(&ear, &redlock, key).await;
+            say(&logs, &redlock, key).await;
         }
-        redlock.nodes().iter().for_each(|node| ear.note(node));
+        redlock.nodes().iter().for_each(|node| logs.note(node));
         redlock.close(Duration::ZERO).await;
         liar.be_honest();
         round += 1;
     }
     drop(listening);
 
-    let heard = ear.heard();
+    let heard = logs.text();
     let mut lines = 0;
     for line in heard.split('\n') {
         let shown = line.escape_debug();

@@ -11,7 +11,7 @@ fn rejected(server: &Server) -> u64 {
     server.info("stats", "rejected_connections").and_then(|count| count.parse().ok()).expect("a number")
 }
 
-/// Law: a node that refuses connections gets one connection per attempt, and in the end one attempt in two seconds from each
+/// A node that refuses connections gets one connection per attempt, and in the end one attempt in two seconds from each
 /// client. The client names the node, and locks go on without it. Every client is back within two seconds after there is
 /// room.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,7 +59,7 @@ async fn full_of_clients(number: u64, time: Duration) {
     assert_eq!(full.connected_clients(), number, "one connection each");
 }
 
-/// Law: an error that cannot be an answer to HELLO causes no second connection, whatever its text. After an error that can
+/// An error that cannot be an answer to HELLO causes no second connection, whatever its text. After an error that can
 /// be one, the client tries the old protocol once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_brings_no_second_connection() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clients::{REPLY, SOON, ms};
 use futures::future::join_all;
-use harness::{Ear, Server, eventually};
+use harness::{LogCapture, Server, eventually};
 use redquorum::{NodeVote, Redlock};
 
 /// Short, so that restart delays are short.
@@ -52,7 +52,7 @@ impl Change {
     }
 }
 
-/// Law: each change of a node causes one warning. A restart causes another one, for the connection that it ends. The
+/// Each change of a node causes one warning. A restart causes another one, for the connection that it ends. The
 /// remaining time is said only if it is known.
 #[tokio::test]
 async fn one_change_is_one_warning() {
@@ -69,15 +69,15 @@ async fn one_change_is_one_warning() {
         changed.iter().all(|(server, ..)| server.uptime() >= TTL + ms(2_100))
     })
     .await;
-    let ear = Ear::default();
-    let listening = tracing::subscriber::set_default(ear.clone());
+    let logs = LogCapture::default();
+    let listening = tracing::subscriber::set_default(logs.clone());
     let build = |server: &Server| Redlock::builder().node(server.url()).ttl(TTL).reply_timeout(REPLY).build();
     let clients = join_all(changed.iter().map(|(server, ..)| build(server))).await;
     let clients: Vec<_> = clients.into_iter().map(|client| client.expect("a node")).collect();
     let all_count = || clients.iter().all(|redlock| redlock.nodes()[0].vote == NodeVote::Counts);
     eventually(SOON, "they count", all_count).await;
     for (server, ..) in &changed {
-        assert_eq!(warnings(&ear.heard(), server), [""; 0]);
+        assert_eq!(warnings(&logs.text(), server), [""; 0]);
     }
 
     for (server, _, change) in &changed {
@@ -89,7 +89,7 @@ async fn one_change_is_one_warning() {
     eventually(2 * SOON, "they count again", all_count).await;
     drop(listening);
 
-    let heard = ear.heard();
+    let heard = logs.text();
     for (server, aof, change) in &changed {
         let warned = warnings(&heard, server);
         assert_eq!(warned.len(), change.warnings(*aof), "{change:?}, append-only: {aof}: {warned:#?}");
@@ -135,7 +135,7 @@ impl Leaves {
     }
 }
 
-/// Law: if a server closes connections without an answer, the hint about TLS is given only if the server has never answered
+/// If a server closes connections without an answer, the hint about TLS is given only if the server has never answered
 /// this client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_goes_away_gets_no_hint() {
@@ -162,7 +162,7 @@ async fn a_server_that_goes_away_gets_no_hint() {
     eventually(SOON, "the hint", || trouble(1).contains("does the port speak TLS?")).await;
 }
 
-/// Law: each documented right that is missing is logged once, with what is lost, however many connections there are. With
+/// Each documented right that is missing is logged once, with what is lost, however many connections there are. With
 /// all rights there is no such line.
 #[tokio::test]
 async fn each_missing_right_is_said_once() {
@@ -177,8 +177,8 @@ async fn each_missing_right_is_said_once() {
         let command: Vec<_> =
             ["ACL", "SETUSER", &user].into_iter().chain(rules.map(String::as_str)).collect();
         server.command(&command);
-        let ear = Ear::default();
-        let listening = tracing::subscriber::set_default(ear.clone());
+        let logs = LogCapture::default();
+        let listening = tracing::subscriber::set_default(logs.clone());
         let redlock = Redlock::builder()
             .node(server.url_with(Some(&user), Some("secret"), 0))
             .prefix("app:")
@@ -188,7 +188,7 @@ async fn each_missing_right_is_said_once() {
             .await
             .expect("a node");
         let up = || redlock.nodes()[0].health == redquorum::Health::Up;
-        let connections = || ear.heard().matches(" message=connected ").count();
+        let connections = || logs.text().matches(" message=connected ").count();
         for count in [1, 2] {
             eventually(SOON, "it is connected", || up() && connections() >= count).await;
             tokio::time::sleep(ms(20)).await;
@@ -196,7 +196,7 @@ async fn each_missing_right_is_said_once() {
         }
         drop(listening);
 
-        let heard = ear.heard();
+        let heard = logs.text();
         let about = ["works without them", "cannot wake waiters"];
         let said = heard.lines().filter(|line| about.iter().any(|about| line.contains(about)));
         let said: Vec<_> = said.collect();

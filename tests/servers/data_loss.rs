@@ -810,7 +810,7 @@ async fn servers_that_alternate_behind_one_connection_have_no_vote() {
     }
 }
 
-/// Law: a marker without a date, or from its node's future, is replaced once. It keeps the node's vote from a client for one
+/// A marker without a date, or from its node's future, is replaced once. It keeps the node's vote from a client for one
 /// restart delay, and not from each new client again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_marker_without_a_date_is_replaced() {

@@ -9,38 +9,38 @@ use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 /// All log lines, of every level.
 #[derive(Clone)]
-pub struct Ear {
-    heard: Arc<Mutex<String>>,
+pub struct LogCapture {
+    text: Arc<Mutex<String>>,
     is_full: bool,
 }
 
 /// While there is only one subscriber, `tracing` asks the thread that reaches a log line first whether it has one. A thread of
 /// another test has none, and then the line stays silent for all threads. So there are always two subscribers.
 static ANOTHER: LazyLock<Dispatch> =
-    LazyLock::new(|| Dispatch::new(Ear { heard: Arc::default(), is_full: false }));
+    LazyLock::new(|| Dispatch::new(LogCapture { text: Arc::default(), is_full: false }));
 
-impl Default for Ear {
+impl Default for LogCapture {
     fn default() -> Self {
         LazyLock::force(&ANOTHER);
-        Self { heard: Arc::default(), is_full: false }
+        Self { text: Arc::default(), is_full: false }
     }
 }
 
-impl Ear {
+impl LogCapture {
     /// A log that cannot be written to, as with a closed standard error: it panics at each warning.
     pub fn full() -> Self {
         Self { is_full: true, ..Self::default() }
     }
 
     /// Adds a line.
-    pub fn note(&self, text: impl fmt::Display) {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        writeln!(heard, "{text}").expect("write to a string");
+    pub fn note(&self, line: impl fmt::Display) {
+        let mut text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
+        writeln!(text, "{line}").expect("write to a string");
     }
 
     /// All lines so far.
-    pub fn heard(&self) -> String {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn text(&self) -> String {
+        self.text.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -52,7 +52,7 @@ impl Visit for Fields {
     }
 }
 
-impl Subscriber for Ear {
+impl Subscriber for LogCapture {
     fn enabled(&self, _: &Metadata<'_>) -> bool {
         true
     }

@@ -32,7 +32,7 @@ impl Process {
     fn start(cluster: &Cluster, role: &str) -> Self {
         let this = std::env::current_exe().expect("this program");
         let mut command = Command::new(this);
-        command.args(["--exact", "line::child", "--nocapture"]).stdout(Stdio::null());
+        command.args(["--exact", "queue::child", "--nocapture"]).stdout(Stdio::null());
         command.env("REDQUORUM_CHILD_ROLE", role).env("REDQUORUM_CHILD_NODES", cluster.urls().join(","));
         Self(command.spawn().expect("another process"))
     }
@@ -64,7 +64,7 @@ async fn child() {
     std::future::pending::<()>().await;
 }
 
-/// Law: however many tasks contend, one holds the lock at a time, and all of them get it. At the end no key is left.
+/// However many tasks contend, one holds the lock at a time, and all of them get it. At the end no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contenders_never_overlap() {
     let cluster = Cluster::start(5);
@@ -86,7 +86,7 @@ async fn contenders_never_overlap() {
     eventually(SLACK, "nothing left", || keys_left(&cluster) == 0).await;
 }
 
-/// Law: the first waiter that a name ever had is handed the lock, and does not wait for its own next look. The client that
+/// The first waiter that a name ever had is handed the lock, and does not wait for its own next look. The client that
 /// released the lock may be dropped at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_waiter_is_handed_the_lock() {
@@ -118,7 +118,7 @@ async fn the_first_waiter_is_handed_the_lock() {
     }
 }
 
-/// Law: a lock is released while the first waiter of a client is never polled again. The other waiter of that client has the
+/// A lock is released while the first waiter of a client is never polled again. The other waiter of that client has the
 /// lock within two seconds. Fifty locks, released at any moment between two looks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a figure, for a quiet machine"]
@@ -154,7 +154,7 @@ async fn waiters_that_are_never_polled_cost_two_seconds() {
     eventually(SLACK, "nothing left", || keys_left(&cluster) == 0).await;
 }
 
-/// Law: scripts are flushed and connections killed at any time. A hand-over takes about a second at most, and there are
+/// Scripts are flushed and connections killed at any time. A hand-over takes about a second at most, and there are
 /// never two holders.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hand_overs_survive_killed_connections_and_flushed_scripts() {
@@ -189,7 +189,7 @@ async fn hand_overs_survive_killed_connections_and_flushed_scripts() {
     }
 }
 
-/// Law: after kill -9 of a holder, the first in the queue has the lock as soon as its keys expire.
+/// After kill -9 of a holder, the first in the queue has the lock as soon as its keys expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_holder_is_outlived_by_its_ttl_only() {
     let cluster = Cluster::start(5);
@@ -209,7 +209,7 @@ async fn a_killed_holder_is_outlived_by_its_ttl_only() {
     guard.release().await.expect("released");
 }
 
-/// Law: a live waiter stands behind waiters of a stopped process. It waits for one failed hand-over and a look. Behind a
+/// A live waiter stands behind waiters of a stopped process. It waits for one failed hand-over and a look. Behind a
 /// thousand waiters of a killed process, it does not wait longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopped_and_killed_processes_are_passed_over() {
@@ -235,7 +235,7 @@ async fn stopped_and_killed_processes_are_passed_over() {
     }
 }
 
-/// Law: if an ACL forbids channels, waiters look by themselves.
+/// If an ACL forbids channels, waiters look by themselves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forbidden_channels_are_made_up_for() {
     let cluster = Cluster::start(3);
@@ -258,7 +258,7 @@ async fn forbidden_channels_are_made_up_for() {
     guard.release().await.expect("released");
 }
 
-/// Law: the queue's node is killed and comes back at any time. That costs seconds at most, and there are never two holders.
+/// The queue's node is killed and comes back at any time. That costs seconds at most, and there are never two holders.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_lines_node_may_die_and_come_back() {
     let cluster = Cluster::start(3);
@@ -287,7 +287,7 @@ async fn the_lines_node_may_die_and_come_back() {
     guard.release().await.expect("released");
 }
 
-/// Law: a node whose clock stands still keeps no queue. No entry would ever end there, so a waiter that hangs would block
+/// A node whose clock stands still keeps no queue. No entry would ever end there, so a waiter that hangs would block
 /// the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_clock_stands_still_keeps_no_line() {
@@ -318,7 +318,7 @@ async fn a_node_whose_clock_stands_still_keeps_no_line() {
     guard.release().await.expect("still ours");
 }
 
-/// Law: locks are granted in the order of arrival at the queue's node, over several clients and hand-overs.
+/// Locks are granted in the order of arrival at the queue's node, over several clients and hand-overs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_follow_the_order_of_arrival() {
     let cluster = Cluster::start(5);
@@ -346,7 +346,7 @@ async fn grants_follow_the_order_of_arrival() {
     assert_eq!(*order.lock().expect("a lock"), (0..40).collect::<Vec<_>>());
 }
 
-/// Law: without the newer protocol, waiters cannot be woken, and get their turns by looking.
+/// Without the newer protocol, waiters cannot be woken, and get their turns by looking.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_old_protocol_looks_instead() {
     let cluster = Cluster::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
@@ -370,7 +370,7 @@ async fn the_old_protocol_looks_instead() {
     eventually(SLACK, "nothing left", || keys_left(&cluster) == 0).await;
 }
 
-/// Law: a waiter may be dropped, or its client closed, at any moment around a hand-over. It then passes the lock on to the
+/// A waiter may be dropped, or its client closed, at any moment around a hand-over. It then passes the lock on to the
 /// next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_and_closed_waiters_pass_the_lock_on() {

@@ -11,7 +11,7 @@ use redquorum::protocol::wait_queue::rank::SILENT_AFTER;
 
 use crate::history::{Answer, Drawing, Staging, helper};
 
-/// A right that the user lacks. `lives.rs` is about those to read lives and to lengthen them.
+/// A right that the user lacks. `ttls.rs` is about those to read lives and to lengthen them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Denied {
     ReadKey,

@@ -6,7 +6,7 @@ use redquorum::testing::MemoryCluster;
 use redquorum::{AcquireError, NodeVote, Outcome, Redlock, RedlockBuilder};
 use tokio::time::Instant;
 
-use harness::Ear;
+use harness::LogCapture;
 
 const TTL: Duration = Duration::from_secs(10);
 
@@ -21,7 +21,7 @@ async fn client(cluster: &MemoryCluster) -> Redlock {
     delayed(cluster).build().await.unwrap()
 }
 
-/// Law: an acquire sleeps exactly until the restart delay of the Q-th node ends, and asks each node once before and once
+/// An acquire sleeps exactly until the restart delay of the Q-th node ends, and asks each node once before and once
 /// after.
 #[tokio::test(start_paused = true)]
 async fn acquire_sleeps_until_the_qth_node_counts() {
@@ -47,7 +47,7 @@ async fn acquire_sleeps_until_the_qth_node_counts() {
     guard.release().await.unwrap();
 }
 
-/// Law: a caller that will not wait long enough is told at once, with the time that is missing. So is a caller that tries
+/// A caller that will not wait long enough is told at once, with the time that is missing. So is a caller that tries
 /// only once.
 #[tokio::test(start_paused = true)]
 async fn too_short_a_wait_is_told_at_once() {
@@ -66,7 +66,7 @@ async fn too_short_a_wait_is_told_at_once() {
     }
 }
 
-/// Law: if a node comes back with its memory, the wait for nodes without memory ends.
+/// If a node comes back with its memory, the wait for nodes without memory ends.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_remembers_ends_the_wait() {
     let cluster = MemoryCluster::new(3);
@@ -90,7 +90,7 @@ async fn a_node_that_remembers_ends_the_wait() {
     drop(guard);
 }
 
-/// Law: a node that was wiped gives no lock to a second holder. Without the restart delay it does.
+/// A node that was wiped gives no lock to a second holder. Without the restart delay it does.
 #[tokio::test(start_paused = true)]
 async fn a_wiped_node_makes_no_second_holder() {
     for guards in [true, false] {
@@ -117,7 +117,7 @@ async fn a_wiped_node_makes_no_second_holder() {
     }
 }
 
-/// Law: closing ends a wait for young nodes at once.
+/// Closing ends a wait for young nodes at once.
 #[tokio::test(start_paused = true)]
 async fn closing_ends_the_wait_for_the_guard() {
     let cluster = MemoryCluster::new(3);
@@ -134,7 +134,7 @@ async fn closing_ends_the_wait_for_the_guard() {
     assert!(cluster.nodes().iter().all(|node| node.keys().is_empty()));
 }
 
-/// Law: a client may meet a lock whose TTL is longer than its restart delay. It then warns once, whether it waits for the
+/// A client may meet a lock whose TTL is longer than its restart delay. It then warns once, whether it waits for the
 /// lock or looks at it. If the delay covers the lock, there is no warning.
 #[tokio::test(start_paused = true)]
 async fn a_guard_that_is_too_short_is_told() {
@@ -142,8 +142,8 @@ async fn a_guard_that_is_too_short_is_told() {
     cluster.nodes().iter().for_each(|node| node.set_age(4 * GUARD));
     cluster.nodes().iter().for_each(|node| node.put("k", b"somebody's", Some(2 * TTL)));
     for (guard, waits, times) in [(TTL, true, 1), (TTL, false, 1), (2 * TTL, true, 0)] {
-        let ear = Ear::default();
-        let _listening = tracing::subscriber::set_default(ear.clone());
+        let logs = LogCapture::default();
+        let _listening = tracing::subscriber::set_default(logs.clone());
         let redlock = cluster.builder().restart_delay(guard).build().await.unwrap();
         for _ in 0..2 {
             if waits {
@@ -152,12 +152,12 @@ async fn a_guard_that_is_too_short_is_told() {
                 redlock.inspect("k").await.unwrap();
             }
         }
-        let told = ear.heard().matches("longer than the restart delay").count();
-        assert_eq!(told, times, "guard {guard:?}, waits: {waits}: {}", ear.heard());
+        let told = logs.text().matches("longer than the restart delay").count();
+        assert_eq!(told, times, "guard {guard:?}, waits: {waits}: {}", logs.text());
     }
 }
 
-/// Law: a client has a quorum only while a majority of its nodes is connected and may vote.
+/// A client has a quorum only while a majority of its nodes is connected and may vote.
 #[tokio::test(start_paused = true)]
 async fn a_quorum_is_there_while_a_majority_may_vote() {
     let cluster = MemoryCluster::new(3);

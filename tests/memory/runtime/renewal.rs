@@ -18,7 +18,7 @@ async fn kept(redlock: &Redlock) -> LockGuard {
     redlock.lock(KEY).keep_alive().await.unwrap()
 }
 
-/// Law: an extension by hand returns its own result, and not that of the renewal task, which may be under way. So at any
+/// An extension by hand returns its own result, and not that of the renewal task, which may be under way. So at any
 /// time, a guard that is told "extended" has the validity that it asked for.
 #[tokio::test(start_paused = true)]
 async fn extended_by_hand_means_by_so_much() {
@@ -36,7 +36,7 @@ async fn extended_by_hand_means_by_so_much() {
     }
 }
 
-/// Law: a holder that extends by hand again and again, each time to less than the TTL, keeps its lock alive as any other.
+/// A holder that extends by hand again and again, each time to less than the TTL, keeps its lock alive as any other.
 #[tokio::test(start_paused = true)]
 async fn short_extensions_by_hand_end_no_lock() {
     let cluster = MemoryCluster::new(3);
@@ -53,7 +53,7 @@ fn executed(cluster: &MemoryCluster) -> Vec<u64> {
     cluster.nodes().iter().map(MemoryNode::executed).collect()
 }
 
-/// Law: for three TTLs, nothing is sent to any node.
+/// For three TTLs, nothing is sent to any node.
 async fn nothing_is_sent(cluster: &MemoryCluster, what: &str) {
     // Requests that were sent before are executed first.
     sleep(TICK).await;
@@ -62,7 +62,7 @@ async fn nothing_is_sent(cluster: &MemoryCluster, what: &str) {
     assert_eq!(executed(cluster), before, "{what}");
 }
 
-/// Law: a kept lock is held across any number of TTLs, on a quorum at every moment; a plain one is not.
+/// A kept lock is held across any number of TTLs, on a quorum at every moment; a plain one is not.
 #[tokio::test(start_paused = true)]
 async fn held_across_many_ttls() {
     let cluster = MemoryCluster::new(3);
@@ -84,7 +84,7 @@ async fn held_across_many_ttls() {
     nothing_is_sent(&cluster, "released").await;
 }
 
-/// Law: an extension that fails is tried again within the validity, so the lock survives an outage of half a TTL.
+/// An extension that fails is tried again within the validity, so the lock survives an outage of half a TTL.
 #[tokio::test(start_paused = true)]
 async fn an_outage_within_the_validity_is_survived() {
     for fault in [MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::crash] {
@@ -129,7 +129,7 @@ async fn told_at_the_end_of_the_last_confirmed_validity() {
     }
 }
 
-/// Law: if a majority answers "not yours", the next extension tells the loss, with its reason. Another client's key is not
+/// If a majority answers "not yours", the next extension tells the loss, with its reason. Another client's key is not
 /// touched, and the client's own keys are undone.
 #[tokio::test(start_paused = true)]
 async fn a_majority_that_denies_is_a_loss_at_once() {
@@ -160,7 +160,7 @@ async fn a_majority_that_denies_is_a_loss_at_once() {
     }
 }
 
-/// Law: late answers can bring a loss as well, without a wait for the next extension.
+/// Late answers can bring a loss as well, without a wait for the next extension.
 #[tokio::test(start_paused = true)]
 async fn late_denials_are_a_loss_too() {
     let cluster = MemoryCluster::new(3);
@@ -180,7 +180,7 @@ async fn late_denials_are_a_loss_too() {
     assert!(matches!(second, ExtendError::Lost { .. }), "{second}");
 }
 
-/// Law: a kept lock heals: nodes that lost it, or that another client held at first, have it after one extension.
+/// A kept lock heals: nodes that lost it, or that another client held at first, have it after one extension.
 #[tokio::test(start_paused = true)]
 async fn missing_nodes_are_healed_by_keeping() {
     let cluster = MemoryCluster::new(5);
@@ -198,7 +198,7 @@ async fn missing_nodes_are_healed_by_keeping() {
     assert!(guard.is_valid());
 }
 
-/// Law: after a loss, the same client can have and keep the same lock again.
+/// After a loss, the same client can have and keep the same lock again.
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_was_lost_is_kept_again() {
     let cluster = MemoryCluster::new(3);
@@ -219,7 +219,7 @@ async fn a_lock_that_was_lost_is_kept_again() {
     assert!(guard.is_valid() && holders(&cluster) == 3, "nor does its end touch the new one");
 }
 
-/// Law: a holder is told of the loss a little early. An extension in the last moment does not give the lock back to it, and
+/// A holder is told of the loss a little early. An extension in the last moment does not give the lock back to it, and
 /// others get it.
 #[tokio::test(start_paused = true)]
 async fn what_was_told_lost_stays_lost() {
@@ -242,7 +242,7 @@ async fn what_was_told_lost_stays_lost() {
     }
 }
 
-/// Law: a stuck holder loses its lock at the maximum hold. The loss is told by then, and the lock is free for others at
+/// A stuck holder loses its lock at the maximum hold. The loss is told by then, and the lock is free for others at
 /// once.
 #[tokio::test(start_paused = true)]
 async fn maximum_hold_ends_a_kept_lock() {
@@ -266,7 +266,7 @@ async fn maximum_hold_ends_a_kept_lock() {
     }
 }
 
-/// Law: the client's maximum hold applies to every lock that is kept alive, in whatever order the request's settings were
+/// The client's maximum hold applies to every lock that is kept alive, in whatever order the request's settings were
 /// made.
 #[tokio::test(start_paused = true)]
 async fn maximum_hold_of_the_client_outlasts_second_thoughts() {
@@ -281,7 +281,7 @@ async fn maximum_hold_of_the_client_outlasts_second_thoughts() {
     assert_eq!(lost, Ok(Lost::MaxHoldReached));
 }
 
-/// Law: settings with which a lock cannot be kept alive are refused before anything is sent.
+/// Settings with which a lock cannot be kept alive are refused before anything is sent.
 #[tokio::test(start_paused = true)]
 async fn settings_that_cannot_keep_are_refused() {
     let cluster = MemoryCluster::new(3);
@@ -302,7 +302,7 @@ async fn settings_that_cannot_keep_are_refused() {
     assert!(refused.is_err(), "a client that keeps all its locks is refused as a whole");
 }
 
-/// Law: nothing is sent for a lock whose guard was dropped. The drop may come at any moment of an extension, whatever the
+/// Nothing is sent for a lock whose guard was dropped. The drop may come at any moment of an extension, whatever the
 /// nodes do.
 #[tokio::test(start_paused = true)]
 async fn dropped_at_any_moment_nothing_follows() {
@@ -330,7 +330,7 @@ async fn dropped_at_any_moment_nothing_follows() {
     }
 }
 
-/// Law: a thousand guards whose keys are gone leave neither work nor traffic behind when they are released or dropped.
+/// A thousand guards whose keys are gone leave neither work nor traffic behind when they are released or dropped.
 #[tokio::test(start_paused = true)]
 async fn a_thousand_lost_guards_leave_nothing() {
     let cluster = MemoryCluster::new(3);
@@ -356,7 +356,7 @@ async fn a_thousand_lost_guards_leave_nothing() {
     assert!(redlock.close(TTL).await, "nothing is waited for");
 }
 
-/// Law: if the acquire of a kept lock is dropped at any await, nothing keeps the lock alive.
+/// If the acquire of a kept lock is dropped at any await, nothing keeps the lock alive.
 #[tokio::test(start_paused = true)]
 async fn acquire_cancelled_at_every_await_is_not_kept() {
     for weather in WEATHERS {
@@ -376,7 +376,7 @@ async fn acquire_cancelled_at_every_await_is_not_kept() {
     }
 }
 
-/// Law: if the release of a kept lock is dropped at any await, the lock is released all the same, and no longer extended.
+/// If the release of a kept lock is dropped at any await, the lock is released all the same, and no longer extended.
 #[tokio::test(start_paused = true)]
 async fn release_cancelled_at_every_await_releases() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
@@ -402,7 +402,7 @@ async fn release_cancelled_at_every_await_releases() {
     }
 }
 
-/// Law: an extension by hand that is dropped at any await leaves the lock held and kept.
+/// An extension by hand that is dropped at any await leaves the lock held and kept.
 #[tokio::test(start_paused = true)]
 async fn extend_cancelled_at_every_await_keeps_keeping() {
     for polls in 0..6 {
@@ -421,7 +421,7 @@ async fn extend_cancelled_at_every_await_keeps_keeping() {
     }
 }
 
-/// Law: when the client closes, kept locks are kept until its deadline. Then their holders are told, and the locks are
+/// When the client closes, kept locks are kept until its deadline. Then their holders are told, and the locks are
 /// released before the connections end.
 #[tokio::test(start_paused = true)]
 async fn closing_keeps_tells_and_releases() {
@@ -449,7 +449,7 @@ async fn closing_keeps_tells_and_releases() {
     nothing_is_sent(&cluster, "closed").await;
 }
 
-/// Law: the same holds for more locks than a node takes requests at once.
+/// The same holds for more locks than a node takes requests at once.
 #[tokio::test(start_paused = true)]
 async fn closing_releases_ten_thousand_kept_locks() {
     let cluster = MemoryCluster::new(3);
@@ -468,7 +468,7 @@ async fn closing_releases_ten_thousand_kept_locks() {
     assert!(cluster.nodes().iter().all(|node| node.keys().is_empty()));
 }
 
-/// Law: if the last kept lock is released while the client closes, the client closes at once, with nothing open.
+/// If the last kept lock is released while the client closes, the client closes at once, with nothing open.
 #[tokio::test(start_paused = true)]
 async fn closing_waits_for_kept_locks_no_longer_than_needed() {
     let cluster = MemoryCluster::new(3);
@@ -487,7 +487,7 @@ async fn closing_waits_for_kept_locks_no_longer_than_needed() {
     assert!(released.elapsed() < TTL / 4, "{:?}", released.elapsed());
 }
 
-/// Law: a client whose last kept guard is dropped ends, and so do its tasks.
+/// A client whose last kept guard is dropped ends, and so do its tasks.
 #[tokio::test(start_paused = true)]
 async fn the_last_guard_ends_the_client() {
     let cluster = MemoryCluster::new(3);
@@ -506,7 +506,7 @@ async fn the_last_guard_ends_the_client() {
     assert_eq!(tasks(), before);
 }
 
-/// Law: when its guard ends, a kept lock goes to the first in the queue, whether the next holder keeps it alive or not.
+/// When its guard ends, a kept lock goes to the first in the queue, whether the next holder keeps it alive or not.
 /// Until then it is extended, also while others wait.
 #[tokio::test(start_paused = true)]
 async fn a_kept_lock_is_handed_over() {
@@ -536,7 +536,7 @@ async fn a_kept_lock_is_handed_over() {
     }
 }
 
-/// Law: ten thousand kept locks cost a node at most one request for ten of them, even if all were taken at one moment. None
+/// Ten thousand kept locks cost a node at most one request for ten of them, even if all were taken at one moment. None
 /// is lost.
 #[tokio::test(start_paused = true)]
 async fn ten_thousand_kept_locks_share_their_requests() {
@@ -560,7 +560,7 @@ async fn ten_thousand_kept_locks_share_their_requests() {
     }
 }
 
-/// Law: a guard's report has the answers that came after the acquire, whether the lock is kept alive or not.
+/// A guard's report has the answers that came after the acquire, whether the lock is kept alive or not.
 #[tokio::test(start_paused = true)]
 async fn late_answers_are_reported() {
     let cluster = MemoryCluster::new(3);
@@ -575,7 +575,7 @@ async fn late_answers_are_reported() {
     }
 }
 
-/// Law: an extension by hand that no node takes has failed at once, and not after the reply timeout.
+/// An extension by hand that no node takes has failed at once, and not after the reply timeout.
 #[tokio::test(start_paused = true)]
 async fn an_extension_that_no_node_takes_fails_at_once() {
     let cluster = MemoryCluster::new(3);
@@ -591,7 +591,7 @@ async fn an_extension_that_no_node_takes_fails_at_once() {
     assert!(began.elapsed() <= Duration::from_millis(51), "{:?}", began.elapsed());
 }
 
-/// Law: however many extensions are under way, a node has room for releases.
+/// However many extensions are under way, a node has room for releases.
 #[tokio::test(start_paused = true)]
 async fn extensions_leave_room_for_releases() {
     let cluster = MemoryCluster::new(3);
@@ -610,7 +610,7 @@ async fn extensions_leave_room_for_releases() {
     assert!(released.iter().all(Result::is_ok), "{:?}", released.iter().find(|released| released.is_err()));
 }
 
-/// Law: an extension that is asked for after the holder was told of the loss, and before the validity ends, is refused. It
+/// An extension that is asked for after the holder was told of the loss, and before the validity ends, is refused. It
 /// does not wait without end.
 #[tokio::test(start_paused = true)]
 async fn an_extension_after_the_loss_is_refused() {

@@ -19,7 +19,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rustix::process::Signal;
 
 use super::history::{Fault, Kind, Target};
-use super::known::{self, Known};
+use super::node_status::{self, Known};
 use super::nodes::{NODES, Nodes};
 use super::servers::{DURABLE, Servers};
 use super::storm::{CLIENTS, Storm, signal};
@@ -254,7 +254,7 @@ impl Storm {
         let (asked, deadline) = (self.time.now(), Instant::now() + SOON);
         for (place, client) in self.clients.iter().enumerate() {
             loop {
-                let told = known::read(&self.folder, client.child.id());
+                let told = node_status::read(&self.folder, client.child.id());
                 let fresh = told.as_ref().filter(|(at, nodes)| *at > asked && nodes.len() == NODES);
                 if fresh.is_some_and(|(at, nodes)| wanted(*at, nodes)) {
                     break;

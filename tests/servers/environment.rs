@@ -19,7 +19,7 @@ fn urls_of_user(cluster: &Cluster) -> Vec<String> {
     cluster.iter().map(|server| server.url_with(Some("app"), Some("s3cret"), 0)).collect()
 }
 
-/// Law: if a right is taken away while a client runs, the operations that need it fail in time, and the error names the
+/// If a right is taken away while a client runs, the operations that need it fail in time, and the error names the
 /// right. Once it is given back, they work again, without a new client. At one node alone, its loss changes nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rights_may_come_and_go() {
@@ -61,7 +61,7 @@ async fn rights_may_come_and_go() {
     eventually(SOON, "nothing is owed", || redlock.pending_cleanups() == 0).await;
 }
 
-/// Law: if the password is changed, the client cannot connect. The error says why, without the password. When the old one is
+/// If the password is changed, the client cannot connect. The error says why, without the password. When the old one is
 /// set again, the client connects by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn passwords_may_change() {
@@ -87,7 +87,7 @@ async fn passwords_may_change() {
     guard.release().await.expect("still ours");
 }
 
-/// Law: two clients take two locks in opposite orders. They wait for each other only until the limits of their waits.
+/// Two clients take two locks in opposite orders. They wait for each other only until the limits of their waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_locks_in_opposite_orders_end_by_the_wait() {
     let cluster = Cluster::start(3);
@@ -142,12 +142,12 @@ async fn child_without_descriptors() {
     println!("and with them again");
 }
 
-/// Law: a process without a free descriptor is told that no node can be reached, and goes on once it has some.
+/// A process without a free descriptor is told that no node can be reached, and goes on once it has some.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn out_of_descriptors_for_a_moment() {
     let cluster = Cluster::start(3);
     let mut command = Command::new(std::env::current_exe().expect("this program"));
-    command.args(["--exact", "surroundings::child_without_descriptors", "--nocapture"]);
+    command.args(["--exact", "environment::child_without_descriptors", "--nocapture"]);
     command.env("REDQUORUM_SURROUNDED_NODES", cluster.urls().join(","));
     let output = tokio::task::spawn_blocking(move || command.output().expect("another process")).await;
     let output = output.expect("no panic");
@@ -186,7 +186,7 @@ fn drip(server: &Server) -> u16 {
     port
 }
 
-/// Law: a network that delivers bytes one by one makes the client slow, and has no other effect.
+/// A network that delivers bytes one by one makes the client slow, and has no other effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bytes_may_come_one_by_one() {
     let cluster = Cluster::start(3);

@@ -10,7 +10,7 @@ use redquorum::protocol::fencing::Fence;
 use redquorum::protocol::message::{Holder, HolderValue, Operation, Reply};
 
 use crate::history::{Answer, Drawing, Staging, helper, text};
-use crate::rights::DENIED_ERROR;
+use crate::permissions::DENIED_ERROR;
 
 /// The unusual behaviour of a server while one script runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
