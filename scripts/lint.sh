@@ -16,6 +16,12 @@ check_clippy() {
     cargo clippy --locked --workspace --all-targets --all-features --keep-going -- -D warnings
 }
 
+# A workspace of its own, which nothing else in CI compiles.
+check_peers() {
+    need protoc libprotobuf
+    cargo clippy --locked --manifest-path benches/peers/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}" --all-targets -- -D warnings
+}
+
 check_rustdoc() {
     RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --all-features --package redquorum
 }
@@ -80,7 +86,7 @@ check_deploy() {
     "$venv/bin/kubernetes-validate" --strict deploy/kubernetes/*.yaml
 }
 
-[ $# != 0 ] || set -- format clippy rustdoc features dependencies msrv platforms scripts deploy
+[ $# != 0 ] || set -- format clippy peers rustdoc features dependencies msrv platforms scripts deploy
 summary='' status=0
 for check; do
     printf '\n== %s\n' "$check"
