@@ -17,9 +17,8 @@ const NOTICE: Nanos = 1_000 * MS;
 /// This long after a fault, nothing of it is left.
 const CALM: Nanos = 6_000 * MS;
 
-/// Two clients that ask at nearly the same time may enter the queue in either order. A client first notes that it asks, then
-/// asks, and may have to wait for a processor in between.
-const SAME_TIME: Nanos = 500 * MS;
+/// If a contended lock is not granted for this long, a node or a waiter hangs, even if no fault was injected.
+const STALL: Nanos = super::REPLY_TIMEOUT.as_nanos() as Nanos;
 
 /// The results of the checks.
 #[derive(Default, Debug)]
@@ -30,9 +29,9 @@ pub struct Findings {
     pub overlaps: Vec<String>,
     /// A token that is not above that of an earlier holder.
     pub inversions: Vec<String>,
-    /// Requests that were granted before another one that had asked clearly earlier, while all was well.
+    /// Waiters that were served before an earlier one in the same queue, while all was well.
     pub overtakings: Vec<String>,
-    /// The number of neighbours in the queue whose order was checked.
+    /// The number of pairs of waiters whose order was checked.
     pub in_order: usize,
     /// The number of requests for free locks during which a quorum was always well, and those of them that were not granted
     /// within a second.
@@ -54,7 +53,7 @@ impl Findings {
         };
         law("two holders at a time", &self.overlaps);
         law("a token that does not rise", &self.inversions);
-        law("overtaken in line", &self.overtakings);
+        law("overtaken in the queue", &self.overtakings);
         broken
     }
 
@@ -115,7 +114,7 @@ pub fn check(requests: &[Request], faults: &[Fault], lives: &Lives, lists: Lists
         inversions(key, &holds, &mut findings.inversions);
         // Clients with different lists wait in different queues.
         if *key == "line" && lists.len() == 1 {
-            order(&holds, faults, lives, &mut findings);
+            order(&holds, faults, &mut findings);
         }
     }
     availability(requests, faults, lives, lists, &mut findings);
@@ -164,30 +163,42 @@ fn inversions(key: &str, holds: &[&Request], found: &mut Vec<String>) {
     }
 }
 
-/// If all has been well for a while, locks are granted in the order of the requests.
-fn order(holds: &[&Request], faults: &[Fault], lives: &Lives, findings: &mut Findings) {
-    let calm = |from: Nanos, to: Nanos| {
-        faults.iter().all(|fault| fault.to + CALM < from || fault.from > to)
-            // A client that has just started may not have reached the node that keeps the queue.
-            && lives.0.iter().all(|life| life.2 + CALM < from || life.2 > to)
-    };
-    for pair in holds.windows(2) {
-        let [first, second] = pair else { continue };
-        if !calm(first.asked.min(second.asked), granted(second)) {
-            continue;
-        }
-        findings.in_order += 1;
-        if second.asked + SAME_TIME < first.asked {
-            findings.overtakings.push(format!(
-                "process {} task {} asked at {} and was granted at {}, before process {} task {}, which had asked at {}",
+/// When a request was first known to be queued, and at which node. `None` unless exactly one node queued it.
+fn only_queue(request: &Request) -> Option<(Nanos, &str)> {
+    let (since, node) = request.queued.first()?;
+    request.queued.iter().all(|(_, other)| other == node).then_some((*since, node))
+}
+
+/// Waiters in the queue of one node are served in the order of their arrival, unless the node or a waiter hangs.
+///
+/// The start of a request says little about its arrival: a slow node delays it, or sends it to another queue. So one waiter
+/// precedes another only if it was confirmed before the other began.
+fn order(holds: &[&Request], faults: &[Fault], findings: &mut Findings) {
+    let gaps = holds.windows(2).map(|pair| (granted(pair[0]), granted(pair[1])));
+    let stalls = gaps.filter(|(from, to)| to - from >= STALL);
+    let disturbed: Vec<_> = faults.iter().map(|fault| (fault.from, fault.to + CALM)).chain(stalls).collect();
+    for (index, second) in holds.iter().enumerate() {
+        let Some((since, node)) = only_queue(second) else { continue };
+        let served_meanwhile = holds[..index].iter().rev().take_while(|first| granted(first) > since);
+        for first in served_meanwhile {
+            if only_queue(first).is_none_or(|(_, other)| other != node)
+                || disturbed.iter().any(|(from, to)| *from < granted(first) && second.asked <= *to)
+            {
+                continue;
+            }
+            findings.in_order += 1;
+            if since < first.asked {
+                findings.overtakings.push(format!(
+                "process {} task {} asked at {} and was granted at {}, before process {} task {}, queued since {}",
                 first.process,
                 first.task,
                 first.asked,
                 granted(first),
                 second.process,
                 second.task,
-                second.asked,
+                since,
             ));
+            }
         }
     }
 }
@@ -300,7 +311,14 @@ mod tests {
 
     fn held(asked: Nanos, granted: Nanos, ended: Nanos, token: u64) -> Request {
         let end = End::Held(Hold { granted, ended, token });
-        Request { process: 1, task: 0, key: "line".to_owned(), asked, end }
+        Request {
+            process: 1,
+            task: 0,
+            key: "line".to_owned(),
+            asked,
+            queued: vec![(asked + 1, "n1".to_owned())],
+            end,
+        }
     }
 
     fn found(requests: &[Request]) -> Findings {
@@ -338,16 +356,28 @@ mod tests {
         assert_eq!(found(&[held(0, 10, 20, 7), held(0, 30, 40, 0), held(0, 50, 60, 6)]).inversions.len(), 1);
     }
 
-    /// A request that came clearly later and was granted first is found. If both came at nearly the same time, either order
-    /// is right.
     #[test]
-    fn overtaking_is_found() {
-        let (early, late) = (10_000 * MS, 11_000 * MS);
-        let findings = found(&[held(late, late + 1, late + 2, 0), held(early, late + 3, late + 4, 0)]);
-        assert_eq!(findings.overtakings.len(), 1);
-        let findings =
-            found(&[held(late, late + 1, late + 2, 0), held(late - 5 * MS, late + 3, late + 4, 0)]);
-        assert_eq!(findings.broken(), [""; 0]);
+    fn overtaking_is_found_only_within_one_queue() {
+        let queued = |request, at: &[(Nanos, &str)]| Request {
+            queued: at.iter().map(|(at, node)| (*at, node.to_string())).collect(),
+            ..request
+        };
+        let overtakings = |late, early| {
+            found(&[queued(held(20, 30, 40, 0), late), queued(held(10, 50, 60, 0), early)]).overtakings.len()
+        };
+        assert_eq!(overtakings(&[(21, "n1")], &[(11, "n1")]), 1);
+        assert_eq!(overtakings(&[(21, "n1")], &[(22, "n1")]), 0, "either may have arrived first");
+        assert_eq!(overtakings(&[], &[(11, "n1")]), 0, "a newcomer");
+        assert_eq!(overtakings(&[(21, "n2")], &[(11, "n1")]), 0, "two queues");
+        assert_eq!(overtakings(&[(21, "n1")], &[(11, "n1"), (45, "n2")]), 0, "a failover");
+    }
+
+    #[test]
+    fn a_hung_waiter_may_be_overtaken() {
+        for (gap, expected) in [(STALL - 1, 1), (STALL, 0)] {
+            let holds = [held(0, 5, 6, 0), held(20, gap + 5, gap + 6, 0), held(10, gap + 7, gap + 8, 0)];
+            assert_eq!(found(&holds).overtakings.len(), expected);
+        }
     }
 
     /// A free lock that is not granted within a second while a quorum is well is counted; with a majority away it is not.

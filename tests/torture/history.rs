@@ -41,6 +41,11 @@ impl Pen {
         at
     }
 
+    /// A node has confirmed that the task is in its queue.
+    pub fn queued(&self, task: usize, node: &str) {
+        self.line(&format!("q {} {task} {node}\n", self.now()));
+    }
+
     /// It has the lock, which stays valid for this time.
     pub fn granted(&self, task: usize, at: Nanos, left: Duration, token: u64) {
         self.line(&format!("g {} {task} {} {token}\n", self.now(), until(at, left)));
@@ -78,6 +83,8 @@ pub struct Request {
     pub task: usize,
     pub key: String,
     pub asked: Nanos,
+    /// Each confirmation that it is in a queue: when, and from which node.
+    pub queued: Vec<(Nanos, String)>,
     pub end: End,
 }
 
@@ -147,12 +154,20 @@ fn parse(process: u32, text: &str) -> Vec<Request> {
         let number = |word: &str| word.parse::<u64>().unwrap_or_else(|_| panic!("{line:?}"));
         let (at, task) = (number(next()), number(next()) as usize);
         if kind == "a" {
-            let asked = Request { process, task, key: next().to_owned(), asked: at, end: End::Open };
+            let asked = Request {
+                process,
+                task,
+                key: next().to_owned(),
+                asked: at,
+                queued: Vec::new(),
+                end: End::Open,
+            };
             requests.extend(open.insert(task, asked));
             continue;
         }
         let Some(request) = open.get_mut(&task) else { panic!("{line:?} without a request") };
         match (kind, &mut request.end) {
+            ("q", End::Open) => request.queued.push((at, next().to_owned())),
             ("g", end @ End::Open) => {
                 let (ended, token) = (number(next()), number(next()));
                 *end = End::Held(Hold { granted: at, ended, token });

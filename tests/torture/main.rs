@@ -30,6 +30,8 @@ use storm::Aftermath;
 /// The longest TTL of all clients. A node that was wiped does not vote for about as long.
 const TTL: Duration = Duration::from_secs(2);
 
+const REPLY_TIMEOUT: Duration = ms(300);
+
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
@@ -37,14 +39,14 @@ const fn ms(millis: u64) -> Duration {
 /// With all kinds of faults: never two holders, tokens that rise, order in the queue while all is well, no key left, no
 /// panic.
 #[test]
-fn laws_hold_in_a_short_storm() {
+fn invariants_hold_in_a_short_storm() {
     storm(Nodes::servers(), Duration::from_secs(22), "short");
 }
 
 /// The same for an hour, with checks that need a long time.
 #[test]
 #[ignore = "an hour"]
-fn laws_hold_in_a_long_storm() {
+fn invariants_hold_in_a_long_storm() {
     storm(Nodes::servers(), seconds(3_600), "long");
 }
 
@@ -52,7 +54,7 @@ fn laws_hold_in_a_long_storm() {
 /// `make soak` starts them first.
 #[test]
 #[ignore = "needs the nodes of docker-compose.yml"]
-fn laws_hold_on_containers() {
+fn invariants_hold_on_containers() {
     let project = std::env::var("REDQUORUM_PROJECT").expect("REDQUORUM_PROJECT names the project that is up");
     storm(Nodes::containers(&project), seconds(60), "containers");
 }
@@ -60,7 +62,7 @@ fn laws_hold_on_containers() {
 /// The same while all clients change their nodes.
 #[test]
 #[ignore = "ten minutes"]
-fn laws_hold_while_nodes_change() {
+fn invariants_hold_while_nodes_change() {
     storm(Nodes::servers(), seconds(600), "changing");
 }
 
@@ -189,7 +191,7 @@ fn figures(
     for (what, found) in [
         ("two valid holds of one lock at a time", findings.overlaps.len()),
         ("tokens that do not rise", findings.inversions.len()),
-        ("overtaken in line while all was well", findings.overtakings.len()),
+        ("overtaken in the queue while all was well", findings.overtakings.len()),
         ("keys left on the servers", aftermath.leftovers.len()),
         ("clients that failed or panicked", aftermath.failed.len()),
     ] {
@@ -245,7 +247,12 @@ fn figures(
         if long { healed <= 1.0 } else { healed <= 3.0 },
     );
     let pairs = findings.in_order.to_string();
-    figure("grants in line looked at for their order", pairs, "some", !long || findings.in_order > 0);
+    figure(
+        "pairs of waiters checked for their order",
+        pairs,
+        "some",
+        aftermath.steps.is_some() || findings.in_order > 0,
+    );
     if long {
         let growth = growth(&aftermath.memory);
         figure(

@@ -1,6 +1,7 @@
 //! One client process: tasks that take locks of all kinds, and write down what they see.
 
 mod primitives;
+mod queue_log;
 
 use std::future::IntoFuture;
 use std::path::Path;
@@ -13,7 +14,7 @@ use super::history::{Pen, READER};
 use super::node_status::Notebook;
 use super::reconfiguration;
 use super::time::{Nanos, Time};
-use super::{TTL, ms};
+use super::{REPLY_TIMEOUT, TTL, ms};
 
 /// Tasks of one client.
 pub const TASKS: usize = 11;
@@ -30,7 +31,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
         .next_nodes(next)
         .ttl(TTL)
         .max_ttl(TTL)
-        .reply_timeout(ms(300))
+        .reply_timeout(REPLY_TIMEOUT)
         .connect_timeout(ms(300))
         .lazy();
     // The restart delay is on, since nodes forget in a storm. It can be switched off, to show that the checker then finds
@@ -43,6 +44,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
     let time = Time::of(folder);
     let pen = Pen::new(folder, time.clone());
     watch_processor(pen.clone());
+    tracing::subscriber::set_global_default(queue_log::QueueLog(pen.clone())).expect("the only subscriber");
     let mut notebook = Notebook::new(folder, time.clone());
     let over = folder.join("over");
     let tasks = (0..TASKS).map(|task| {
@@ -168,7 +170,7 @@ impl Client {
     async fn take(&self, key: &str, shape: impl FnOnce(LockRequest) -> LockRequest) -> Option<LockGuard> {
         let lock = shape(self.redlock.lock(key));
         let asked = self.pen.asked(self.task, key);
-        let granted = lock.await;
+        let granted = queue_log::TASK.scope(self.task, lock.into_future()).await;
         let took = Duration::from_nanos(self.time.now().saturating_sub(asked));
         if key.starts_with("free") && took > LATE {
             match &granted {
