@@ -40,7 +40,7 @@ soak: ## Run the long torture, model checking and load tests (hours, on an idle 
 	LOOM_MAX_PREEMPTIONS=4 cargo test --release --package redquorum-loom-tests -- --nocapture
 	$(soak_test) --test cli -- --ignored --nocapture --test-threads 1
 	$(soak_test) --test servers -- --ignored --nocapture --test-threads 1 \
-		renewal:: wall_clock:: crowds:: leftovers:: queue:: max_clients:: resources::
+		credentials:: renewal:: wall_clock:: crowds:: leftovers:: queue:: max_clients:: resources::
 	REDQUORUM_NO_SCRIPTS_CYCLES=1000 REDQUORUM_NO_SCRIPTS_KEPT=100 $(soak_test) --test servers -- --nocapture locks_do_without_scripts
 	REDQUORUM_STRANGERS=1000 $(soak_test) --test cli -- --nocapture children_of_others a_number_that_is_given
 	REDQUORUM_HOSTILE_SECONDS=60 $(soak_test) --test hostile -- --nocapture --test-threads 1

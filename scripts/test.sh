@@ -2,7 +2,7 @@
 # Sets up what the tests need and runs them, without retries. With REDQUORUM_NO_SKIPS=1 a missing prerequisite is a failure.
 #
 #   scripts/test.sh           all tests
-#   scripts/test.sh matrix    the tests that use servers, on every supported version
+#   scripts/test.sh matrix    the tests that depend on the server's version, on every supported one
 #   scripts/test.sh ARGS...   `cargo nextest run ARGS...`
 
 set -euo pipefail
@@ -36,7 +36,7 @@ set_up() {
 
 # step NAME COMMAND...: records a failure and goes on.
 step() {
-    printf '\n== %s\n' "$1"
+    printf '\n== %s (at %d s)\n' "$1" "$SECONDS"
     "${@:2}" || failed+=("$1")
 }
 
@@ -65,7 +65,7 @@ case ${1:-} in
     ;;
 matrix)
     while read -r -u 3 name program; do
-        REDQUORUM_REDIS_SERVER=$program step "$name" nextest -E 'binary(/^(servers|lua|cli|torture)$/)'
+        REDQUORUM_REDIS_SERVER=$program step "$name" nextest --profile matrix
     done 3<target/servers/matrix.txt
     ;;
 *) step "selected tests" nextest "$@" ;;

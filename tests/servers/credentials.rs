@@ -8,9 +8,20 @@ use futures::future::try_join_all;
 use harness::{Cluster, Server};
 use redquorum::{BuildError, Credentials, Redlock};
 
-/// For a minute, 100 renewed locks survive a new password and killed connections every second.
 #[tokio::test]
 async fn locks_survive_rotating_passwords() {
+    // More than two TTLs.
+    rotate_passwords(12).await;
+}
+
+#[tokio::test]
+#[ignore = "full size; part of make soak"]
+async fn locks_survive_rotating_passwords_for_a_minute() {
+    rotate_passwords(60).await;
+}
+
+/// 100 renewed locks survive a new password and killed connections every second.
+async fn rotate_passwords(seconds: u64) {
     let (cluster, current) = (Cluster::start(3), Arc::<AtomicU64>::default());
     let set_password = |number: u64| {
         for server in cluster.iter() {
@@ -41,7 +52,7 @@ async fn locks_survive_rotating_passwords() {
     let redlock = builder.build().await.expect("connected");
     let guards = try_join_all((0..100).map(|key| redlock.acquire(format!("k{key}")))).await.expect("granted");
 
-    for number in 1..=60 {
+    for number in 1..=seconds {
         set_password(number);
         tokio::time::sleep(ms(1_000)).await;
     }
