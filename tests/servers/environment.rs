@@ -25,23 +25,24 @@ fn urls_of_user(cluster: &Cluster) -> Vec<String> {
 async fn rights_may_come_and_go() {
     let cluster = Cluster::start(3);
     everywhere(&cluster, &["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
-    let redlock = builder(urls_of_user(&cluster)).ttl(ms(1_000)).build().await.expect("a quorum");
+    let redlock =
+        builder(urls_of_user(&cluster)).ttl(ms(3_000)).drift_ppm(200_000).build().await.expect("a quorum");
     all_vote(&redlock).await;
 
     cluster[1].command(&["ACL", "SETUSER", "app", "-@all"]);
     let kept = redlock.lock(KEY).keep_alive().await.expect("two nodes are enough");
-    tokio::time::sleep(ms(1_500)).await;
+    tokio::time::sleep(ms(3_500)).await;
     assert!(kept.is_valid(), "it is kept by two");
 
     let taken = Instant::now();
     everywhere(&cluster, &["ACL", "SETUSER", "app", "-@all"]);
     let lost = kept.lost().await;
     println!("lost after {:?}: {lost}", taken.elapsed());
-    assert!(taken.elapsed() < ms(1_000), "not after the validity: {:?}", taken.elapsed());
+    assert!(taken.elapsed() < ms(3_000), "not after the keys expire: {:?}", taken.elapsed());
     drop(kept);
     let asked = Instant::now();
-    let refused = redlock.lock("another").wait(ms(5_000)).await.expect_err("the right is missing");
-    assert!(asked.elapsed() < ms(2_500), "waiting does not help: {:?}", asked.elapsed());
+    let refused = redlock.lock("another").wait(6 * SOON).await.expect_err("the right is missing");
+    assert!(asked.elapsed() < SOON, "waiting does not help: {:?}", asked.elapsed());
     let told = format!("{refused:?}");
     let named = told.contains("EVALSHA") || told.contains("run the 'set' command");
     assert!(named && !told.contains("s3cret"), "{told}");

@@ -540,7 +540,7 @@ fn a_proxy_refuses_and_accepts_again() {
 /// Only the beginning of each new connection is slow.
 #[test]
 fn a_slow_connect_delays_the_first_reply_alone() {
-    const DELAY: Duration = Duration::from_millis(300);
+    const DELAY: Duration = Duration::from_secs(2);
     let server = Server::start();
     let proxy = Proxy::start(&server);
     let mut old = dial(proxy.port());

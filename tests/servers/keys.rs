@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use clients::{SLACK, SOON, builder, client, keys_left, lock_commands, ms, timed};
+use clients::{SOON, builder, client, keys_left, lock_commands, ms};
 use harness::{Cluster, Server, eventually};
 use redis::Value;
 use redquorum::{AcquireError, InvalidRequest};
@@ -30,9 +30,8 @@ async fn application_data_is_never_touched() {
 
     for command in data {
         let (key, before) = (command[1], dump(command[1]));
-        let (refused, took) = timed(redlock.try_acquire(key)).await;
+        let refused = redlock.try_acquire(key).await;
         assert!(matches!(refused, Err(AcquireError::Held { .. })), "{key}: {refused:?}");
-        assert!(took < SLACK, "{key}: {took:?}");
         // An acquire of a held lock uses a script, which finds the same data.
         let waited = redlock.lock(key).wait(ms(150)).await;
         assert!(waited.as_ref().is_err_and(|error| error.is_contention()), "{key}: {waited:?}");

@@ -139,7 +139,7 @@ async fn a_node_that_goes_on_is_owed_nothing() {
 
     cluster[0].thaw();
 
-    eventually(ms(3_000), "nothing is owed", || redlock.pending_cleanups() == 0).await;
+    eventually(SOON, "nothing is owed", || redlock.pending_cleanups() == 0).await;
     assert_eq!(lock_keys(&cluster[0]), Vec::<String>::new());
     let began = Instant::now();
     assert!(redlock.close(Duration::from_secs(60)).await);

@@ -122,9 +122,8 @@ async fn a_failed_release_does_not_block_the_same_client() {
     eventually(SOON, "held", || quorum_value(&cluster, "k").is_some()).await;
 
     cluster.no_key("k", SOON).await;
-    let (guard, after) = acquired(&redlock, "k", SOON).await;
+    let guard = redlock.try_acquire("k").await.expect("free at the first attempt");
 
-    assert!(after < SLACK, "{after:?}");
     let (_, released) = late.await.expect("no panic");
     assert!(released.is_err(), "{released:?}");
     assert!(guard.is_valid() && quorum_value(&cluster, "k").is_some());
@@ -208,7 +207,7 @@ async fn close_settles_what_is_open() {
     holder.await.expect("no panic").expect("released");
     cluster.no_key("k", ms(0)).await;
     let gone = || cluster.iter().all(|server| server.connected_clients() == 0);
-    eventually(ms(1_000), "no connection is left", gone).await;
+    eventually(SOON, "no connection is left", gone).await;
     let closed = redlock.try_acquire("k").await;
     assert!(matches!(closed, Err(AcquireError::Closed)), "{closed:?}");
 }

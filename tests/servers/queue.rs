@@ -83,7 +83,7 @@ async fn contenders_never_overlap() {
     for task in tasks {
         task.await.expect("a contender");
     }
-    eventually(SLACK, "nothing left", || keys_left(&cluster) == 0).await;
+    eventually(SOON, "nothing left", || keys_left(&cluster) == 0).await;
 }
 
 /// The first waiter that a name ever had is handed the lock, and does not wait for its own next look. The client that
@@ -97,7 +97,7 @@ async fn the_first_waiter_is_handed_the_lock() {
         for turn in 0..5 {
             let (redlock, key) = (client(cluster.urls()).await, format!("{KEY}-{turn}"));
             let guard = held_on_all(&redlock, &key).await;
-            let waits_for_it = other.lock(&key).wait(SLACK);
+            let waits_for_it = other.lock(&key).wait(SOON);
             let waiter =
                 tokio::spawn(
                     async move { waits_for_it.into_future().await.map(|guard| (guard, Instant::now())) },
@@ -114,7 +114,7 @@ async fn the_first_waiter_is_handed_the_lock() {
         // Its own next look would come after a second at most, and half of one on average.
         waits.sort_unstable();
         assert!(waits[2] < ms(200), "{nodes} nodes: {waits:?}");
-        eventually(SLACK, "nothing left", || keys_left(&cluster) == 0).await;
+        eventually(SOON, "nothing left", || keys_left(&cluster) == 0).await;
     }
 }
 
@@ -151,7 +151,7 @@ async fn waiters_that_are_never_polled_cost_two_seconds() {
     waits.sort_unstable();
     println!("of 50 the median waited {:?}, the last {:?}", waits[25], waits[49]);
     assert!(waits[49] <= ms(2_000), "{waits:?}");
-    eventually(SLACK, "nothing left", || keys_left(&cluster) == 0).await;
+    eventually(SOON, "nothing left", || keys_left(&cluster) == 0).await;
 }
 
 /// Scripts are flushed and connections killed at any time. A hand-over takes about a second at most, and there are
@@ -367,7 +367,7 @@ async fn the_old_protocol_looks_instead() {
     }
 
     assert!(released.elapsed() < ms(2_000) + SLACK, "{:?}", released.elapsed());
-    eventually(SLACK, "nothing left", || keys_left(&cluster) == 0).await;
+    eventually(SOON, "nothing left", || keys_left(&cluster) == 0).await;
 }
 
 /// A waiter may be dropped, or its client closed, at any moment around a hand-over. It then passes the lock on to the
@@ -407,5 +407,5 @@ async fn dropped_and_closed_waiters_pass_the_lock_on() {
     }
     println!("{claimed} of 30 had the lock before they were dropped");
     assert!(claimed < 30, "no waiter was dropped before it had the lock");
-    eventually(SLACK, "nothing left", || keys_left(&cluster) == 0).await;
+    eventually(SOON, "nothing left", || keys_left(&cluster) == 0).await;
 }

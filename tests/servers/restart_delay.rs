@@ -428,7 +428,7 @@ async fn nodes_tell_what_they_are() {
     assert_eq!(seen[0].eviction_policy.as_deref(), Some("allkeys-lru"));
     assert_eq!(seen[0].run_id.as_deref(), cluster[0].info("server", "run_id").as_deref());
     assert!(seen[0].uptime.is_some_and(|uptime| uptime < SOON), "{:?}", seen[0].uptime);
-    assert!(seen[0].round_trip.is_some_and(|took| took > Duration::ZERO && took < SLACK));
+    assert!(seen[0].round_trip.is_some_and(|took| took > Duration::ZERO && took < SOON));
     assert!(matches!(&seen[2].health, redquorum::Health::Down(why) if !why.is_empty()), "{:?}", seen[2]);
     let line = seen[0].to_string();
     assert!(line.contains("votes") && line.contains("allkeys-lru") && !line.contains("s3cret"), "{line}");

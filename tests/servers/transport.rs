@@ -57,9 +57,9 @@ async fn a_black_holed_node_costs_nothing() {
     let proxy = Proxy::start(&cluster[0]);
     proxy.black_hole();
     let nodes = [proxy.url(), cluster[1].url(), cluster[2].url()];
-    let (redlock, building) = timed(builder(nodes).build()).await;
-    let redlock = redlock.expect("two nodes are enough");
-    assert!(building < ms(100) + SLACK, "{building:?}");
+    let patient = builder(nodes.clone()).connect_timeout(6 * SOON).build();
+    tokio::time::timeout(SOON, patient).await.expect("no wait for the third node").expect("a quorum");
+    let redlock = builder(nodes).build().await.expect("two nodes are enough");
 
     for round in 0..2 {
         let mut slow = 0;

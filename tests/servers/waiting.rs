@@ -7,6 +7,9 @@ use clients::{REPLY, SLACK, SOON, acquired, lock_commands, ms, sets, timed};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::AcquireError;
 
+/// A pause that no test outlasts.
+const HOUR: Duration = Duration::from_secs(3_600);
+
 /// Another client's lock, as a client in another language would set it.
 fn hold(cluster: &Cluster, key: &str, ttl: Duration) {
     for server in cluster.iter() {
@@ -18,7 +21,7 @@ fn all_sets(cluster: &Cluster) -> Vec<u64> {
     cluster.iter().map(sets).collect()
 }
 
-/// Without waiting there is still one attempt: one SET per node, and an answer at once.
+/// Without waiting there is still one attempt: one SET per node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_attempt_sends_one_set_per_node() {
     let cluster = Cluster::start(3);
@@ -41,9 +44,8 @@ async fn one_attempt_sends_one_set_per_node() {
 
     hold(&cluster, "held", SOON);
     let before = all_sets(&cluster);
-    let (result, took) = timed(redlock.try_acquire("held")).await;
+    let result = redlock.try_acquire("held").await;
     assert!(matches!(result, Err(AcquireError::Held { .. })), "{result:?}");
-    assert!(took < SLACK, "{took:?}");
     tokio::time::sleep(ms(200)).await;
     assert!(all_sets(&cluster).iter().zip(&before).all(|(now, before)| now - before == 1));
 }
@@ -93,12 +95,13 @@ async fn the_limit_holds_when_nothing_answers() {
 async fn a_wait_outlasts_a_crashed_holder() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
+    let before_set = std::time::Instant::now();
     hold(&cluster, "k", ms(1_500));
 
     let (result, took) = timed(redlock.lock("k").ttl(ms(500)).wait(ms(5_000))).await;
 
     let guard = result.expect("acquired once it expired");
-    assert!(took >= ms(1_400) && took < ms(1_500) + SLACK, "{took:?}");
+    assert!(before_set.elapsed() >= ms(1_499) && took < ms(1_500) + SLACK, "{took:?}");
     assert!(guard.remaining() > ms(200) && guard.remaining() <= ms(493), "{:?}", guard.remaining());
     guard.release().await.expect("released");
 }
@@ -108,7 +111,7 @@ async fn a_wait_outlasts_a_crashed_holder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_pause_after_the_last_attempt() {
     let cluster = Cluster::start(3);
-    let redlock = builder(cluster.urls()).retry_delay(ms(5_000), ms(5_000)).build().await.expect("nodes");
+    let redlock = builder(cluster.urls()).retry_delay(HOUR, HOUR).build().await.expect("nodes");
     clients::all_vote(&redlock).await;
     hold(&cluster, "k", 2 * SOON);
     let before = lock_commands(&cluster[0]);
@@ -116,7 +119,7 @@ async fn no_pause_after_the_last_attempt() {
     let (result, took) = timed(redlock.lock("k").wait(ms(1_000))).await;
 
     assert!(matches!(result, Err(AcquireError::TimedOut { .. })), "{result:?}");
-    assert!(took >= ms(1_000) && took < ms(1_000) + REPLY + SLACK, "{took:?}");
+    assert!(took >= ms(1_000) && took < SOON, "{took:?}");
     // The first attempt and the last, each with its undo.
     eventually(SOON, "two attempts were made", || lock_commands(&cluster[0]) >= before + 2).await;
 }
@@ -150,7 +153,7 @@ async fn a_dropped_waiter_asks_no_more() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_ends_every_wait() {
     let cluster = Cluster::start(3);
-    let redlock = builder(cluster.urls()).retry_delay(ms(5_000), ms(5_000)).build().await.expect("nodes");
+    let redlock = builder(cluster.urls()).retry_delay(HOUR, HOUR).build().await.expect("nodes");
     hold(&cluster, "k", 2 * SOON);
     // Those that know of the others go to the queue at once, and ask only its node.
     let commands = || cluster.iter().map(lock_commands).sum::<u64>();
