@@ -57,11 +57,16 @@ set_up
 case ${1:-} in
 '')
     step "workspace" nextest -E 'not binary(protocol)'
+    # The simulation only computes, while the next steps mostly wait.
+    nice cargo nextest run --locked --profile simulation --cargo-profile simulation --package redquorum-protocol-tests \
+        >target/simulation.log 2>&1 &
+    simulation=$!
     step "native commands on Valkey" native_commands
-    step "simulation and model checker" cargo nextest run --locked --cargo-profile simulation --package redquorum-protocol-tests
     step "documentation examples" cargo test --quiet "${workspace[@]}" --doc
     cli=${CARGO_TARGET_DIR:-target}/debug/redquorum
     step "containers" scripts/compose-test.sh "$cli demo --real && scripts/image-test.sh $cli"
+    step "simulation and model checker" wait "$simulation"
+    cat target/simulation.log
     ;;
 matrix)
     while read -r -u 3 name program; do
