@@ -163,10 +163,14 @@ fn inversions(key: &str, holds: &[&Request], found: &mut Vec<String>) {
     }
 }
 
-/// When a request was first known to be queued, and at which node. `None` unless exactly one node queued it.
-fn only_queue(request: &Request) -> Option<(Nanos, &str)> {
-    let (since, node) = request.queued.first()?;
-    request.queued.iter().all(|(_, other)| other == node).then_some((*since, node))
+/// Whether some request used another node's queue while this one waited. Around a failover two queues compete, and a
+/// waiter whose claim fails in the fallback queue gives up its turn.
+fn saw_failover(holds: &[&Request], waiter: &Request, node: &str) -> bool {
+    let longest_wait = super::TTL.as_nanos() as Nanos;
+    holds[holds.partition_point(|other| granted(other) < waiter.asked)..]
+        .iter()
+        .take_while(|other| granted(other) <= granted(waiter) + longest_wait)
+        .any(|other| other.asked < granted(waiter) && other.queued.iter().any(|(_, at)| at != node))
 }
 
 /// Waiters in the queue of one node are served in the order of their arrival, unless the node or a waiter hangs.
@@ -178,10 +182,13 @@ fn order(holds: &[&Request], faults: &[Fault], findings: &mut Findings) {
     let stalls = gaps.filter(|(from, to)| to - from >= STALL);
     let disturbed: Vec<_> = faults.iter().map(|fault| (fault.from, fault.to + CALM)).chain(stalls).collect();
     for (index, second) in holds.iter().enumerate() {
-        let Some((since, node)) = only_queue(second) else { continue };
+        let Some(&(since, ref node)) = second.queued.first() else { continue };
+        if saw_failover(holds, second, node) {
+            continue;
+        }
         let served_meanwhile = holds[..index].iter().rev().take_while(|first| granted(first) > since);
         for first in served_meanwhile {
-            if only_queue(first).is_none_or(|(_, other)| other != node)
+            if first.queued.is_empty()
                 || disturbed.iter().any(|(from, to)| *from < granted(first) && second.asked <= *to)
             {
                 continue;
