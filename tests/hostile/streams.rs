@@ -112,7 +112,9 @@ async fn a_long_value_is_a_holder() {
     let _alone = MEMORY.lock().await;
     let cluster = Cluster::start(3);
     for (length, ended) in [("20000000", 0), ("50000000", 2)] {
-        let redlock = patient(cluster.urls()).build().await.expect("a client");
+        // A timeout would end a connection too, and copying the value takes a busy server long.
+        let builder = patient(cluster.urls()).ttl(3 * SOON).max_ttl(3 * SOON).reply_timeout(SOON / 2);
+        let redlock = builder.connect_timeout(SOON).build().await.expect("a client");
         clients::all_vote(&redlock).await;
         for server in cluster.iter() {
             server.command(&["SETRANGE", "k", length, "x"]);

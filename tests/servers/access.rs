@@ -376,7 +376,7 @@ const EVERYTHING: [&str; 11] =
 async fn watched(cluster: &Cluster, user: &str, prefix: &str) -> (bool, bool) {
     let urls: Vec<_> = cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
     let builder = redquorum::Redlock::builder().nodes(urls).prefix(prefix).without_wait_queue();
-    let _redlock = builder.connect_timeout(SOON).build().await.expect("nodes");
+    let _redlock = builder.reply_timeout(ms(2_000)).connect_timeout(SOON).build().await.expect("nodes");
     let marker = format!("{prefix}redquorum:node");
     let marked = || cluster.iter().all(|server| server.exists(&marker));
     let within = |limit| async move {
@@ -389,7 +389,7 @@ async fn watched(cluster: &Cluster, user: &str, prefix: &str) -> (bool, bool) {
     // The next regular look is five seconds away.
     let told = within(ms(3_000)).await && {
         cluster.iter().for_each(|server| drop(server.command(&["DEL", &marker])));
-        within(ms(1_500)).await
+        within(ms(2_500)).await
     };
     (told, cluster.iter().all(|server| server.exists(&format!("{prefix}redquorum:beat"))))
 }

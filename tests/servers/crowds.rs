@@ -131,7 +131,8 @@ async fn a_node_that_refuses_for_a_moment_keeps_its_queue() {
             // One look a second, and no extensions.
             assert!(asked <= 4, "{code}: node {node} was asked {asked} times in 2 s");
         }
-        assert!(all_are_back(), "{code}: {:?}", lines(&cluster));
+        // The nodes are not read at one instant, and a new marker may just be moving the queue.
+        eventually(SOON, "all still wait there", all_are_back).await;
         waiters.push(wait(&client(cluster.urls()).await, 6, &turns));
         eventually(SOON, "one queue", || lines(&cluster).iter().max() == Some(&7)).await;
         holder.release().await.expect("still ours");

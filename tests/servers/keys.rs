@@ -172,7 +172,8 @@ async fn no_owner_is_ever_used_twice() {
     }
 
     let keys = clients::lock_keys(&cluster[0]);
-    let owners: HashSet<_> = keys.iter().filter_map(|key| cluster[0].get(key)).collect();
+    let values = cluster[0].command(&[&["MGET".to_owned()], &keys[..]].concat());
+    let owners: HashSet<String> = redis::from_redis_value(values).expect("no key has expired");
 
     assert_eq!((keys.len(), owners.len()), (16 * each, 16 * each));
     // Owners are random, not counted up: every digit comes at every position.

@@ -56,7 +56,10 @@ async fn child() {
     let nodes = std::env::var("REDQUORUM_CHILD_NODES").expect("the nodes");
     let redlock = builder(nodes.split(',')).ttl(ms(2_000)).build().await.expect("a client");
     let waiters = match role.as_str() {
-        "holds" => 1,
+        "holds" => {
+            clients::all_vote(&redlock).await;
+            1
+        }
         count => count.parse().expect("how many wait"),
     };
     let locks = (0..waiters).map(|_| redlock.lock(KEY).wait_forever().into_future());
@@ -195,7 +198,7 @@ async fn a_killed_holder_is_outlived_by_its_ttl_only() {
     let cluster = Cluster::start(5);
     let redlock = client(cluster.urls()).await;
     let holder = Process::start(&cluster, "holds");
-    eventually(Duration::from_secs(10), "the other process holds", || keys_left(&cluster) == 5).await;
+    eventually(SOON, "the other process holds", || cluster.iter().all(|server| server.exists(KEY))).await;
     let waiter = tokio::spawn(redlock.lock(KEY).into_future());
     tokio::time::sleep(ms(50)).await;
 

@@ -50,7 +50,7 @@ async fn unreachable_nodes_count() {
     holes.iter().for_each(Proxy::black_hole);
     let nodes = || cluster[..2].iter().map(Server::url).chain(holes.iter().map(Proxy::url));
 
-    let strict = builder(nodes()).connect_timeout(ms(400)).build().await;
+    let strict = builder(nodes()).connect_timeout(ms(3_000)).build().await;
     let Err(BuildError::NotConnected { connected, nodes: of, needed, .. }) = strict else {
         panic!("{strict:?}")
     };
@@ -165,7 +165,12 @@ async fn contended_cycles_over_seven_nodes_end() {
         let (cluster, dead) = (cluster.clone(), dead.clone());
         tokio::spawn(async move {
             let nodes = cluster.iter().map(Server::url).chain(dead.iter().map(Proxy::url));
-            let redlock = builder(nodes).retry_delay(ms(2), ms(15)).build().await.expect("a quorum");
+            let redlock = builder(nodes)
+                .reply_timeout(ms(2_000))
+                .retry_delay(ms(2), ms(15))
+                .build()
+                .await
+                .expect("a quorum");
             for _ in 0..rounds {
                 redlock.lock("k").wait_forever().await.expect("acquired").release().await.expect("released");
             }

@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use clients::fixed_timeout::builder;
-use clients::{REPLY, SOON, ms};
+use clients::{REPLY, SOON, builder, ms};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::{AcquireError, ChangeError, ExtendError, NodeList, Redlock};
 

@@ -236,6 +236,10 @@ async fn a_flush_is_noticed_while_connected() {
 async fn only_durable_nodes_vote_after_a_restart() {
     let durable = Cluster::start_with(3, |_| Server::builder().aof());
     let lax = Cluster::start_with(3, |_| Server::builder().aof().args(["--appendfsync", "everysec"]));
+    // The restart delay must outlast three restarts and the checks after them.
+    let client = async |cluster: &Cluster| {
+        delayed(cluster.urls()).ttl(5 * TTL).reply_timeout(TTL).build().await.expect("a quorum")
+    };
     let (redlock, other) = (client(&durable).await, client(&lax).await);
     for redlock in [&redlock, &other] {
         until(redlock, SOON, "all count", all_count).await;

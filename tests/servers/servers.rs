@@ -272,13 +272,14 @@ async fn a_busy_server_delays_nobody() {
     let url = cluster[0].url();
     let busy = std::thread::spawn(move || {
         let script = "local t = redis.call('TIME'); local s = t[1] * 1e6 + t[2]; \
-                      repeat t = redis.call('TIME') until t[1] * 1e6 + t[2] > s + 2200000";
+                      repeat t = redis.call('TIME') until t[1] * 1e6 + t[2] > s + 20000000";
         let mut connection =
             redis::Client::open(url).and_then(|client| client.get_connection()).expect("connect");
         let _: redis::RedisResult<Value> = redis::cmd("EVAL").arg(script).arg(0).query(&mut connection);
     });
     tokio::time::sleep(ms(100)).await;
 
+    let began = std::time::Instant::now();
     let mut longest = Duration::ZERO;
     let mut causes = Vec::new();
     for i in 0.. {
@@ -287,6 +288,10 @@ async fn a_busy_server_delays_nobody() {
         longest = longest.max(took);
         guard.release().await.expect("two nodes confirm");
         causes.extend(votes(&alone).await);
+        if began.elapsed() > ms(2_000) && causes.iter().any(|outcome| names(outcome, "BUSY")) {
+            // Fails once the script has ended.
+            let _ = cluster[0].try_command(&["SCRIPT", "KILL"]);
+        }
         if busy.is_finished() && i >= 20 {
             break;
         }
@@ -298,7 +303,7 @@ async fn a_busy_server_delays_nobody() {
     assert!(causes.iter().any(|outcome| names(outcome, "BUSY")), "{causes:?}");
     let is_silent = |outcome: &Outcome| names(outcome, "no answer") || names(outcome, "silent");
     assert!(causes.iter().any(is_silent), "{causes:?}");
-    eventually(ms(1_000) + SLACK, "nothing is left", || clients::keys_left(&cluster) == 0).await;
+    eventually(SOON, "nothing is left", || clients::keys_left(&cluster) == 0).await;
     clients::all_vote(&redlock).await;
 }
 

@@ -157,7 +157,8 @@ async fn contend(cluster: Arc<Cluster>, length: Duration) -> Vec<(String, usize)
         let (redlock, cluster, witness) = (redlock.clone(), cluster.clone(), witness.clone());
         tasks.push(tokio::spawn(async move {
             while !witness.is_over() {
-                let guard = redlock.lock(KEY).wait(SOON).await.expect("in the end");
+                // Other libraries ignore the queue, so they may win until the contest is over.
+                let guard = redlock.lock(KEY).wait(length + 3 * SOON).await.expect("in the end");
                 witness.visit(&cluster, ours).await;
                 guard.release().await.expect("still ours");
                 pause().await;
