@@ -119,11 +119,11 @@ impl Drawing {
 
             // The key then goes to no waiter. The first live one is out of the queue, as are the silent ones before it.
             (Denied::SetKey, HandOver { owner, .. }) if ours && waiting => {
-                let QueueRecord { mut entries, looks, last, .. } = self.store.queue_record(key, now);
+                let QueueRecord { mut entries, polls, last, .. } = self.store.queue_record(key, now);
                 let stands_in_it = entries.iter().any(|entry| entry.0 == *owner);
                 entries.retain(|entry| entry.0 != *owner);
                 let lives = |client: ClientId| {
-                    let look = looks.iter().find(|(other, ..)| *other == client);
+                    let look = polls.iter().find(|(other, ..)| *other == client);
                     look.is_some_and(|(_, at, ..)| self.now / 1_000 - at <= SILENT_AFTER.as_millis() as u64)
                 };
                 let first = entries.iter().position(|(_, client, _)| lives(*client))?;
