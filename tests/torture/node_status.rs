@@ -20,6 +20,8 @@ pub struct Known {
     pub since: Nanos,
     /// Whether the node's grants count.
     pub counts: bool,
+    /// When the node was last connected but without a vote. That state may be over before the storm reads it.
+    pub barred: Nanos,
     /// The id of the server's run. Empty until the client has seen one.
     pub run: String,
 }
@@ -28,7 +30,8 @@ pub struct Known {
 pub struct Notebook {
     file: PathBuf,
     time: Time,
-    since: Vec<Nanos>,
+    /// [`Known::since`] and [`Known::barred`] of each node.
+    since: Vec<(Nanos, Nanos)>,
 }
 
 impl Notebook {
@@ -41,9 +44,9 @@ impl Notebook {
     pub fn write(&mut self, redlock: &Redlock) {
         let now = self.time.now();
         let nodes = redlock.nodes();
-        self.since.resize(nodes.len(), 0);
+        self.since.resize(nodes.len(), (0, 0));
         let mut text = format!("{now}\n");
-        for (node, since) in nodes.iter().zip(&mut self.since) {
+        for (node, (since, barred)) in nodes.iter().zip(&mut self.since) {
             let counts = node.vote == NodeVote::Counts;
             let seen = counts || matches!(node.vote, NodeVote::TooYoung { remaining: Some(_) });
             *since = match node.health == Health::Up && seen {
@@ -51,7 +54,11 @@ impl Notebook {
                 true if *since == 0 => now,
                 true => *since,
             };
-            let _ = writeln!(text, "{since} {counts} {}", node.run_id.as_deref().unwrap_or_default());
+            if *since > 0 && !counts {
+                *barred = now;
+            }
+            let _ =
+                writeln!(text, "{since} {counts} {barred} {}", node.run_id.as_deref().unwrap_or_default());
         }
         // The file has to be whole at any moment, since it is read while it is written.
         let next = self.file.with_extension("next");
@@ -66,9 +73,11 @@ pub fn read(folder: &Path, process: u32) -> Option<(Nanos, Vec<Known>)> {
     let mut lines = text.lines();
     let at = lines.next()?.parse().expect("a time");
     let known = |line: &str| {
-        let [since, counts, run] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{line:?}") };
+        let [since, counts, barred, run] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+            panic!("{line:?}")
+        };
         let (since, counts) = (since.parse().expect("a time"), counts == "true");
-        Known { since, counts, run: run.to_owned() }
+        Known { since, counts, barred: barred.parse().expect("a time"), run: run.to_owned() }
     };
     Some((at, lines.map(known).collect()))
 }

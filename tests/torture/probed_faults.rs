@@ -162,11 +162,10 @@ impl Storm {
                 let wrong = if self.random.random_bool(0.5) { step } else { -step };
                 self.servers()?.set_clock(*node, if back { 0.0 } else { wrong });
             }
+            let stepped = self.time.now();
             links(self, Proxy::accept);
             self.come_back(away);
-            self.until_all("a set clock", |known| {
-                nodes.iter().all(|node| known[*node].since > 0 && !known[*node].counts)
-            });
+            self.until_all("a set clock", |known| nodes.iter().all(|node| known[*node].barred > stepped));
             for node in &nodes {
                 self.note(Kind::SteppedNode, Target::Node(*node), from);
             }
