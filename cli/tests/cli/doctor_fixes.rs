@@ -87,7 +87,7 @@ const PLANTS: [Plant; 15] = [
     setting("idle-timeout", &[&["CONFIG", "SET", "timeout", "2"]]),
     setting("no-append-only-file", &[&["CONFIG", "SET", "appendonly", "no"]]),
     setting("fencing-counter", &[&["ZADD", "{a *?[b]! c}:redquorum:fence", "8999999999999996", "n"]]),
-    setting("memory-full", &[&["CONFIG", "SET", "maxmemory", "1mb"]]),
+    setting("memory-full", &[&["CONFIG", "SET", "maxmemory", "512kb"]]),
     setting("few-clients-left", &[&["CONFIG", "SET", "maxclients", "12"]]),
     right("line-command-refused", &[&["ACL", "SETUSER", USER, "-publish", "-zrank", "-client|setname"]]),
     right("line-command-refused", &[&["ACL", "SETUSER", USER, "resetchannels"]]),

@@ -52,7 +52,7 @@ fn a_refusal_shows_beside_running_clients() {
     let _holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
     let list = "redquorum:lists";
     eventually("a client has written down its nodes", || cluster.iter().all(|server| server.exists(list)));
-    cluster[0].command(&["CONFIG", "SET", "maxmemory", "1mb"]);
+    cluster[0].command(&["CONFIG", "SET", "maxmemory", "512kb"]);
     // A service that goes on to take locks says again and again which nodes it has.
     let renew = |server: &Server| {
         let renewed = "local now = redis.call('TIME') for _, entry in ipairs(redis.call('ZRANGE', KEYS[1], 0, -1)) do \
