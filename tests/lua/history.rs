@@ -742,7 +742,7 @@ impl Drawing {
                 let data = spoiled.clone().map_or(Data::Other, Data::Text);
                 kept.insert(helper(&key, "fence"), Kept { data, left: None });
             }
-            let QueueRecord { entries, entries_end, polls: looks, last, polls_end } =
+            let QueueRecord { entries, entries_end, polls: looks, suspended, last, polls_end } =
                 self.store.queue_record(&key, now);
             let member = |owner: Owner, client: ClientId| [owner.to_hex(), client.to_hex()].concat();
             if !entries.is_empty() {
@@ -757,6 +757,9 @@ impl Drawing {
                     (client.to_hex().to_vec(), look.into_bytes())
                 })
                 .collect();
+            for (client, entries) in suspended {
+                fields.insert(client.to_hex().to_vec(), format!("w{:013}{entries}", 0).into_bytes());
+            }
             fields.extend(last.map(|(owner, client)| (b"@".to_vec(), member(owner, client))));
             if !fields.is_empty() {
                 let left = Some(polls_end.saturating_sub(millis));

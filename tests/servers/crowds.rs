@@ -335,7 +335,11 @@ async fn endless_lock(at_the_queue: bool) {
 #[tokio::test]
 async fn a_crowd_costs_linear_requests_even_when_starved() {
     const WAITERS: u64 = 3_000;
-    for stall in [ms(0), ms(300)] {
+    // After how many waiters the runtime is blocked, and for how long with the lock and during the hand-over. The node takes
+    // a client for dead after a hand-over of 500 ms, or 3 s without a poll.
+    for stalls @ (every, holding, handing_over) in
+        [(1, 0, 0), (200, 300, 0), (1_500, 3_200, 0), (1_000, 0, 800)]
+    {
         let cluster = Cluster::start(1);
         let redlock = Redlock::builder().nodes(cluster.urls()).without_restart_delay().wait_forever();
         let redlock = redlock.build().await.expect("a node");
@@ -344,10 +348,10 @@ async fn a_crowd_costs_linear_requests_even_when_starved() {
                 let request = redlock.lock("k").into_future();
                 async move {
                     let guard = request.await.expect("its turn");
-                    if number % 200 == 0 {
-                        std::thread::sleep(stall);
-                    }
+                    let stalls = u64::from(number % every == every / 2);
+                    std::thread::sleep(ms(stalls * holding));
                     guard.release().await.expect("released");
+                    std::thread::sleep(ms(stalls * handing_over));
                 }
             })
             .collect();
@@ -355,6 +359,7 @@ async fn a_crowd_costs_linear_requests_even_when_starved() {
 
         // Each enters the queue, claims and hands over.
         let scripts = clients::scripts(&cluster[0]);
-        assert!(scripts < WAITERS * 33 / 10, "{scripts} scripts with stalls of {stall:?}");
+        println!("{scripts} scripts with stalls {stalls:?}");
+        assert!(scripts < WAITERS * 33 / 10, "{scripts} scripts with stalls {stalls:?}");
     }
 }

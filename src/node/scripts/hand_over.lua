@@ -34,13 +34,7 @@ local function hand_over()
     if look then leave(lives, ARGV[2], look, 1) end
     if held and held ~= owner then return end
 
-    -- The client of the last hand-over hangs if it neither released the key nor holds it now. So do its other waiters.
-    local last = redis.call('HGET', lives, '@')
-    if last then
-        redis.call('HDEL', lives, '@')
-        if string.sub(last, 1, 32) ~= owner then redis.call('HDEL', lives, string.sub(last, 33)) end
-    end
-
+    forget_last(lives, owner)
     local time = redis.call('TIME')
     local now = time[1] * 1000 + math.floor(time[2] / 1000)
     for passed = 1, tonumber(ARGV[5]) do
@@ -75,9 +69,10 @@ local function hand_over()
                 return true
             end
             -- No connection listens on that channel: the client is dead.
-            redis.call('HDEL', lives, '@', client)
-        elseif look then
-            redis.call('HDEL', lives, client)
+            redis.call('HDEL', lives, '@')
+            suspend(lives, client, look, 1)
+        else
+            suspend(lives, client, look, 1)
         end
     end
 end

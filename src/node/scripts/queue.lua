@@ -28,11 +28,7 @@ local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local held, failed = found(key)
 if failed then return failed end
 
--- The free key was handed over last, and not claimed in time. So that client hangs, with all its waiters.
-if held == false then
-    local last = redis.call('HGET', lives, '@')
-    if last then redis.call('HDEL', lives, '@', string.sub(last, 33)) end
-end
+if held == false then forget_last(lives) end
 -- This is also asked before anything is written. So a user who may not do it leaves no data without an end.
 local ends = redis.call('EXPIRE', lives, 60)
 local looks = (ARGV[3] == '1' and 'p' or 'w') .. string.format('%.0f', now)
@@ -119,10 +115,11 @@ while held == false and not refused and passed < tonumber(ARGV[9]) do
         else
             -- No connection listens on that channel: the client is dead. The key goes to the next one.
             redis.call('DEL', key)
-            redis.call('HDEL', lives, '@', other_client)
+            redis.call('HDEL', lives, '@')
+            suspend(lives, other_client, look, 1)
         end
-    elseif look then
-        redis.call('HDEL', lives, other_client)
+    else
+        suspend(lives, other_client, look, 1)
     end
 end
 local before = redis.call('ZRANK', queue, member)

@@ -32,6 +32,8 @@ pub struct QueueRecord {
     pub entries_end: u64,
     /// When each client that has entries looked last, whether it polls, and how many entries it has.
     pub polls: Vec<(ClientId, u64, bool, u64)>,
+    /// The clients that count as unresponsive until they poll again, and how many entries each has.
+    pub suspended: Vec<(ClientId, u64)>,
     /// Who had the last hand-over, as long as it has not released it.
     pub last: Option<(Owner, ClientId)>,
     /// The end of the looks and of the last hand-over.
@@ -55,9 +57,9 @@ pub(super) struct WaitQueue {
 /// The last look of a client that has entries in the queue.
 #[derive(Clone, Copy, Debug)]
 struct Poll {
-    at: u64,
+    /// `None` while the client counts as unresponsive.
+    at: Option<u64>,
     polls: bool,
-    /// How many entries it has, as far as is known: some may have been dropped without their client's look.
     entries: u64,
 }
 
@@ -111,7 +113,7 @@ impl WaitQueue {
         let gone =
             [Some(member), earlier].into_iter().flatten().filter_map(|member| self.remove(member)).count();
         if let Some(poll) = self.lives.get_mut(&client) {
-            (poll.at, poll.polls) = (at, polls);
+            (poll.at, poll.polls) = (Some(at), polls);
         }
         self.leave(client, gone as u64);
         self.last = Some(member);
@@ -127,6 +129,14 @@ impl WaitQueue {
         }
     }
 
+    /// The client is unresponsive, and this many of its entries were dropped. It may return while the others are still queued.
+    fn suspend(&mut self, client: ClientId, count: u64) {
+        if let Some(poll) = self.lives.get_mut(&client) {
+            poll.at = None;
+        }
+        self.leave(client, count);
+    }
+
     fn pop(&mut self) -> Option<(Member, u64)> {
         let (score, member) = self.order.pop_first()?;
         self.scores.remove(&member);
@@ -136,7 +146,10 @@ impl WaitQueue {
     /// The last look of a client that is not silent.
     fn live(&self, client: ClientId, now: u64) -> Option<Poll> {
         let silent = SILENT_AFTER.as_millis() as u64;
-        self.lives.get(&client).copied().filter(|poll| now.saturating_sub(poll.at) <= silent)
+        self.lives
+            .get(&client)
+            .copied()
+            .filter(|poll| poll.at.is_some_and(|at| now.saturating_sub(at) <= silent))
     }
 
     /// Forgets the last hand-over. If an owner other than `released` had it, that client counts as hung.
@@ -144,7 +157,7 @@ impl WaitQueue {
         if let Some((owner, client)) = self.last.take()
             && Some(owner) != released
         {
-            self.lives.remove(&client);
+            self.suspend(client, 0);
         }
     }
 
@@ -194,7 +207,7 @@ impl Store {
         }
         queue.expires = millis(now.after(QUEUE_LIFE));
         let entries = queue.lives.get(&ask.client).map_or(0, |poll| poll.entries) + u64::from(entered);
-        queue.lives.insert(ask.client, Poll { at, polls: ask.polls, entries: entries.max(1) });
+        queue.lives.insert(ask.client, Poll { at: Some(at), polls: ask.polls, entries: entries.max(1) });
         let mut unfinished = false;
         if held.is_none() {
             match self.give_to_first(key, &mut queue, ask.hand_over, Some(member), now) {
@@ -232,7 +245,7 @@ impl Store {
                 return Turn::Asking;
             }
             let Some(poll) = queue.live(next.1, millis(now)) else {
-                queue.lives.remove(&next.1);
+                queue.suspend(next.1, 1);
                 continue;
             };
             if !poll.polls && !self.may_publish {
@@ -241,7 +254,7 @@ impl Store {
                 return Turn::Settled;
             }
             if !poll.polls && !self.subscribers.contains_key(&next.1) {
-                queue.lives.remove(&next.1);
+                queue.suspend(next.1, 1);
                 continue;
             }
             queue.last = Some(next);
@@ -351,7 +364,13 @@ impl Store {
             polls: queue
                 .lives
                 .iter()
-                .map(|(client, poll)| (*client, poll.at, poll.polls, poll.entries))
+                .filter_map(|(client, poll)| Some((*client, poll.at?, poll.polls, poll.entries)))
+                .collect(),
+            suspended: queue
+                .lives
+                .iter()
+                .filter(|(_, poll)| poll.at.is_none())
+                .map(|(client, poll)| (*client, poll.entries))
                 .collect(),
             last: queue.last,
             polls_end: queue.lives_expire,
@@ -500,6 +519,20 @@ mod tests {
         };
         let Reply::Queued(back) = store.queue(&Key::new(*b"k"), &ask, at(600)) else { panic!("not back") };
         assert!(back.entered && back.score == place.score);
+    }
+
+    #[test]
+    fn a_client_that_returns_in_time_keeps_all_its_entries() {
+        let mut store = held();
+        for who in 10..15 {
+            queue(&mut store, who, 5, at(1));
+        }
+        release(&mut store, 99, 9, at(2));
+        let late = at(2 + HAND_OVER + 1);
+        assert_eq!(queue(&mut store, 11, 5, late), Reply::Voted);
+        for who in 11..14 {
+            assert_eq!(release(&mut store, who, 5, late), Reply::HandedOver, "by {who}");
+        }
     }
 
     /// A silent client is skipped, and a client that polls is given the key without being woken.

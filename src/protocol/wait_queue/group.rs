@@ -93,6 +93,8 @@ struct Place {
     woken: Option<Instant>,
     /// The group that it is in, or led until it was overdue, and its score there.
     group: Option<(GroupName, u64)>,
+    /// The node may have dropped its entry, so it has to poll.
+    unconfirmed: bool,
 }
 
 /// Owners that waited a short time ago: a node may still give them its vote.
@@ -283,14 +285,16 @@ impl Groups {
 
     /// The node's answer to a look showed that `waiter` is in the queue. It takes its place in the group, or keeps it, and
     /// learns whether it leads. The client's waiters at worse nodes follow it. A leader that has been at a worse node for
-    /// some time tries better ones that take work. If its entry was dropped, the others look as well, because theirs were
-    /// dropped, too.
+    /// some time tries better ones that take work. If its entry was dropped, the others poll in order, up to the first
+    /// whose entry is intact: a node drops entries from the front.
     pub fn stand(&mut self, waiter: &mut Waiter, stand: Stand, now: Instant) {
         let (owner, better) = (waiter.owner(), waiter.better());
         let name = (waiter.node(), waiter.key().clone());
         let poll = waiter.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
         let leads = self.take_place(&name, (stand.score, owner), poll, better, now);
         waiter.set_leads(leads, poll);
+        let was_unconfirmed =
+            self.owners.get_mut(&owner).is_some_and(|place| std::mem::take(&mut place.unconfirmed));
         if self.stands_still(name.0, stand.time, waiter.asked(), now) {
             if leads {
                 self.signals.push_back((owner, Signal::Useless(name.0)));
@@ -303,8 +307,20 @@ impl Groups {
                 self.signals.push_back((owner, Signal::Usable(node)));
             }
         }
-        if leads && stand.dropped {
+        if leads && stand.dropped && !was_unconfirmed {
+            self.set_unconfirmed(&name, (stand.score, owner), true);
             self.send(&name, Some(owner), (name.0, QueueRequest::Poll), now);
+        } else if !leads && !stand.dropped && was_unconfirmed {
+            self.set_unconfirmed(&name, (stand.score, owner), false);
+        }
+    }
+
+    /// Sets whether the members behind this one have to poll.
+    fn set_unconfirmed(&mut self, name: &GroupName, member: (u64, Owner), unconfirmed: bool) {
+        let behind =
+            self.groups.get(name).into_iter().flat_map(|group| group.members.range(member..).skip(1));
+        for (_, owner) in behind {
+            self.owners.entry(*owner).and_modify(|place| place.unconfirmed = unconfirmed);
         }
     }
 
@@ -393,7 +409,7 @@ impl Groups {
                     QueueRequest::Follow => {
                         (group.is_some_and(|group| group.follows == Some(*node)), Signal::Enter(*node))
                     }
-                    QueueRequest::Poll => (group.is_some(), Signal::Nudged),
+                    QueueRequest::Poll => (group.is_some() && place.unconfirmed, Signal::Nudged),
                 };
                 if has_purpose {
                     pacer.gone(now);
@@ -455,6 +471,11 @@ impl Groups {
         let Some((name, score)) = place.group.take() else { return };
         if place.listens.is_none() {
             self.owners.remove(&owner);
+        } else if place.woken.is_none()
+            && let Some(group) = self.groups.get_mut(&name)
+        {
+            // It claims without a wake-up, so the node may have dropped the others. The next leader polls to find out.
+            group.heartbeat = None;
         }
         self.remove(&name, (score, owner), now);
     }

@@ -342,6 +342,51 @@ fn what_the_leader_lost_the_others_lost() {
     assert_eq!(signals(&mut groups), [(owner(2), Signal::Nudged)]);
 }
 
+/// Members 1 to `count`, in order, who get their turns one at a time.
+fn members(groups: &mut Groups, count: u8) -> Vec<Waiter> {
+    groups.set_burst(0);
+    let member = |number: u8| {
+        let mut waiter = standing(number, number.into(), at(0));
+        groups.listen(owner(number), key());
+        groups.stand(&mut waiter, stand(number.into()), at(0));
+        waiter
+    };
+    (1..=count).map(member).collect()
+}
+
+#[test]
+fn polls_after_a_drop_end_at_the_first_intact_entry() {
+    let mut groups = groups();
+    let mut waiters = members(&mut groups, 6);
+    let mut polled = Vec::new();
+    groups.stand(&mut waiters[0], Stand { dropped: true, ..stand(1) }, at(1));
+    for number in 2..=6 {
+        if signals(&mut groups).contains(&(owner(number), Signal::Nudged)) {
+            polled.push(number);
+            let reply = Stand { dropped: number <= 3, ..stand(number.into()) };
+            groups.stand(&mut waiters[usize::from(number) - 1], reply, at(number.into()));
+        }
+        groups.handle_timeout(at(number.into()));
+    }
+    assert_eq!(polled, [2, 3, 4]);
+}
+
+#[test]
+fn the_next_leader_polls_after_a_claim_without_a_wake_up() {
+    for woken in [false, true] {
+        let (mut groups, now) = (groups(), at(1_100));
+        let mut leader = members(&mut groups, 2).remove(0);
+        leader.handle_timeout(now);
+        groups.handle_send(&leader.poll_send().unwrap().operation, now);
+        if woken {
+            assert!(groups.handle_wake_up(leader.node(), owner(1), key(), now).is_none());
+        }
+        groups.leave(owner(1), now);
+        let Some((_, Signal::Leads(Some(poll)))) = signals(&mut groups).pop() else { panic!("no leader") };
+        assert_eq!(poll > now, woken);
+    }
+}
+
 /// After some time at a worse node the leader tries a better one that takes work. No other member does, and a node that
 /// takes no work is not tried.
 #[test]
