@@ -19,6 +19,10 @@ const UNDER_WAY: u32 = 16;
 /// After a pause this many go at once, and one more. So a client with few waiters never waits.
 pub const BURST: u32 = 32;
 
+/// After this many requests without any reply, the pace drops to its minimum. Either the node is stalled, or the client is too
+/// busy to read replies.
+const MOST_UNANSWERED: u32 = 2 * BURST;
+
 /// The distance between two requests while nothing is known of the node, and its bounds.
 const FIRST: Duration = Duration::from_micros(60);
 const LEAST: Duration = Duration::from_micros(20);
@@ -44,13 +48,15 @@ pub struct EnqueuePacer {
     next: Instant,
     distance: Duration,
     burst: u32,
+    /// Requests since the last reply.
+    unanswered: u32,
 }
 
 impl EnqueuePacer {
     /// A pacer that lets this many and one more go at once after a pause.
     pub fn new(burst: u32) -> Self {
         let (keys, requests) = Default::default();
-        Self { keys, requests, next: Instant::default(), distance: FIRST, burst }
+        Self { keys, requests, next: Instant::default(), distance: FIRST, burst, unanswered: 0 }
     }
 
     /// Whether a request may go now without waiting for a turn. If so, it counts.
@@ -89,6 +95,10 @@ impl EnqueuePacer {
 
     /// A request went.
     pub fn gone(&mut self, now: Instant) {
+        self.unanswered = self.unanswered.saturating_add(1);
+        if self.unanswered >= MOST_UNANSWERED {
+            self.distance = MOST;
+        }
         self.next = self.next.max(now.before(self.distance * self.burst)).after(self.distance);
     }
 
@@ -99,6 +109,7 @@ impl EnqueuePacer {
 
     /// The node took this long for a request. A longer time counts at once, a shorter one gradually.
     pub fn took(&mut self, took: Duration) {
+        self.unanswered = 0;
         self.distance = (took / UNDER_WAY).max(self.distance / 8 * 7).clamp(LEAST, MOST);
     }
 }
@@ -116,11 +127,11 @@ mod tests {
         Key::new([name])
     }
 
-    /// How many go within this time from `now` on, checked every millisecond.
-    fn gone(pacer: &mut EnqueuePacer, now: Instant, time: Duration) -> usize {
-        let millis = 0..time.as_millis() as u64;
-        let each = millis.map(|milli| {
-            let now = now.after(Duration::from_millis(milli));
+    /// How many go within a second, checked every millisecond, if each reply takes this long.
+    fn gone(pacer: &mut EnqueuePacer, took: Duration) -> usize {
+        let each = (0..1_000).map(|milli| {
+            let now = at(milli * 1_000);
+            pacer.took(took);
             std::iter::from_fn(|| {
                 let request = pacer.pop(now)?;
                 pacer.gone(now);
@@ -136,15 +147,22 @@ mod tests {
     fn a_crowd_goes_as_fast_as_the_node_answers() {
         for (took, least, most) in [(800, 19_000, 20_100), (8_000, 1_900, 2_100), (900_000, 100, 140)] {
             let mut pacer = EnqueuePacer::new(BURST);
-            pacer.took(Duration::from_micros(took));
             (0..30_000).for_each(|_| pacer.push(&key(b'k'), owner(1), QueueRequest::Enter));
-            let gone = gone(&mut pacer, at(0), Duration::from_secs(1));
+            let gone = gone(&mut pacer, Duration::from_micros(took));
             assert!(gone >= least && gone <= most, "{gone} if each takes {took} µs");
         }
         let mut pacer = EnqueuePacer::new(BURST);
         let free = (0..100).take_while(|_| pacer.enter_at_once(at(0))).count();
         assert_eq!(free, BURST as usize + 1);
         assert!(pacer.enter_at_once(at(60)) && !pacer.enter_at_once(at(60)));
+    }
+
+    /// On a slow client the waiters arrive further apart than the pace, and no reply is read until all have.
+    #[test]
+    fn a_crowd_slows_down_without_replies() {
+        let mut pacer = EnqueuePacer::new(BURST);
+        let entered = (0..3_000).filter(|number| pacer.enter_at_once(at(number * 100))).count();
+        assert!((64..100).contains(&entered), "{entered} in 300 ms");
     }
 
     /// A waiter that comes while others wait for their turn waits behind them.
