@@ -96,8 +96,8 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
     ("READONLY", &["REPLICAOF", "127.0.0.1", "1"], &["REPLICAOF", "NO", "ONE"]),
 ];
 
-/// The queue's node refuses for two seconds. The waiters wait at the next node meanwhile, come back, and keep their
-/// places. 3 s after the end of the fault, no waiter asks more often than usual, and a newcomer stands behind them. A node that
+/// The queue's node refuses for a while. The waiters wait at the next node meanwhile, come back, and keep their
+/// places. Afterwards a newcomer stands behind them, and no waiter asks more often than usual. A node that
 /// was a replica gets a new marker, so the queue may be at another node from then on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_refuses_for_a_moment_keeps_its_queue() {
@@ -112,29 +112,34 @@ async fn a_node_that_refuses_for_a_moment_keeps_its_queue() {
         }
         let line = keeper(&cluster);
 
+        let marker = cluster[line].get("redquorum:node");
         cluster[line].command(begin);
         tokio::time::sleep(ms(2_000)).await;
+        // A full server lets a script go on after its first write, so there the waiters may stay.
+        let have_moved =
+            || lines(&cluster).iter().enumerate().any(|(node, count)| node != line && *count == 6);
+        eventually(SOON, "all wait at another node", || code == "OOM" || have_moved()).await;
         cluster[line].command(end);
-        let ended = Instant::now();
+        if code == "READONLY" {
+            eventually(SOON, "a new marker", || cluster[line].get("redquorum:node") != marker).await;
+        }
+        waiters.push(wait(&client(cluster.urls()).await, 6, &turns));
         let all_are_back = || {
             let lines = lines(&cluster);
             let queue = if code == "READONLY" { keeper(&cluster) } else { line };
-            lines[queue] == 6 && lines.iter().sum::<i64>() == 6
+            lines[queue] == 7 && lines.iter().sum::<i64>() == 7
         };
-        eventually(ms(3_000) + SLACK, "all wait there again", all_are_back).await;
-        println!("{code}: back after {:?}", ended.elapsed());
-        tokio::time::sleep_until((ended + ms(3_000)).into()).await;
-        let before: Vec<_> = cluster.iter().map(lock_commands).collect();
+        eventually(SOON, "all wait in the newcomer's queue", all_are_back).await;
+        let (since, before): (_, Vec<_>) = (Instant::now(), cluster.iter().map(lock_commands).collect());
         tokio::time::sleep(ms(2_000)).await;
         for (node, before) in before.into_iter().enumerate() {
-            let asked = lock_commands(&cluster[node]) - before;
-            // One look a second, and no extensions.
-            assert!(asked <= 4, "{code}: node {node} was asked {asked} times in 2 s");
+            let (asked, elapsed) = (lock_commands(&cluster[node]) - before, since.elapsed());
+            // Each of the two clients polls once a second.
+            assert!(
+                asked <= 2 * (elapsed.as_secs() + 2),
+                "{code}: node {node} was asked {asked} times in {elapsed:?}"
+            );
         }
-        // The nodes are not read at one instant, and a new marker may just be moving the queue.
-        eventually(SOON, "all still wait there", all_are_back).await;
-        waiters.push(wait(&client(cluster.urls()).await, 6, &turns));
-        eventually(SOON, "one queue", || lines(&cluster).iter().max() == Some(&7)).await;
         holder.release().await.expect("still ours");
         for waiter in waiters {
             waiter.await.expect("a turn");

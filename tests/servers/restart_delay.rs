@@ -181,19 +181,19 @@ async fn a_sign_is_left_beside_a_nodes_own_marker() {
     let cluster = marked().await;
     let sign = redis::Script::new("return 'redquorum:node 0 '");
     cluster.iter().for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])));
-    cluster[2].command(&["REPLICAOF", "127.0.0.1", &cluster[0].port().to_string()]);
+    // Of a server without scripts, because Redis 6.2 replicates them.
+    let primary = Server::start();
+    primary.command(&["SET", "redquorum:node", &cluster[0].get("redquorum:node").expect("a marker")]);
+    cluster[2].command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
 
     let second = client(&cluster).await;
     until(&second, SOON, "the replica does not vote", |votes| votes[2] == NodeVote::Replica).await;
 
     let has_it = |server: &Server| server.command(&["SCRIPT", "EXISTS", sign.get_hash()]);
     let [yes, no] = [1, 0].map(|has| redis::Value::Array(vec![redis::Value::Int(has)]));
-    // Redis 6.2 hands scripts on to replicas.
-    let of_replica = if cluster[0].version().at_least((7, 0), (0, 0)) { no } else { yes.clone() };
-    assert_eq!(
-        [has_it(&cluster[0]), has_it(&cluster[1]), has_it(&cluster[2])],
-        [yes.clone(), yes, of_replica]
-    );
+    eventually(SOON, "the primaries have it", || has_it(&cluster[0]) == yes && has_it(&cluster[1]) == yes)
+        .await;
+    assert_eq!(has_it(&cluster[2]), no);
 }
 
 /// A node that lost its marker is marked anew well within the connect timeout, however short that is.
