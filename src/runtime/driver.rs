@@ -288,9 +288,7 @@ impl Driver {
         // Reuse one clock reading for commands that go out together. For the last of them it is too early by far less than
         // the margin of a cleanup.
         let mut now = None;
-        while self.lease.has_unsent()
-            && let Some(send) = self.lease.poll_send()
-        {
+        while let Some(send) = self.lease.poll_send() {
             if let Some(bundle) = bundle.as_mut().filter(|_| send.operation.extends()) {
                 bundle(send);
                 continue;

@@ -14,6 +14,10 @@ pub(super) fn describe(error: &RedisError, address: &Address) -> ServerMessage {
 
 /// An answer of the server, an error of the server, or the end of the connection.
 pub(super) fn read(answer: RedisResult<Value>) -> Result<Result<Value, ServerError>, RedisError> {
+    // Most replies are scalars, which have no nested error to search for.
+    if matches!(answer, Ok(Value::Nil | Value::Int(_) | Value::Okay)) {
+        return answer.map(Ok);
+    }
     let error = match answer.and_then(Value::extract_error) {
         Ok(value) => return Ok(Ok(value)),
         Err(error) => error,

@@ -249,26 +249,18 @@ impl<'a> Pipeline<'a> {
     }
 
     /// `None` if the reply has the wrong shape.
-    fn interpret(
-        &mut self,
-        request: &Request,
-        form: Form,
-        mut value: Value,
-        address: &Address,
-    ) -> Option<Next> {
+    fn interpret(&mut self, request: &Request, form: Form, value: Value, address: &Address) -> Option<Next> {
         let operation = request.operation()?;
         if let Some(expire) = command::end_of_counter(operation, &value, &self.settings.prefix) {
             self.push_upkeep(expire);
         }
-        if !matches!(value, Value::Nil | Value::Int(_) | Value::Okay) {
-            value = match server_error::read(Ok(value)).ok()? {
-                Ok(value) => sanitize::without_password(operation, value, address),
-                Err(error) => {
-                    let error = error.without_password(address);
-                    return Some(self.after_error(operation, form, &error, request.may_repeat()));
-                }
-            };
-        }
+        let value = match server_error::read(Ok(value)).ok()? {
+            Ok(value) => sanitize::without_password(operation, value, address),
+            Err(error) => {
+                let error = error.without_password(address);
+                return Some(self.after_error(operation, form, &error, request.may_repeat()));
+            }
+        };
         if let Some(form) =
             command::next_form(operation, form, &value, self.capabilities).filter(|_| request.may_repeat())
         {
