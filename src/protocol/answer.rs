@@ -23,3 +23,12 @@ pub struct Answer {
     /// When the answer was read from the node.
     pub read: Instant,
 }
+
+/// Grants that cannot decide the current round, so that its caller need not be woken for them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DeferrableGrants {
+    /// The current round. All grants of other rounds can be deferred.
+    pub call: CallId,
+    /// How many of its next grants can be deferred.
+    pub count: u8,
+}

@@ -202,7 +202,7 @@ impl Round {
     }
 
     /// How many more votes of any kind leave the round undecided, if it has only grants so far.
-    pub fn indecisive_votes(&self) -> Option<u8> {
+    pub fn deferrable_votes(&self) -> Option<u8> {
         let granted = self.granted();
         let spare = |list: NodeSet| {
             let to_succeed = majority(list).saturating_sub((list & granted).len());

@@ -8,8 +8,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use crate::protocol::answer::Answer;
-use crate::protocol::message::CallId;
+use crate::protocol::answer::{Answer, DeferrableGrants};
 use crate::protocol::wait_queue::signal::{Signal, Signals};
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
@@ -29,8 +28,8 @@ struct State {
     news: News,
     /// Taken by the wake-up.
     waker: Option<Waker>,
-    /// The round that the driver waits for, and how many more of its grants need no wake-up.
-    round: Option<(CallId, u8)>,
+    /// The grants that need no wake-up.
+    deferrable: Option<DeferrableGrants>,
 }
 
 /// What has come since the last look.
@@ -48,10 +47,10 @@ impl Mailbox {
     /// Puts a reply in, and wakes the driver if it may have to act.
     pub(crate) fn deliver(&self, answer: Answer) {
         let mut state = self.lock();
-        let wakes = match state.round.as_mut().filter(|_| answer.reply.is_granted()) {
-            Some((call, _)) if *call != answer.call => false,
-            Some((_, indecisive @ 1..)) => {
-                *indecisive -= 1;
+        let wakes = match state.deferrable.as_mut().filter(|_| answer.reply.is_granted()) {
+            Some(grants) if grants.call != answer.call => false,
+            Some(grants) if grants.count > 0 => {
+                grants.count -= 1;
                 false
             }
             _ => true,
@@ -82,14 +81,14 @@ impl Mailbox {
         self.poll_round(cx, None, into)
     }
 
-    /// The same, but the task sleeps through this many grants of one round, and through the grants of other rounds.
+    /// The same, but the task sleeps through the deferrable grants.
     pub(crate) fn poll_round(
         &self,
         cx: &mut Context<'_>,
-        round: Option<(CallId, u8)>,
+        deferrable: Option<DeferrableGrants>,
         into: &mut Vec<Answer>,
     ) -> Poll<()> {
-        self.poll(cx, round, |news| (!news.answers.is_empty()).then(|| swap(&mut news.answers, into)))
+        self.poll(cx, deferrable, |news| (!news.answers.is_empty()).then(|| swap(&mut news.answers, into)))
     }
 
     /// Pending while there is no answer. Only one task may poll at a time.
@@ -100,12 +99,12 @@ impl Mailbox {
     fn poll<T>(
         &self,
         cx: &Context<'_>,
-        round: Option<(CallId, u8)>,
+        deferrable: Option<DeferrableGrants>,
         ready: impl FnOnce(&mut News) -> Option<T>,
     ) -> Poll<T> {
         let mut state = self.lock();
         let ready = ready(&mut state.news);
-        state.round = round;
+        state.deferrable = deferrable;
         let earlier = replace(&mut state.waker, ready.is_none().then(|| cx.waker().clone()));
         // Dropping a waker may drop a task, whose drivers lock their mailboxes.
         drop(state);

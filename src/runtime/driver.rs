@@ -189,10 +189,10 @@ impl Driver {
             let mut timeout = pin!(clock.sleep_until(deadline.unwrap_or(Instant::FAR_FUTURE)));
             // The timer is made once per deadline, not once per answer.
             while self.lease.poll_timeout() == deadline {
-                let round = self.lease.indecisive_grants();
+                let deferrable = self.lease.deferrable_grants();
                 tokio::select! {
                     biased;
-                    () = poll_fn(|cx| mailbox.poll_round(cx, round, &mut answers)) => self.handle(&mut answers),
+                    () = poll_fn(|cx| mailbox.poll_round(cx, deferrable, &mut answers)) => self.handle(&mut answers),
                     () = &mut timeout => {
                         if self.lease.reply_deadline() == deadline {
                             // If this process was paused, replies may be waiting in the sockets.

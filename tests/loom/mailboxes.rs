@@ -8,7 +8,7 @@ use loom::future::block_on;
 use loom::thread;
 
 use crate::clock::Clock;
-use crate::protocol::answer::Answer;
+use crate::protocol::answer::{Answer, DeferrableGrants};
 use crate::protocol::message::{CallId, ClientId, ConnectionId, Key, Owner, Reply};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::Eligibility;
@@ -41,8 +41,9 @@ fn the_deciding_grant_wakes() {
 
         let mut heard = 0;
         while heard < 2 {
-            let (mut answers, round) = (Vec::new(), Some((CallId(0), u8::from(heard == 0))));
-            block_on(poll_fn(|cx| mailbox.poll_round(cx, round, &mut answers)));
+            let deferrable = Some(DeferrableGrants { call: CallId(0), count: u8::from(heard == 0) });
+            let mut answers = Vec::new();
+            block_on(poll_fn(|cx| mailbox.poll_round(cx, deferrable, &mut answers)));
             heard += answers.len();
         }
 

@@ -99,17 +99,17 @@ fn play(quorum: Quorum, verdicts: &[Verdict], votes: &[usize], order: &[usize]) 
     let mut round = Round::new(quorum, Instant::default());
     let mut known = [Known::Open; 5];
     let mut expected = Verdict::Pending;
-    let mut indecisive = 0;
+    let mut deferrable = 0;
 
     for arrival in order.iter().copied() {
-        indecisive = round.indecisive_votes().unwrap_or(0).max(indecisive);
+        deferrable = round.deferrable_votes().unwrap_or(0).max(deferrable);
         let brought = match votes.get(arrival) {
             Some(outcome) => round.record(NodeId::new(arrival), reply(*outcome), Instant::default()),
             None => round.expire(Instant::default()),
         };
 
-        assert!(!brought || indecisive == 0 || arrival == nodes, "slept through: {votes:?}, order {order:?}");
-        indecisive = indecisive.saturating_sub(1);
+        assert!(!brought || deferrable == 0 || arrival == nodes, "slept through: {votes:?}, order {order:?}");
+        deferrable = deferrable.saturating_sub(1);
         learn(&mut known[..nodes], votes, arrival);
         let before = expected;
         if before == Verdict::Pending {

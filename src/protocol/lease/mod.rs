@@ -22,7 +22,7 @@ mod tests;
 use std::fmt;
 use std::time::Duration;
 
-use crate::protocol::answer::Answer;
+use crate::protocol::answer::{Answer, DeferrableGrants};
 use crate::protocol::fencing::{Carry, Fence, Fencing};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::lease::retry_budget::RetryBudget;
@@ -439,7 +439,8 @@ impl Lease {
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
         let reply = self.weighed(&answer);
         // The caller may have slept through this one, and the report shows how long the node took.
-        let may_have_waited = answer.reply.is_granted() && matches!(self.indecisive_grants(), Some((_, 1..)));
+        let may_have_waited =
+            answer.reply.is_granted() && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let Answer { node, call, connection, creates, .. } = answer;
         if reply.is_granted() {
             self.voters.insert(node);
@@ -515,11 +516,12 @@ impl Lease {
 
     /// The current round, and how many of its next grants cause no send, event or new timeout, whether they count or not. Nor
     /// do grants of earlier rounds. So the caller may sleep through them. `None` if any reply may matter.
-    pub fn indecisive_grants(&self) -> Option<(CallId, u8)> {
+    pub fn deferrable_grants(&self) -> Option<DeferrableGrants> {
         let is_plain = matches!(self.request, Purpose::Acquire(_) | Purpose::Release)
             && self.retry_budget.is_none()
             && self.fencing.as_ref().is_none_or(|fencing| !fencing.has_doubted());
-        Some((self.call, self.round.indecisive_votes().filter(|_| is_plain)?))
+        let count = self.round.deferrable_votes().filter(|_| is_plain)?;
+        Some(DeferrableGrants { call: self.call, count })
     }
 
     /// What happened, once.
