@@ -17,8 +17,9 @@ use crate::protocol::wait_queue::signal::Signal;
 use crate::registry::{CleanupChannel, ContendedKeys, Mailbox, Notice, Wakeups};
 use crate::signal::Signal as Waking;
 
-fn answer(node: usize) -> Answer {
-    Answer {
+/// Delivers a grant of this node from another thread.
+fn spawn_grant(mailbox: &Arc<Mailbox>, node: usize) -> thread::JoinHandle<()> {
+    let answer = Answer {
         node: NodeId::new(node),
         call: CallId(0),
         connection: ConnectionId(1),
@@ -26,7 +27,9 @@ fn answer(node: usize) -> Answer {
         reply: Reply::Granted,
         eligibility: Eligibility::COUNTS,
         read: Instant::default(),
-    }
+    };
+    let mailbox = mailbox.clone();
+    thread::spawn(move || mailbox.deliver(answer))
 }
 
 /// A driver that sleeps through the first of two grants is woken by the second.
@@ -34,10 +37,7 @@ fn answer(node: usize) -> Answer {
 fn the_deciding_grant_wakes() {
     crate::every_order_of_three(|| {
         let mailbox = Mailbox::new();
-        let nodes = [0, 1].map(|node| {
-            let mailbox = mailbox.clone();
-            thread::spawn(move || mailbox.deliver(answer(node)))
-        });
+        let nodes = [0, 1].map(|node| spawn_grant(&mailbox, node));
 
         let mut heard = 0;
         while heard < 2 {
@@ -57,10 +57,7 @@ fn the_deciding_grant_wakes() {
 fn each_answer_is_heard_once() {
     crate::every_order_of_three(|| {
         let mailbox = Mailbox::new();
-        let nodes = [0, 1].map(|node| {
-            let mailbox = mailbox.clone();
-            thread::spawn(move || mailbox.deliver(answer(node)))
-        });
+        let nodes = [0, 1].map(|node| spawn_grant(&mailbox, node));
 
         let mut heard = Vec::new();
         while heard.len() < 2 {
@@ -81,10 +78,7 @@ fn each_answer_is_heard_once() {
 fn each_signal_is_heard() {
     crate::every_order_of_three(|| {
         let mailbox = Mailbox::new();
-        let node = {
-            let mailbox = mailbox.clone();
-            thread::spawn(move || mailbox.deliver(answer(0)))
-        };
+        let node = spawn_grant(&mailbox, 0);
         let client = {
             let mailbox = mailbox.clone();
             thread::spawn(move || mailbox.signal(Signal::Woken))
@@ -107,10 +101,7 @@ fn each_signal_is_heard() {
 fn an_answer_that_is_left_there_wakes() {
     crate::every_order(|| {
         let mailbox = Mailbox::new();
-        let node = {
-            let mailbox = mailbox.clone();
-            thread::spawn(move || mailbox.deliver(answer(0)))
-        };
+        let node = spawn_grant(&mailbox, 0);
 
         block_on(poll_fn(|cx| mailbox.poll_any(cx)));
 
