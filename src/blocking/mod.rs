@@ -325,7 +325,7 @@ mod tests {
     use crate::testing::MemoryCluster;
     use crate::{ExtendError, Lost, ReleaseError, ResumeError};
 
-    /// Law: in a process that was forked off no call waits for a thread that is not there.
+    /// Invariant: in a process that was forked off no call waits for a thread that is not there.
     #[test]
     fn calls_in_a_forked_process_fail_at_once() {
         let cluster = MemoryCluster::new(3);

@@ -152,7 +152,7 @@ impl Drop for Sleep {
 mod tests {
     use super::*;
 
-    /// Law: a forked process has its own timer, with a thread. A fork itself needs unsafe code.
+    /// Invariant: a forked process has its own timer, with a thread. A fork itself needs unsafe code.
     #[test]
     fn a_forked_process_has_its_own_timer() {
         let (here, there) = (Timer::of(process::id()), Timer::of(process::id() + 1));

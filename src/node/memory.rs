@@ -401,7 +401,7 @@ mod tests {
     use crate::protocol::message::ClientId;
     use crate::registry::CleanupChannel;
 
-    /// Law: a server keeps nothing of a connection that has ended.
+    /// Invariant: a server keeps nothing of a connection that has ended.
     #[test]
     fn ended_connections_are_forgotten() {
         let clock = Clock::Tokio(tokio::time::Instant::now());

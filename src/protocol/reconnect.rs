@@ -163,7 +163,7 @@ mod tests {
         }
     }
 
-    /// Law: a connection to a replica is given up at the second look. If the node stays a replica, that becomes rare. Once it was
+    /// Invariant: a connection to a replica is given up at the second look. If the node stays a replica, that becomes rare. Once it was
     /// a primary, the next time counts as the first.
     #[test]
     fn replicas_are_left_less_and_less_often() {
@@ -180,7 +180,7 @@ mod tests {
         assert!(demotion.handle_role(true, false, at(3_610_000)));
     }
 
-    /// Law: a name has moved if two answers in a row lack the address.
+    /// Invariant: a name has moved if two answers in a row lack the address.
     #[test]
     fn one_answer_moves_no_name() {
         let mut name = NameWatch::default();

@@ -174,7 +174,7 @@ impl ListsInUse {
 mod tests {
     use super::*;
 
-    /// Law: a client waits if a majority of the nodes may serve clients that it does not exclude. It is left behind if a
+    /// Invariant: a client waits if a majority of the nodes may serve clients that it does not exclude. It is left behind if a
     /// majority does.
     #[test]
     fn a_majority_says_who_is_behind() {

@@ -10,7 +10,7 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
-/// Law: the task that lets waiters enter in turn learns of the first one that has to wait.
+/// Invariant: the task that lets waiters enter in turn learns of the first one that has to wait.
 #[tokio::test(start_paused = true)]
 async fn who_waits_for_its_turn_is_noticed() {
     let clock = Clock::Tokio(tokio::time::Instant::now());

@@ -68,7 +68,7 @@ mod tests {
 
     use super::*;
 
-    /// Law: holders are woken by the kernel's timer. A wait that is dropped leaves nothing behind, however far away its moment
+    /// Invariant: holders are woken by the kernel's timer. A wait that is dropped leaves nothing behind, however far away its moment
     /// was.
     #[tokio::test]
     async fn a_dropped_wait_leaves_nothing() {
@@ -82,7 +82,7 @@ mod tests {
         assert!(left.contains("by_deadline: {}"), "{left}");
     }
 
-    /// Law: an executor may do anything when a holder is woken, and the others are woken all the same.
+    /// Invariant: an executor may do anything when a holder is woken, and the others are woken all the same.
     #[tokio::test]
     async fn foreign_wakers_do_not_stop_the_alarm() {
         type Watch = Pin<Box<dyn Future<Output = bool> + Send>>;

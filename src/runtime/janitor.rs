@@ -137,7 +137,7 @@ mod tests {
         )
     }
 
-    /// Law: what is owed to a node that took nothing is sent as soon as the node can be used again.
+    /// Invariant: what is owed to a node that took nothing is sent as soon as the node can be used again.
     #[tokio::test(start_paused = true)]
     async fn a_node_that_returns_is_asked_at_once() {
         let (clock, (cleanups, _notices)) =

@@ -65,7 +65,7 @@ fn imports(text: &str) -> Vec<(usize, &str)> {
     found
 }
 
-/// Law: imports go downwards only.
+/// Invariant: imports go downwards only.
 #[test]
 fn each_layer_imports_only_from_those_before_it() {
     let root = harness::top().join("src");
@@ -90,7 +90,7 @@ fn each_layer_imports_only_from_those_before_it() {
     assert!(upward.is_empty(), "{}", upward.join("\n"));
 }
 
-/// Law: every folder and file of the library has its layer.
+/// Invariant: every folder and file of the library has its layer.
 #[test]
 fn each_part_has_its_layer() {
     let root = harness::top().join("src");

@@ -197,7 +197,7 @@ fn a_kept_lock_outlives_its_ttl() {
     guard.release().expect("held until now");
 }
 
-/// Law (rule 8): with all nodes hung, a holder that waits for the loss is told by the end of validity.
+/// Invariant (rule 8): with all nodes hung, a holder that waits for the loss is told by the end of validity.
 #[test]
 fn told_by_the_end_of_validity() {
     let cluster = MemoryCluster::new(3);

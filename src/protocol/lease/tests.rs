@@ -1,4 +1,4 @@
-//! The life of a lease, step by step: one law each.
+//! The life of a lease, step by step: one invariant each.
 
 use super::*;
 use crate::protocol::fixtures::{at, ttl};

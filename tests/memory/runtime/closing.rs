@@ -132,7 +132,7 @@ fn close_counts_kept_locks_of_an_ended_runtime() {
     assert!(guard.is_valid());
 }
 
-/// Law (rule 10): any executor may poll the futures of a client: they use the timers of the client's runtime.
+/// Invariant (rule 10): any executor may poll the futures of a client: they use the timers of the client's runtime.
 #[test]
 fn any_executor_may_poll() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(1).build().unwrap();

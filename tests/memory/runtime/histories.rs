@@ -54,19 +54,19 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
     }
 }
 
-/// Laws: never two valid leases. When the faults are over, no key is left, and every client gets the lock.
+/// Invariants: never two valid leases. When the faults are over, no key is left, and every client gets the lock.
 #[test]
-fn random_histories_hold_the_laws() {
-    hold_the_laws(false, SEEDS);
+fn random_histories_hold_the_invariants() {
+    hold_the_invariants(false, SEEDS);
 }
 
 /// The same while all clients go over to other nodes, one step after the other.
 #[test]
-fn random_histories_hold_the_laws_while_nodes_change() {
-    hold_the_laws(true, SEEDS_CHANGING);
+fn random_histories_hold_the_invariants_while_nodes_change() {
+    hold_the_invariants(true, SEEDS_CHANGING);
 }
 
-fn hold_the_laws(changing: bool, usual: u64) {
+fn hold_the_invariants(changing: bool, usual: u64) {
     let (mut grants, seeds) = (0, seeds(usual));
     for seed in seeds.clone() {
         let runtime =

@@ -7,7 +7,7 @@ use redquorum::{ExtendError, Lost, ReleaseError};
 
 use super::support::KEY;
 
-/// Law (rule 8): with all nodes hung, the loss is told by the end of validity, and at most 5 ms before it.
+/// Invariant (rule 8): with all nodes hung, the loss is told by the end of validity, and at most 5 ms before it.
 #[tokio::test(start_paused = true)]
 async fn told_at_the_end_of_validity_with_all_nodes_hung() {
     let cluster = MemoryCluster::new(3);
@@ -46,7 +46,7 @@ async fn extension_moves_the_loss() {
     assert!(matches!(guard.extend(Duration::from_secs(10)).await, Ok(()) | Err(ExtendError::Expired { .. })));
 }
 
-/// Law (rule 8): `lost()` resolves before the first byte of the release leaves.
+/// Invariant (rule 8): `lost()` resolves before the first byte of the release leaves.
 #[tokio::test(start_paused = true)]
 async fn told_before_the_release_leaves() {
     let cluster = MemoryCluster::new(3);
@@ -110,7 +110,7 @@ async fn extension_heals_a_node_that_forgot() {
     assert!(cluster.nodes().iter().all(|node| node.holder(KEY).is_some()));
 }
 
-/// Law (rule 1): the time in which the machine was suspended counts for the validity. The process only sees that the clock
+/// Invariant (rule 1): the time in which the machine was suspended counts for the validity. The process only sees that the clock
 /// has jumped, and needs no network call to know of the loss.
 #[tokio::test]
 async fn suspend_ends_validity() {

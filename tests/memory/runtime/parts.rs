@@ -51,7 +51,7 @@ async fn goes_over_without_a_gap() {
     }
 }
 
-/// Law (rule 7): parts that come after the end of validity are refused, although the nodes may still have the keys, and
+/// Invariant (rule 7): parts that come after the end of validity are refused, although the nodes may still have the keys, and
 /// nothing is sent.
 #[tokio::test(start_paused = true)]
 async fn late_parts_are_refused() {

@@ -102,7 +102,7 @@ async fn an_outage_within_the_validity_is_survived() {
     }
 }
 
-/// Law (rule 8): with all nodes hung, the loss is told by the end of the last confirmed validity, and at most 5 ms before
+/// Invariant (rule 8): with all nodes hung, the loss is told by the end of the last confirmed validity, and at most 5 ms before
 /// it.
 #[tokio::test(start_paused = true)]
 async fn told_at_the_end_of_the_last_confirmed_validity() {

@@ -89,7 +89,7 @@ async fn work_is_not_begun_without_the_lock() {
     let Err(WithLockError::Acquire(AcquireError::Held { .. })) = result else { panic!("{result:?}") };
 }
 
-/// Law (rule 8): with all nodes hung, the work is dropped by the end of validity, and the reason is told.
+/// Invariant (rule 8): with all nodes hung, the work is dropped by the end of validity, and the reason is told.
 #[tokio::test(start_paused = true)]
 async fn loss_drops_the_work_in_time() {
     struct Dropped(Arc<AtomicBool>);

@@ -189,7 +189,7 @@ async fn contend(cluster: Arc<Cluster>, length: Duration) -> Vec<(String, usize)
     }
     witness.over.store(true, Ordering::Relaxed);
     for task in tasks {
-        task.await.expect("no law was broken");
+        task.await.expect("no invariant was broken");
     }
     eventually(SOON, "no key is left", || nothing_left(&cluster)).await;
     eventually(SOON, "nothing is owed", || redlock.pending_cleanups() == 0).await;
@@ -234,7 +234,7 @@ async fn never_two_holders_on_one_server() {
 }
 
 /// The checks for each other kind of client, with five servers and with one.
-async fn with_each(mut law: impl AsyncFnMut(Kind, &Cluster, &Redlock, &mut Other), ttl: Duration) {
+async fn with_each(mut check: impl AsyncFnMut(Kind, &Cluster, &Redlock, &mut Other), ttl: Duration) {
     for nodes in [5, 1] {
         let cluster = Cluster::start(nodes);
         let redlock = patient(&cluster).await;
@@ -243,7 +243,7 @@ async fn with_each(mut law: impl AsyncFnMut(Kind, &Cluster, &Redlock, &mut Other
         let alone = [Kind::Wire(Manner::NodeRedlock), Kind::Python("lock")];
         for kind in Kind::all(nodes).into_iter().filter(|kind| nodes > 1 || alone.contains(kind)) {
             let mut other = Other::start(kind, ttl, &cluster.urls()).await;
-            law(kind, &cluster, &redlock, &mut other).await;
+            check(kind, &cluster, &redlock, &mut other).await;
             eventually(SOON, "no key is left", || nothing_left(&cluster)).await;
         }
     }
@@ -253,7 +253,7 @@ async fn with_each(mut law: impl AsyncFnMut(Kind, &Cluster, &Redlock, &mut Other
 /// as the holder has released. A refusal names the holder's value.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_respects_the_other() {
-    let law = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
+    let check = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
         let guard = redlock.lock(KEY).wait(SOON).await.expect("free");
         let everywhere = || cluster.iter().all(|server| server.exists(KEY));
         eventually(SOON, "on all nodes", everywhere).await;
@@ -280,7 +280,7 @@ async fn each_respects_the_other() {
         let guard = redlock.try_acquire(KEY).await;
         guard.expect("it is free").release().await.expect("still ours");
     };
-    with_each(law, TTL).await;
+    with_each(check, TTL).await;
 }
 
 /// Whether a refused `SET` returns the found value.
@@ -292,7 +292,7 @@ fn names_holders(server: &Server) -> bool {
 /// within one look of 100 ms, whatever the other's value looks like.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_gets_in_when_another_kind_of_client_releases() {
-    let law = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
+    let check = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
         let mut took = Vec::new();
         let (mut round, until) = (0, Instant::now() + 6 * SOON);
         while round < 3 {
@@ -328,7 +328,7 @@ async fn a_waiter_gets_in_when_another_kind_of_client_releases() {
         took.sort();
         assert!(took[1] < LOOK + SLACK, "{kind:?}: {took:?}");
     };
-    with_each(law, TTL).await;
+    with_each(check, TTL).await;
 }
 
 /// If the lock of another kind of client expires, a waiter gets it after its life and one look at the latest. The late
@@ -336,7 +336,7 @@ async fn a_waiter_gets_in_when_another_kind_of_client_releases() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_runs_out_is_the_next_holders() {
     let life = ms(700);
-    let law = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
+    let check = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
         assert!(other.acquire(SOON).await, "{kind:?} does not get in");
         let acquired = Instant::now();
         let guard = redlock.lock(KEY).wait(SOON).await.expect("it runs out");
@@ -357,5 +357,5 @@ async fn what_runs_out_is_the_next_holders() {
         assert!(quorum_value(cluster) == theirs && theirs.is_some(), "{kind:?}'s lock was taken away");
         assert!(other.release().await, "{kind:?}");
     };
-    with_each(law, life).await;
+    with_each(check, life).await;
 }

@@ -1,4 +1,4 @@
-//! What is sent, and what answers and errors mean: one law each.
+//! What is sent, and what answers and errors mean: one invariant each.
 
 use redis::{Cmd, Pipeline, Value};
 
@@ -158,7 +158,7 @@ fn two_answers_are_read_as_one() {
     assert!(matches!(silent, Reply::Unknown(Unknown::Garbled(_))), "{silent:?}");
 }
 
-/// Law: a release that is refused because the queue has another slot is sent once more, for the key alone. Not a third time.
+/// Invariant: a release that is refused because the queue has another slot is sent once more, for the key alone. Not a third time.
 #[test]
 fn a_release_needs_no_queue() {
     let [.., release] = operations();

@@ -1,4 +1,4 @@
-//! What a session keeps to, with the other end of the connection in the test's hand: one law each.
+//! What a session keeps to, with the other end of the connection in the test's hand: one invariant each.
 
 use std::future::poll_fn;
 use std::pin::pin;
