@@ -20,12 +20,8 @@ impl Store {
         let Some(claimed) = Counter::claimed(stored, fence, micros(now)) else {
             return Reply::CounterExhausted;
         };
-        match self.live(key, now) {
-            Some(entry) if entry.value == StoredValue::Owner(owner) => entry.lengthen(ttl, now),
-            Some(entry) => {
-                return Reply::Held(Holder { value: entry.holder(), remaining: entry.remaining(now) });
-            }
-            None => self.insert(key, StoredValue::Owner(owner), Some(ttl.duration()), now),
+        if let held @ Reply::Held(_) = self.claim(key, owner, ttl, now) {
+            return held;
         }
         self.counters.insert(key.clone(), claimed);
         Reply::Fenced(FencingToken::new(claimed.number))
