@@ -166,10 +166,7 @@ impl Validity {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn ms(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
+    use crate::protocol::fixtures::ms;
 
     fn ttl(millis: u64) -> Result<Ttl, TtlError> {
         Ttl::new(ms(millis), Drift::default(), ms(60_000))

@@ -433,16 +433,13 @@ mod tests {
         store
     }
 
+    fn plain_ask(who: u8, whose: u8) -> Ask {
+        let hand_over = Ttl::unchecked(Duration::from_millis(HAND_OVER));
+        Ask { owner: owner(who), client: client(whose), polls: false, earlier: None, score: None, hand_over }
+    }
+
     fn queue(store: &mut Store, who: u8, whose: u8, now: Instant) -> Reply {
-        let ask = Ask {
-            owner: owner(who),
-            client: client(whose),
-            polls: false,
-            earlier: None,
-            score: None,
-            hand_over: Ttl::unchecked(Duration::from_millis(HAND_OVER)),
-        };
-        store.queue(&Key::new(*b"k"), &ask, now)
+        store.queue(&Key::new(*b"k"), &plain_ask(who, whose), now)
     }
 
     fn release(store: &mut Store, who: u8, whose: u8, now: Instant) -> Reply {
@@ -509,14 +506,7 @@ mod tests {
         assert_eq!(holder(&mut store, at(2)), Some(HolderValue::Owner(owner(10))));
 
         assert_eq!(queue(&mut store, 1, 1, at(2 + HAND_OVER + 1)), Reply::Voted, "client 5 hangs");
-        let ask = Ask {
-            owner: owner(11),
-            client: client(5),
-            polls: false,
-            earlier: None,
-            score: Some(place.score),
-            hand_over: Ttl::unchecked(Duration::from_millis(HAND_OVER)),
-        };
+        let ask = Ask { score: Some(place.score), ..plain_ask(11, 5) };
         let Reply::Queued(back) = store.queue(&Key::new(*b"k"), &ask, at(600)) else { panic!("not back") };
         assert!(back.entered && back.score == place.score);
     }
@@ -540,14 +530,7 @@ mod tests {
     fn silent_clients_are_skipped_and_pollers_are_not_woken() {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
-        let ask = Ask {
-            owner: owner(2),
-            client: client(77),
-            polls: true,
-            earlier: None,
-            score: None,
-            hand_over: Ttl::unchecked(Duration::from_millis(HAND_OVER)),
-        };
+        let ask = Ask { polls: true, ..plain_ask(2, 77) };
         store.queue(&Key::new(*b"k"), &ask, at(3_500));
 
         assert_eq!(release(&mut store, 99, 9, at(3_501)), Reply::HandedOver);
@@ -598,14 +581,7 @@ mod tests {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
         release(&mut store, 99, 9, at(1));
-        let ask = |who, earlier| Ask {
-            owner: owner(who),
-            client: client(1),
-            polls: false,
-            earlier: Some(owner(earlier)),
-            score: None,
-            hand_over: Ttl::unchecked(Duration::from_millis(HAND_OVER)),
-        };
+        let ask = |who, earlier| Ask { earlier: Some(owner(earlier)), ..plain_ask(who, 1) };
 
         assert_eq!(store.queue(&Key::new(*b"k"), &ask(2, 1), at(2)), Reply::Voted);
         assert_eq!(release(&mut store, 1, 1, at(3)), held_by(2), "the old owner is nobody's");
@@ -623,14 +599,7 @@ mod tests {
         store.remove(&key);
         let ttl = Ttl::unchecked(Duration::from_secs(10));
         store.execute(&Operation::Claim { key: key.clone(), owner: owner(1), ttl, fence: None }, at(1));
-        let ask = Ask {
-            owner: owner(3),
-            client: client(1),
-            polls: false,
-            earlier: Some(owner(1)),
-            score: None,
-            hand_over: Ttl::unchecked(Duration::from_millis(HAND_OVER)),
-        };
+        let ask = Ask { earlier: Some(owner(1)), ..plain_ask(3, 1) };
 
         assert_eq!(store.queue(&key, &ask, at(2)), Reply::Voted);
         assert_eq!(store.in_queue(&key, at(2)), [owner(2)]);

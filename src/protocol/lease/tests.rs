@@ -10,6 +10,11 @@ mod joint;
 mod voted;
 
 const C1: ConnectionId = ConnectionId(1);
+const OWNER: Owner = Owner::from_bytes([7; 16]);
+
+fn key() -> Key {
+    Key::new(*b"k")
+}
 
 fn terms(nodes: usize) -> Terms {
     Terms {
@@ -27,7 +32,7 @@ fn lease(nodes: usize) -> Lease {
 
 /// A lease of so many nodes, about to be acquired.
 fn lease_with(nodes: usize, options: Options) -> Lease {
-    Lease::acquire(terms(nodes), Key::new(*b"k"), Owner::from_bytes([7; 16]), Asking::Set, options, at(0))
+    Lease::acquire(terms(nodes), key(), OWNER, Asking::Set, options, at(0))
 }
 
 /// Takes all sends, each admitted on connection 1.
@@ -50,6 +55,18 @@ fn weighed_answer(lease: &mut Lease, send: &ToSend, reply: Reply, eligibility: E
     lease.handle_answer(Answer { node, call, connection: C1, creates, reply, eligibility, read: now }, now);
 }
 
+fn answer_all(lease: &mut Lease, sends: &[ToSend], reply: &Reply, now: Instant) {
+    for send in sends {
+        answer(lease, send, reply.clone(), now);
+    }
+}
+
+/// Takes all sends at `sent`, and gives each the same reply at `replied`.
+fn round_trip(lease: &mut Lease, sent: Instant, reply: &Reply, replied: Instant) {
+    let sends = drain(lease, sent);
+    answer_all(lease, &sends, reply, replied);
+}
+
 fn held() -> Reply {
     Reply::Held(Holder::UNNAMED)
 }
@@ -57,9 +74,7 @@ fn held() -> Reply {
 /// A lease held on all nodes since the start.
 fn held_lease(nodes: usize) -> Lease {
     let mut lease = lease(nodes);
-    for send in drain(&mut lease, at(0)) {
-        answer(&mut lease, &send, Reply::Granted, at(1));
-    }
+    round_trip(&mut lease, at(0), &Reply::Granted, at(1));
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
     lease
 }
@@ -98,8 +113,7 @@ fn held_at_the_qth_grant() {
 fn late_quorum_is_exhausted_and_undone() {
     let mut lease = lease(3);
     let sends = drain(&mut lease, at(0));
-    answer(&mut lease, &sends[0], Reply::Granted, at(9_000));
-    answer(&mut lease, &sends[1], Reply::Granted, at(9_000));
+    answer_all(&mut lease, &sends[..2], &Reply::Granted, at(9_000));
 
     let remaining = Duration::from_millis(898);
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Exhausted { remaining })));
@@ -112,9 +126,7 @@ fn late_quorum_is_exhausted_and_undone() {
 fn a_short_maximum_hold_is_no_slow_grant() {
     let longest = terms(3).min_validity + Duration::from_millis(5);
     let mut lease = lease_with(3, Options { longest: Some(longest), ..Options::default() });
-    for send in drain(&mut lease, at(0)) {
-        answer(&mut lease, &send, Reply::Granted, at(6));
-    }
+    round_trip(&mut lease, at(0), &Reply::Granted, at(6));
     assert!(
         matches!(lease.poll_event(), Some(Event::Held(validity)) if validity.until() == at(0).after(longest))
     );
@@ -179,8 +191,7 @@ fn extension_takes_the_longer_validity() {
     let mut lease = held_lease(3);
     lease.extend(ttl(1_000), at(100));
     let sends = drain(&mut lease, at(100));
-    answer(&mut lease, &sends[0], Reply::Granted, at(101));
-    answer(&mut lease, &sends[1], Reply::Granted, at(101));
+    answer_all(&mut lease, &sends[..2], &Reply::Granted, at(101));
 
     let Some(Event::Extended(validity)) = lease.poll_event() else { panic!("not extended") };
     assert_eq!(validity.until(), at(9_898), "a shorter extension leaves the longer validity");
@@ -196,16 +207,14 @@ fn nothing_asks_for_less_than_what_is_left() {
     };
     let mut lease = held_lease(3);
     lease.extend(ttl(60_000), at(100));
-    for send in drain(&mut lease, at(100)) {
-        answer(&mut lease, &send, Reply::Granted, at(101));
-    }
+    round_trip(&mut lease, at(100), &Reply::Granted, at(101));
     let Some(Event::Extended(validity)) = lease.poll_event() else { panic!("not extended") };
 
     for now in [at(100), at(3_000), at(20_000)] {
         lease.extend(ttl(10_000), now);
         let sends = drain(&mut lease, now);
         answer(&mut lease, &sends[0], Reply::Absent, now);
-        sends[1..].iter().for_each(|send| answer(&mut lease, send, Reply::Granted, now));
+        answer_all(&mut lease, &sends[1..], &Reply::Granted, now);
         let healing = drain(&mut lease, now);
         assert_eq!(names(&healing), [(0, "claim")]);
 
@@ -230,9 +239,7 @@ fn missing_nodes_are_healed_after_the_quorum() {
     let (mut lease, sends) = extending(5, at(100));
     answer(&mut lease, &sends[0], Reply::Absent, at(101));
     assert!(lease.poll_send().is_none(), "no healing before the quorum");
-    for send in &sends[1..4] {
-        answer(&mut lease, send, Reply::Granted, at(101));
-    }
+    answer_all(&mut lease, &sends[1..4], &Reply::Granted, at(101));
     assert!(matches!(lease.poll_event(), Some(Event::Extended(_))));
     assert_eq!(names(&drain(&mut lease, at(101))), [(0, "claim")]);
 
@@ -255,9 +262,7 @@ fn unconfirmed_extension_keeps_the_old_validity() {
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)));
     assert_eq!(lease.validity().map(Validity::until), Some(at(9_898)));
     lease.extend(ttl(10_000), at(301));
-    for send in drain(&mut lease, at(301)) {
-        answer(&mut lease, &send, Reply::Granted, at(302));
-    }
+    round_trip(&mut lease, at(301), &Reply::Granted, at(302));
     assert!(matches!(lease.poll_event(), Some(Event::Extended(v)) if v.until() == at(301 + 9_898)));
 }
 
@@ -372,9 +377,7 @@ fn loss_tells_its_reason() {
 #[test]
 fn late_denials_are_a_loss() {
     let (mut lease, sends) = extending(5, at(100));
-    for send in &sends[..2] {
-        answer(&mut lease, send, Reply::Absent, at(101));
-    }
+    answer_all(&mut lease, &sends[..2], &Reply::Absent, at(101));
     answer(&mut lease, &sends[2], Reply::Refused("LOADING".into()), at(101));
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)));
     assert!(lease.poll_send().is_none());
@@ -391,14 +394,10 @@ fn maximum_hold_caps_every_validity() {
     let longest = Some(Duration::from_secs(12));
     let mut lease = lease_with(3, Options { longest, ..Options::default() });
     assert_eq!(lease.limit(), at(12_000));
-    for send in drain(&mut lease, at(0)) {
-        answer(&mut lease, &send, Reply::Granted, at(1));
-    }
+    round_trip(&mut lease, at(0), &Reply::Granted, at(1));
     assert!(matches!(lease.poll_event(), Some(Event::Held(v)) if v.until() == at(9_898)));
     lease.extend(ttl(10_000), at(5_000));
-    for send in drain(&mut lease, at(5_000)) {
-        answer(&mut lease, &send, Reply::Granted, at(5_001));
-    }
+    round_trip(&mut lease, at(5_000), &Reply::Granted, at(5_001));
     assert!(matches!(lease.poll_event(), Some(Event::Extended(v)) if v.until() == at(12_000)));
 
     lease.extend(ttl(10_000), at(12_000));
@@ -408,9 +407,8 @@ fn maximum_hold_caps_every_validity() {
 }
 
 fn resumed(before: Instant, now: Instant) -> (Lease, Vec<ToSend>) {
-    let owner = Owner::from_bytes([7; 16]);
     let resumed = Resumed { longest: ttl(20_000), before, owed: false };
-    let mut lease = Lease::resume(terms(3), Key::new(*b"k"), owner, resumed, Options::default(), now);
+    let mut lease = Lease::resume(terms(3), key(), OWNER, resumed, Options::default(), now);
     let sends = drain(&mut lease, now);
     assert!(
         sends.iter().all(|send| send.operation.name() == "extend"),
@@ -439,8 +437,7 @@ fn resumed_lease_is_held_when_confirmed() {
 #[test]
 fn resumed_lease_is_not_revived() {
     let (mut lease, sends) = resumed(at(1_000), at(900));
-    answer(&mut lease, &sends[0], Reply::Granted, at(1_000));
-    answer(&mut lease, &sends[1], Reply::Granted, at(1_000));
+    answer_all(&mut lease, &sends[..2], &Reply::Granted, at(1_000));
     assert!(matches!(lease.poll_event(), Some(Event::Failed(Failure::Exhausted { .. }))));
     assert_eq!(lease.validity(), None);
 
@@ -465,8 +462,7 @@ fn a_lock_of_one_list_survives_a_client_with_two() {
     let lists = Quorum::joint(NodeSet::first(3), NodeSet::first(6) - NodeSet::first(3)).unwrap();
     let terms = Terms { quorum: lists, ..terms(3) };
     let resumed = Resumed { longest: ttl(20_000), before: at(1_000), owed: false };
-    let owner = Owner::from_bytes([7; 16]);
-    let mut lease = Lease::resume(terms, Key::new(*b"k"), owner, resumed, Options::default(), at(0));
+    let mut lease = Lease::resume(terms, key(), OWNER, resumed, Options::default(), at(0));
     for send in drain(&mut lease, at(0)) {
         answer(&mut lease, &send, if send.node.index() < 3 { Reply::Granted } else { Reply::Absent }, at(1));
     }
@@ -478,9 +474,7 @@ fn a_lock_of_one_list_survives_a_client_with_two() {
 fn unanswered_sets_are_known() {
     let mut lease = lease(3);
     let sends = drain(&mut lease, at(0));
-    for send in &sends[..2] {
-        answer(&mut lease, send, Reply::Granted, at(1));
-    }
+    answer_all(&mut lease, &sends[..2], &Reply::Granted, at(1));
     assert!(!lease.is_answered());
     answer(&mut lease, &sends[2], Reply::Unknown(Unknown::Closed), at(2));
     assert!(!lease.is_answered(), "unknown is no answer");
@@ -531,9 +525,8 @@ fn extensions_count_each_server_once() {
         assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)), "{eligibility:?}");
         assert_eq!(lease.validity().map(Validity::until), Some(at(9_898)));
 
-        let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([7; 16]));
         let resumed = Resumed { longest: ttl(10_000), before: at(9_898), owed: false };
-        let mut lease = Lease::resume(terms(3), key, owner, resumed, Options::default(), at(2));
+        let mut lease = Lease::resume(terms(3), key(), OWNER, resumed, Options::default(), at(2));
         let sends = drain(&mut lease, at(2));
         answer(&mut lease, &sends[0], Reply::Granted, at(3));
         weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(3));
@@ -550,7 +543,7 @@ fn a_healed_node_counts_when_it_is_old_enough() {
     let young = Eligibility::CountsFrom(at(5_000));
     let (mut lease, sends) = extending(3, at(2));
     weighed_answer(&mut lease, &sends[2], Reply::Absent, young, at(3));
-    sends[..2].iter().for_each(|send| answer(&mut lease, send, Reply::Granted, at(3)));
+    answer_all(&mut lease, &sends[..2], &Reply::Granted, at(3));
     assert!(matches!(lease.poll_event(), Some(Event::Extended(_))));
     let healing = drain(&mut lease, at(3));
     assert_eq!(names(&healing), [(2, "claim")]);
@@ -636,14 +629,8 @@ fn refusals_name_what_stands_in_the_way() {
 #[test]
 fn least_validity_is_enough() {
     for (answered, left) in [(8_898, 1_000), (8_899, 999)] {
-        let mut lease = Lease::acquire(
-            Terms { timeouts: Timeouts::fixed(Duration::from_secs(9)), ..terms(1) },
-            Key::new(*b"k"),
-            Owner::from_bytes([7; 16]),
-            Asking::Set,
-            Options::default(),
-            at(0),
-        );
+        let terms = Terms { timeouts: Timeouts::fixed(Duration::from_secs(9)), ..terms(1) };
+        let mut lease = Lease::acquire(terms, key(), OWNER, Asking::Set, Options::default(), at(0));
         let sends = drain(&mut lease, at(0));
         answer(&mut lease, &sends[0], Reply::Granted, at(answered));
         let remaining = Duration::from_millis(left);
@@ -678,9 +665,7 @@ fn release_of_what_was_never_sent_ends_at_once() {
 #[test]
 fn stragglers_prove_what_they_say() {
     let (mut lease, sends) = extending(5, at(2));
-    for send in &sends[..3] {
-        answer(&mut lease, send, Reply::Granted, at(3));
-    }
+    answer_all(&mut lease, &sends[..3], &Reply::Granted, at(3));
     assert!(matches!(lease.poll_event(), Some(Event::Extended(_))));
     answer(&mut lease, &sends[3], Reply::Granted, at(4));
     assert!(drain(&mut lease, at(4)).is_empty(), "it is there");
@@ -688,9 +673,7 @@ fn stragglers_prove_what_they_say() {
     assert_eq!(names(&drain(&mut lease, at(4))), [(4, "claim")]);
 
     let (mut lease, sends) = extending(5, at(2));
-    for send in &sends[..3] {
-        answer(&mut lease, send, Reply::Unknown(Unknown::Closed), at(3));
-    }
+    answer_all(&mut lease, &sends[..3], &Reply::Unknown(Unknown::Closed), at(3));
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)));
     answer(&mut lease, &sends[3], Reply::Absent, at(4));
     assert_eq!((lease.poll_event(), lease.end()), (None, None), "one of five");

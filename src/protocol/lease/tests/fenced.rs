@@ -66,8 +66,8 @@ fn plain_commands_serve_for_the_first_attempt() {
     for (near, asking, name) in
         [(true, Asking::Set, "fenced set"), (true, Asking::Claim, "claim"), (false, Asking::Set, "claim")]
     {
-        let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([7; 16]));
-        let mut lease = Lease::acquire(terms(1), key, owner, asking, Options { near, ..advancing() }, at(0));
+        let mut lease =
+            Lease::acquire(terms(1), key(), OWNER, asking, Options { near, ..advancing() }, at(0));
         assert_eq!(names(&drain(&mut lease, at(0))), [(0, name)], "{asking:?}, near: {near}");
     }
 }
@@ -156,8 +156,7 @@ fn silent_raise_is_undone() {
 fn late_raise_is_exhausted() {
     let mut lease = claimed([100, 120, 100]);
     let raises = drain(&mut lease, at(10));
-    answer(&mut lease, &raises[0], Reply::Granted, at(9_000));
-    answer(&mut lease, &raises[1], Reply::Granted, at(9_000));
+    answer_all(&mut lease, &raises[..2], &Reply::Granted, at(9_000));
 
     let remaining = Duration::from_millis(898);
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Exhausted { remaining })));
@@ -177,7 +176,7 @@ fn dropped_raise_is_released() {
 fn extension_and_healing_carry_the_token() {
     let mut lease = claimed([100, 120, 120]);
     let raises = drain(&mut lease, at(10));
-    raises.iter().for_each(|send| answer(&mut lease, send, Reply::Granted, at(11)));
+    answer_all(&mut lease, &raises, &Reply::Granted, at(11));
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
 
     lease.extend(ttl(10_000), at(100));
@@ -199,13 +198,12 @@ fn extension_and_healing_carry_the_token() {
 /// A lock from another process keeps its token.
 #[test]
 fn resumed_lease_keeps_its_token() {
-    let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([7; 16]));
     let resumed = Resumed { longest: ttl(10_000), before: at(5_000), owed: false };
     let options = Options { fence: Some(Fence::Carry(carry(120))), ..Options::default() };
-    let mut lease = Lease::resume(terms(3), key, owner, resumed, options, at(0));
+    let mut lease = Lease::resume(terms(3), key(), OWNER, resumed, options, at(0));
     let sends = drain(&mut lease, at(0));
     assert!(sends.iter().all(|send| matches!(send.operation, Operation::Extend { carry: Some(_), .. })));
-    sends.iter().for_each(|send| answer(&mut lease, send, Reply::Granted, at(1)));
+    answer_all(&mut lease, &sends, &Reply::Granted, at(1));
 
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(120)));
@@ -216,8 +214,7 @@ fn resumed_lease_keeps_its_token() {
 fn spent_counters_are_no_contention() {
     let mut lease = fenced(3);
     let sends = drain(&mut lease, at(0));
-    answer(&mut lease, &sends[0], Reply::CounterExhausted, at(1));
-    answer(&mut lease, &sends[1], Reply::CounterExhausted, at(1));
+    answer_all(&mut lease, &sends[..2], &Reply::CounterExhausted, at(1));
 
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)));
     assert!(lease.round().is_spent());
@@ -247,11 +244,8 @@ fn uncounted_grants_count_for_the_number() {
 /// Rule 1: the validity of a fenced lock counts from the start of its clock, whatever that shows.
 #[test]
 fn validity_counts_from_the_start_of_the_clock() {
-    let owner = Owner::from_bytes([7; 16]);
-    let mut lease = Lease::acquire(terms(3), Key::new(*b"k"), owner, Asking::Set, advancing(), at(1_000));
-    for send in drain(&mut lease, at(1_000)) {
-        answer(&mut lease, &send, number(100), at(1_010));
-    }
+    let mut lease = Lease::acquire(terms(3), key(), OWNER, Asking::Set, advancing(), at(1_000));
+    round_trip(&mut lease, at(1_000), &number(100), at(1_010));
     assert!(matches!(lease.poll_event(), Some(Event::Held(validity)) if validity.until() == at(10_898)));
 }
 
@@ -282,8 +276,7 @@ fn a_number_that_nothing_explains_is_no_vote() {
 fn two_nodes_confirm_what_no_clock_explains() {
     let mut lease = careful(3);
     let sends = drain(&mut lease, at(0));
-    answer(&mut lease, &sends[0], number(FAR), at(10));
-    answer(&mut lease, &sends[1], number(FAR), at(10));
+    answer_all(&mut lease, &sends[..2], &number(FAR), at(10));
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(FAR)));
 

@@ -11,8 +11,7 @@ fn changing() -> Quorum {
 
 fn acquire(options: Options) -> (Lease, Vec<ToSend>) {
     let terms = Terms { quorum: changing(), ..terms(3) };
-    let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([7; 16]));
-    let mut lease = Lease::acquire(terms, key, owner, Asking::Set, options, at(0));
+    let mut lease = Lease::acquire(terms, key(), OWNER, Asking::Set, options, at(0));
     let sends = drain(&mut lease, at(0));
     (lease, sends)
 }
@@ -34,9 +33,7 @@ fn held_by_a_majority_of_each_list() {
 #[test]
 fn one_list_out_of_reach_is_a_failure() {
     let (mut lease, sends) = acquire(Options::default());
-    for node in [0, 1, 2] {
-        answer(&mut lease, &sends[node], Reply::Granted, at(1));
-    }
+    answer_all(&mut lease, &sends[..3], &Reply::Granted, at(1));
     answer(&mut lease, &sends[3], held(), at(1));
     assert_eq!(lease.poll_event(), None);
     answer(&mut lease, &sends[4], held(), at(2));
@@ -48,16 +45,12 @@ fn one_list_out_of_reach_is_a_failure() {
 #[test]
 fn one_list_that_denies_is_a_loss() {
     let (mut lease, sends) = acquire(Options::default());
-    sends.iter().for_each(|send| answer(&mut lease, send, Reply::Granted, at(1)));
+    answer_all(&mut lease, &sends, &Reply::Granted, at(1));
     lease.poll_event();
     lease.extend(ttl(10_000), at(1_000));
     let sends = drain(&mut lease, at(1_000));
-    for node in [0, 1, 2] {
-        answer(&mut lease, &sends[node], Reply::Granted, at(1_001));
-    }
-    for node in [3, 4] {
-        answer(&mut lease, &sends[node], Reply::Absent, at(1_002));
-    }
+    answer_all(&mut lease, &sends[..3], &Reply::Granted, at(1_001));
+    answer_all(&mut lease, &sends[3..5], &Reply::Absent, at(1_002));
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Lost)));
     assert_eq!(lease.end(), Some(End::Lost));
 }
@@ -73,7 +66,7 @@ fn a_token_stands_at_each_list() {
     }
     assert_eq!((lease.poll_event(), lease.fencing_token()), (None, None), "the next list stands at 10");
     let raises = drain(&mut lease, at(2));
-    raises.iter().for_each(|send| answer(&mut lease, send, Reply::Granted, at(3)));
+    answer_all(&mut lease, &raises, &Reply::Granted, at(3));
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(12)));
 }

@@ -43,9 +43,8 @@ fn claim(patient: bool) -> Lease {
 
 /// A claim of five nodes that knows its queues.
 fn claim_with(vote: Option<QueueVote>) -> Lease {
-    let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([7; 16]));
     let options = Options { queues: Some(lines()), vote, ..Options::default() };
-    Lease::acquire(terms(5), key, owner, Asking::Claim, options, at(0))
+    Lease::acquire(terms(5), key(), OWNER, Asking::Claim, options, at(0))
 }
 
 /// A wake-up can overtake the answer to a look, which goes to the waiter then. An answer to the claim on the same connection
@@ -104,18 +103,14 @@ fn claims_go_in_the_order_of_releases() {
 fn refusals_are_not_final_for_a_patient_claim() {
     let mut lease = claim(true);
     let sends = drain(&mut lease, at(0));
-    for send in &sends[..3] {
-        answer(&mut lease, send, other(), at(1));
-    }
+    answer_all(&mut lease, &sends[..3], &other(), at(1));
     assert_eq!(lease.poll_event(), None, "three of five have refused, and are asked again");
     assert_eq!(lease.poll_timeout(), Some(at(1)));
     lease.handle_timeout(at(1));
     let again = drain(&mut lease, at(1));
     assert_eq!(names(&again).len(), 3);
     assert!(again.iter().all(|send| send.operation.name() == "claim"), "{:?}", names(&again));
-    for send in &again {
-        answer(&mut lease, send, Reply::Granted, at(2));
-    }
+    answer_all(&mut lease, &again, &Reply::Granted, at(2));
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
 
     answer(&mut lease, &sends[3], other(), at(2));
@@ -194,9 +189,8 @@ fn a_hand_over_allows_for_the_slowest_grant() {
 
 /// How a lease that these nodes granted is released on each: the operation, and whether it asks for those who wait.
 fn released(options: Options, asking: Asking, granted: &[usize]) -> Vec<(usize, &'static str, bool)> {
-    let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([7; 16]));
     let options = Options { queues: Some(lines()), ..options };
-    let mut lease = Lease::acquire(terms(5), key, owner, asking, options, at(0));
+    let mut lease = Lease::acquire(terms(5), key(), OWNER, asking, options, at(0));
     for send in drain(&mut lease, at(0)).iter().filter(|send| granted.contains(&send.node.index())) {
         answer(&mut lease, send, Reply::Granted, at(1));
     }
@@ -263,11 +257,8 @@ fn a_release_asks_where_waiters_may_be() {
 fn a_release_hands_over_in_old_and_new_queues() {
     let vote = QueueVote { node: NodeId::new(VOTER), doubt: doubt(), patient: false };
     let options = Options { queues: Some(one(3)), vote: Some(vote), ..Options::default() };
-    let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([7; 16]));
-    let mut lease = Lease::acquire(terms(5), key, owner, Asking::Claim, options, at(0));
-    for send in drain(&mut lease, at(0)) {
-        answer(&mut lease, &send, Reply::Granted, at(1));
-    }
+    let mut lease = Lease::acquire(terms(5), key(), OWNER, Asking::Claim, options, at(0));
+    round_trip(&mut lease, at(0), &Reply::Granted, at(1));
     lease.note_queues(one(4));
     lease.release(at(2));
     let sends = drain(&mut lease, at(2));
@@ -279,12 +270,8 @@ fn a_release_hands_over_in_old_and_new_queues() {
 #[test]
 fn a_key_that_is_awaited_is_released() {
     let mut lease = lease_with(1, Options { queues: Some(lines()), ..Options::default() });
-    for send in drain(&mut lease, at(0)) {
-        answer(&mut lease, &send, Reply::Granted, at(1));
-    }
+    round_trip(&mut lease, at(0), &Reply::Granted, at(1));
     lease.release(at(2));
-    for send in drain(&mut lease, at(2)) {
-        answer(&mut lease, &send, Reply::Awaited, at(3));
-    }
+    round_trip(&mut lease, at(2), &Reply::Awaited, at(3));
     assert_eq!(lease.poll_event(), Some(Event::Released(Released::Confirmed)));
 }
