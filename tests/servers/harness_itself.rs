@@ -580,21 +580,6 @@ fn the_next_replies_are_dropped_and_no_more() {
     assert_eq!(server.get("counter").as_deref(), Some("3"));
 }
 
-/// A skipped reply is missing in the stream, whatever pieces the replies came in.
-#[test]
-fn skipped_replies_leave_the_stream_out_of_step() {
-    let server = Server::start();
-    server.command(&["RPUSH", "list", "a", "$3", "c\r\nd"]);
-    let proxy = Proxy::start(&server);
-    let mut client = dial(proxy.port());
-
-    proxy.skip_next_replies(2);
-    client.write_all(b"LRANGE list 0 -1\r\nGET absent\r\nECHO third\r\n").expect("send");
-    expect(&mut client, "$5\r\nthird\r\n");
-
-    ask(&mut client, "PING\r\n", "+PONG\r\n");
-}
-
 /// A push is not a reply: it passes while replies are swallowed.
 #[test]
 fn pushes_are_not_counted_as_replies() {
@@ -609,10 +594,11 @@ fn pushes_are_not_counted_as_replies() {
         seen.push(char::from(byte[0]));
     }
 
-    proxy.skip_next_replies(1);
+    proxy.drop_next_replies(1);
     server.command(&["PUBLISH", "wake", "up"]);
     expect(&mut client, ">3\r\n$7\r\nmessage\r\n$4\r\nwake\r\n$2\r\nup\r\n");
-    ask(&mut client, "PING\r\nECHO second\r\n", "$6\r\nsecond\r\n");
+    client.write_all(b"PING\r\n").expect("send");
+    expect_silence(&mut client);
 }
 
 /// If the server behind a proxy dies, the proxy's connections close. Later ones end at once.

@@ -1,11 +1,11 @@
 //! A TCP proxy in front of one server that breaks the connection in chosen ways.
 //!
 //! It knows only bytes, and for counting replies the end of each ([`ReplyFramer`]). So everything except `drop_next_replies`
-//! and `skip_next_replies` works with TLS too.
+//! works with TLS too.
 //!
 //! One rule holds throughout: **no fault makes a stream that a network could not make**. A connection
 //! that has lost bytes never carries later ones, because a client would take the next answer for the
-//! missing one; it is reset instead. `skip_next_replies` alone breaks the rule, on purpose and by name.
+//! missing one; it is reset instead.
 
 use std::collections::VecDeque;
 use std::future::{pending, ready};
@@ -147,7 +147,7 @@ impl Proxy {
 
     /// Ends every fault: bytes pass, connections are accepted, no replies are left to swallow.
     pub fn pass(&self) {
-        self.shared.losses().left = 0;
+        self.drop_next_replies(0);
         self.modes.send_replace(Modes::default());
         self.accept();
     }
@@ -157,13 +157,7 @@ impl Proxy {
     ///
     /// Pushes (RESP3) are not replies, and pass. RESP2 messages cannot be told from replies.
     pub fn drop_next_replies(&self, n: u64) {
-        *self.shared.losses() = Losses { left: n, then_reset: true };
-    }
-
-    /// Swallows the next `n` whole replies, over all connections, and passes those that follow: a
-    /// broken server or proxy, not a broken network. A client that counts on order is then out of step.
-    pub fn skip_next_replies(&self, n: u64) {
-        *self.shared.losses() = Losses { left: n, then_reset: false };
+        self.shared.losses.store(n, Relaxed);
     }
 
     // Connections.
@@ -263,13 +257,8 @@ struct Shared {
     round_trips: AtomicU64,
     /// When the last round trip began. Requests within the reply delay belong to it.
     round_began: Mutex<Option<Instant>>,
-    losses: Mutex<Losses>,
-}
-
-impl Shared {
-    fn losses(&self) -> std::sync::MutexGuard<'_, Losses> {
-        self.losses.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    /// Replies still to be swallowed.
+    losses: AtomicU64,
 }
 
 #[derive(Default)]
@@ -284,13 +273,6 @@ impl Counter {
         let forwarded = self.forwarded.load(Relaxed);
         Flow { received: self.received.load(Relaxed), forwarded }
     }
-}
-
-/// Replies still to be swallowed.
-#[derive(Default)]
-struct Losses {
-    left: u64,
-    then_reset: bool,
 }
 
 /// The accepting side; owns all connections.
@@ -485,15 +467,13 @@ impl<'a> Pump<'a> {
         let mut passing = Vec::with_capacity(bytes.len());
         while let Some(&first) = bytes.first() {
             if self.framer.between_replies() {
-                let mut losses = self.shared.losses();
-                self.swallowing = first != b'>' && losses.left > 0;
+                let count_down = |left: u64| left.checked_sub(1);
+                self.swallowing =
+                    first != b'>' && self.shared.losses.fetch_update(Relaxed, Relaxed, count_down).is_ok();
                 if self.swallowing {
-                    losses.left -= 1;
                     // The bytes before the lost reply still pass, so they go first.
-                    if losses.then_reset {
-                        self.admit(&std::mem::take(&mut passing))?;
-                        self.lost = true;
-                    }
+                    self.admit(&std::mem::take(&mut passing))?;
+                    self.lost = true;
                 }
             }
             let (reply, rest) = bytes.split_at(self.framer.advance(bytes));

@@ -566,7 +566,7 @@ impl Server {
     }
 
     /// The folder for data that has to outlive the process.
-    pub fn data_dir(&self) -> PathBuf {
+    fn data_dir(&self) -> PathBuf {
         self.dir().join("data")
     }
 
