@@ -101,8 +101,7 @@ async fn say(logs: &LogCapture, redlock: &Redlock, key: &str) {
 /// make a line begin in the client's output.
 #[tokio::test]
 async fn no_harmful_word_comes_out() {
-    let logs = LogCapture::default();
-    let listening = tracing::subscriber::set_default(logs.clone());
+    let (logs, listening) = LogCapture::start();
     let server = Server::builder().args(["--requirepass", SECRET]).start();
     let liar = Liar::start(&server, 33).await;
     let url = liar.url.replace("redis://", &format!("redis://:{SECRET}@"));

@@ -116,9 +116,7 @@ async fn a_long_value_is_a_holder() {
         let builder = patient(cluster.urls()).ttl(3 * SOON).max_ttl(3 * SOON).reply_timeout(SOON / 2);
         let redlock = builder.connect_timeout(SOON).build().await.expect("a client");
         clients::all_vote(&redlock).await;
-        for server in cluster.iter() {
-            server.command(&["SETRANGE", "k", length, "x"]);
-        }
+        cluster.command(&["SETRANGE", "k", length, "x"]);
         let connections =
             || -> Vec<u64> { cluster.iter().map(harness::Server::total_connections_received).collect() };
         let (before, connected) = (resident(), connections());

@@ -24,16 +24,12 @@ async fn round_trip(redlock: &Redlock, key: &str) {
 /// Gives a user of every server exactly these access rules.
 fn set_user<'a>(cluster: &Cluster, name: &'a str, rules: impl IntoIterator<Item = &'a str>) {
     let command: Vec<_> = ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules).collect();
-    cluster.iter().for_each(|server| drop(server.command(&command)));
+    cluster.command(&command);
 }
 
 /// The same for the user whose addresses are [`urls_of_user`].
 fn user(cluster: &Cluster, rules: &[&str]) {
     set_user(cluster, "app", ["on", ">s3cret"].iter().chain(rules).copied());
-}
-
-fn urls_of_user(cluster: &Cluster) -> Vec<String> {
-    cluster.iter().map(|server| server.url_with(Some("app"), Some("s3cret"), 0)).collect()
 }
 
 /// A server that does not know HELLO is spoken to in the old protocol.
@@ -70,11 +66,11 @@ async fn a_user_with_few_rights_is_enough() {
             rules.push("+pttl");
         }
         user(&cluster, &rules);
-        let redlock = builder(urls_of_user(&cluster)).prefix("app:").build().await.expect("nodes");
+        let redlock = builder(cluster.urls_as("app", "s3cret")).prefix("app:").build().await.expect("nodes");
         clients::all_vote(&redlock).await;
         round_trip(&redlock, "k").await;
         eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0).await;
-        cluster.iter().for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])));
+        cluster.command(&["SCRIPT", "FLUSH"]);
     }
 }
 
@@ -86,7 +82,7 @@ async fn a_lock_is_free_behind_its_release() {
     let mut rules = vec!["~*", "&*", "+@all"];
     rules.extend(["-delex", "-delifeq"].iter().filter(|rule| knows(&cluster[0], rule)));
     user(&cluster, &rules);
-    let redlock = builder(urls_of_user(&cluster)).build().await.expect("nodes");
+    let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
     let is_up = |node: &redquorum::NodeStatus| node.health == redquorum::Health::Up;
     eventually(SOON, "all are connected", || redlock.nodes().iter().all(is_up)).await;
 
@@ -103,7 +99,7 @@ async fn a_lock_is_free_behind_its_release() {
 async fn missing_rights_are_named() {
     let cluster = Cluster::start(3);
     user(&cluster, &["~app:*", "+@all"]);
-    let redlock = builder(urls_of_user(&cluster)).build().await.expect("nodes");
+    let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
     let refused = redlock.try_acquire("elsewhere").await;
     let Err(AcquireError::NoQuorum { report, .. }) = &refused else { panic!("{refused:?}") };
     assert!(report.to_string().contains("NOPERM"), "{report}");
@@ -116,7 +112,7 @@ async fn missing_rights_are_named() {
         let mut rules = vec!["~*", "+@all", &without];
         rules.extend(others.iter().filter(|rule| knows(&cluster[0], rule)));
         user(&cluster, &rules);
-        let redlock = builder(urls_of_user(&cluster)).build().await.expect("nodes");
+        let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
         let before: Vec<_> = cluster.iter().map(clients::sets).collect();
         match redlock.try_acquire("k").await {
             Ok(mut guard) if cluster[0].version().at_least((8, 4), (8, 1)) => {
@@ -139,7 +135,7 @@ async fn missing_rights_are_named() {
 async fn a_line_out_of_reach_keeps_no_lock() {
     let cluster = Cluster::start(3);
     user(&cluster, &["~*", "&*", "+@all", "-@sortedset", "-@hash"]);
-    let redlock = builder(urls_of_user(&cluster)).build().await.expect("nodes");
+    let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
     let others = client(cluster.urls()).await;
     clients::all_vote(&redlock).await;
 
@@ -153,8 +149,8 @@ async fn a_line_out_of_reach_keeps_no_lock() {
     cluster.no_key("k", SOON).await;
 
     for foreign in [&["SET", line, "x"][..], &["RPUSH", line, "x"], &["SET", "{k}:redquorum:lives", "x"]] {
-        cluster.iter().for_each(|server| drop(server.command(&["FLUSHALL"])));
-        cluster.iter().for_each(|server| drop(server.command(foreign)));
+        cluster.command(&["FLUSHALL"]);
+        cluster.command(foreign);
         let guard = others.try_acquire("k").await.expect("free");
         guard.release().await.unwrap_or_else(|error| panic!("{foreign:?}: {error}"));
         cluster.no_key("k", SOON).await;
@@ -176,7 +172,7 @@ fn knows(server: &Server, rule: &str) -> bool {
 async fn forgotten_scripts_are_sent_again() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
-    let flush = || cluster.iter().for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])));
+    let flush = || cluster.command(&["SCRIPT", "FLUSH"]);
 
     flush();
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
@@ -388,7 +384,7 @@ async fn watched(cluster: &Cluster, user: &str, prefix: &str) -> (bool, bool) {
     };
     // The next regular look is five seconds away.
     let told = within(ms(3_000)).await && {
-        cluster.iter().for_each(|server| drop(server.command(&["DEL", &marker])));
+        cluster.command(&["DEL", &marker]);
         within(ms(2_500)).await
     };
     (told, cluster.iter().all(|server| server.exists(&format!("{prefix}redquorum:beat"))))
@@ -480,7 +476,7 @@ async fn probe(cluster: &Cluster, user: &str, prefix: &str) -> BTreeSet<&'static
     let taken = redlock.lock("line").wait(SOON).ttl(ms(2_500)).await;
     let last = wait();
     tokio::time::sleep(ms(300)).await;
-    cluster.iter().for_each(|server| drop(server.command(&["DEL", &format!("{prefix}line")])));
+    cluster.command(&["DEL", &format!("{prefix}line")]);
     all &= match last.await.expect("no panic") {
         Ok(guard) => {
             let _ = guard.release().await;
@@ -600,7 +596,7 @@ async fn each_documented_right_is_needed_for_what_is_documented() {
     let redlock = builder(urls(&without_eval, 0)).prefix(&prefix).build().await.expect("nodes");
     clients::all_vote(&redlock).await;
     let guard = redlock.lock("forgotten").ttl(ms(1_000)).without_waiting().await.expect("free");
-    cluster.iter().for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])));
+    cluster.command(&["SCRIPT", "FLUSH"]);
     let released = guard.release().await;
     match &released {
         Ok(()) if has_own_commands => {}
@@ -621,9 +617,7 @@ async fn what_may_not_be_given_an_end_is_not_written() {
     let cluster = Cluster::start(3);
     let rules = documented_rules();
     set_user(&cluster, "app", rules.iter().map(String::as_str).filter(|rule| *rule != "+expire"));
-    for server in cluster.iter() {
-        server.command(&["SET", "app:k", "somebody's", "PX", "60000"]);
-    }
+    cluster.command(&["SET", "app:k", "somebody's", "PX", "60000"]);
     let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
     let redlock = builder(urls).prefix("app:").without_restart_delay().build().await.expect("nodes");
 

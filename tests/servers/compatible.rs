@@ -86,9 +86,7 @@ profiles! {
 #[tokio::test]
 async fn acl_without_dangerous_commands() {
     let cluster = Cluster::start(3);
-    for server in cluster.iter() {
-        server.command(&["ACL", "SETUSER", "default", "+@all", "-@dangerous"]);
-    }
+    cluster.command(&["ACL", "SETUSER", "default", "+@all", "-@dangerous"]);
     suite(&cluster.urls(), Supports { uptime: false, ..ALL }).await;
 }
 

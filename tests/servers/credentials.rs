@@ -40,7 +40,7 @@ async fn rotate_passwords(seconds: u64) {
         }
         current.store(number, Ordering::SeqCst);
     };
-    cluster.iter().for_each(|server| drop(server.command(&["ACL", "SETUSER", "default", "off"])));
+    cluster.command(&["ACL", "SETUSER", "default", "off"]);
     set_password(0);
     let read = current.clone();
     let builder = Redlock::builder().nodes(cluster.urls()).ttl(ms(5_000)).keep_alive().credentials_provider(

@@ -100,8 +100,8 @@ async fn nodes_that_forget_together_stand_aside_at_once() {
         let guard = clients::held_on_all(&holder, "k").await;
         // Counted from before the first one: on a busy machine the last may forget much later.
         let forgotten = Instant::now();
-        cluster.iter().for_each(|server| drop(server.command(forget)));
-        cluster.iter().for_each(|server| drop(server.command(&["DEL", "k"])));
+        cluster.command(forget);
+        cluster.command(&["DEL", "k"]);
 
         let (took, tries, first) = asked_without_pause(&rival, forgotten).await;
 
@@ -129,7 +129,7 @@ fn a_flush_behind_a_stopped_client_is_noticed() {
         (known, guard)
     });
 
-    cluster.iter().for_each(|server| drop(server.command(&["FLUSHALL"])));
+    cluster.command(&["FLUSHALL"]);
     let second = running.block_on(async { built(build).await.try_acquire("k").await });
 
     assert!(guard.is_valid(), "the test took too long");
@@ -186,7 +186,7 @@ async fn no_try_in_five_seconds_after_a_flush_succeeds() {
     until(&rival, SOON, "all count", all_count).await;
     a_moment(LOOK).await;
     let flushed = Instant::now();
-    cluster.iter().for_each(|server| drop(server.command(&["FLUSHALL"])));
+    cluster.command(&["FLUSHALL"]);
 
     let (took, tries, first) = asked_without_pause(&rival, flushed).await;
 
@@ -311,7 +311,7 @@ async fn a_grant_counts_only_with_a_fresh_look() {
     a_moment(LOOK).await;
     // The whole runtime stands still, as a stopped process does.
     std::thread::sleep(2 * LOOK + ms(500));
-    cluster.iter().for_each(|server| drop(server.command(&["FLUSHALL"])));
+    cluster.command(&["FLUSHALL"]);
 
     let refused = redlock.try_acquire("k").await;
 
@@ -759,9 +759,7 @@ async fn another_password_gives_no_vote_back() {
         0 => Server::builder().clock_in(&library, &clock),
         _ => Server::builder(),
     });
-    for server in cluster.iter() {
-        server.command(&["ACL", "SETUSER", "app", "on", ">pw", "+@all", "~*", "&*"]);
-    }
+    cluster.command(&["ACL", "SETUSER", "app", "on", ">pw", "+@all", "~*", "&*"]);
     aged(&cluster, 8 * TTL).await;
     let redlock = built(|| delayed(cluster.urls()).ttl(8 * TTL)).await;
     until(&redlock, SOON, "all count", all_count).await;

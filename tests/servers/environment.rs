@@ -11,22 +11,18 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const KEY: &str = "surrounded";
 
-fn everywhere(cluster: &Cluster, command: &[&str]) {
-    cluster.iter().for_each(|server| drop(server.command(command)));
-}
-
-fn urls_of_user(cluster: &Cluster) -> Vec<String> {
-    cluster.iter().map(|server| server.url_with(Some("app"), Some("s3cret"), 0)).collect()
-}
-
 /// If a right is taken away while a client runs, the operations that need it fail in time, and the error names the
 /// right. Once it is given back, they work again, without a new client. At one node alone, its loss changes nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rights_may_come_and_go() {
     let cluster = Cluster::start(3);
-    everywhere(&cluster, &["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
-    let redlock =
-        builder(urls_of_user(&cluster)).ttl(ms(3_000)).drift_ppm(200_000).build().await.expect("a quorum");
+    cluster.command(&["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
+    let redlock = builder(cluster.urls_as("app", "s3cret"))
+        .ttl(ms(3_000))
+        .drift_ppm(200_000)
+        .build()
+        .await
+        .expect("a quorum");
     all_vote(&redlock).await;
 
     cluster[1].command(&["ACL", "SETUSER", "app", "-@all"]);
@@ -35,7 +31,7 @@ async fn rights_may_come_and_go() {
     assert!(kept.is_valid(), "it is kept by two");
 
     let taken = Instant::now();
-    everywhere(&cluster, &["ACL", "SETUSER", "app", "-@all"]);
+    cluster.command(&["ACL", "SETUSER", "app", "-@all"]);
     let lost = kept.lost().await;
     println!("lost after {:?}: {lost}", taken.elapsed());
     assert!(taken.elapsed() < ms(3_000), "not after the keys expire: {:?}", taken.elapsed());
@@ -47,7 +43,7 @@ async fn rights_may_come_and_go() {
     let named = told.contains("EVALSHA") || told.contains("run the 'set' command");
     assert!(named && !told.contains("s3cret"), "{told}");
 
-    everywhere(&cluster, &["ACL", "SETUSER", "app", "+@all"]);
+    cluster.command(&["ACL", "SETUSER", "app", "+@all"]);
     let given = Instant::now();
     let guard = loop {
         match redlock.lock(KEY).wait(SOON).await {
@@ -67,11 +63,11 @@ async fn rights_may_come_and_go() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn passwords_may_change() {
     let cluster = Cluster::start(3);
-    everywhere(&cluster, &["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
-    let redlock = builder(urls_of_user(&cluster)).build().await.expect("a quorum");
+    cluster.command(&["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
+    let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("a quorum");
     all_vote(&redlock).await;
-    everywhere(&cluster, &["ACL", "SETUSER", "app", "resetpass", ">other"]);
-    everywhere(&cluster, &["CLIENT", "KILL", "USER", "app"]);
+    cluster.command(&["ACL", "SETUSER", "app", "resetpass", ">other"]);
+    cluster.command(&["CLIENT", "KILL", "USER", "app"]);
     let names_it = async || {
         let error = redlock.try_acquire(KEY).await.expect_err("the password is wrong");
         let told = format!("{error:?}");
@@ -83,7 +79,7 @@ async fn passwords_may_change() {
         assert!(started.elapsed() < SOON, "the reason is never told");
         tokio::time::sleep(ms(20)).await;
     }
-    everywhere(&cluster, &["ACL", "SETUSER", "app", ">s3cret"]);
+    cluster.command(&["ACL", "SETUSER", "app", ">s3cret"]);
     let guard = redlock.lock(KEY).wait(SOON).await.expect("in again");
     guard.release().await.expect("still ours");
 }

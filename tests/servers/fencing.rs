@@ -153,7 +153,7 @@ async fn counters_at_their_end_are_an_error() {
     for is_number in [true, false] {
         set(END - 1);
         if !is_number {
-            cluster.iter().for_each(|server| drop(server.command(&["SET", COUNTER, "no counter"])));
+            cluster.command(&["SET", COUNTER, "no counter"]);
         }
         let refused = redlock.lock("k").fenced().without_waiting().await;
         let Err(AcquireError::TokensExhausted { key, report }) = refused else { panic!("{refused:?}") };
@@ -245,7 +245,7 @@ async fn what_is_no_counter_is_no_holder() {
         replace();
         let refused = redlock.lock("k").fenced().wait(SOON).await;
         assert!(matches!(refused, Err(AcquireError::TokensExhausted { .. })), "{foreign:?}: {refused:?}");
-        cluster.iter().for_each(|server| drop(server.command(&["DEL", COUNTER])));
+        cluster.command(&["DEL", COUNTER]);
 
         let (mut guard, _) = take(&redlock, "k").await;
         replace();
@@ -295,7 +295,7 @@ async fn counters_are_kept_for_their_retention() {
     let life = longest_life(&cluster).await;
     assert!(life > most + ms(5_000) && life <= most + ms(10_000), "{life:?}, 10 s ahead");
 
-    cluster.iter().for_each(|server| drop(server.command(&["DEL", COUNTER])));
+    cluster.command(&["DEL", COUNTER]);
     let first = token(&short, "k").await;
     eventually(SOON, "the counters expire", || cluster.iter().all(|server| counter(server).is_none())).await;
     assert!(token(&short, "k").await > first);

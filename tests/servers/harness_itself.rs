@@ -38,6 +38,13 @@ fn dial(port: u16) -> TcpStream {
     stream
 }
 
+/// A connection through the proxy that has reached the server.
+fn established(proxy: &Proxy) -> TcpStream {
+    let mut stream = dial(proxy.port());
+    ask(&mut stream, "PING\r\n", "+PONG\r\n");
+    stream
+}
+
 fn ask(stream: &mut TcpStream, request: &str, reply: &str) {
     stream.write_all(request.as_bytes()).expect("send");
     expect(stream, reply);
@@ -163,9 +170,7 @@ fn memory_survives_only_where_it_is_to() {
         Cluster::start_with(2, |i| if i == 0 { Server::builder() } else { Server::builder().aof() });
     let (forgetful, durable) = (&cluster[0], &cluster[1]);
     let before = (forgetful.url(), forgetful.pid());
-    for server in cluster.iter() {
-        server.command(&["SET", "key", "value"]);
-    }
+    cluster.command(&["SET", "key", "value"]);
 
     forgetful.restart();
     assert_eq!(forgetful.url(), before.0);
@@ -385,8 +390,7 @@ fn a_proxy_delays_without_narrowing() {
     const DELAY: Duration = Duration::from_millis(50);
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let mut client = dial(proxy.port());
-    ask(&mut client, "PING\r\n", "+PONG\r\n");
+    let mut client = established(&proxy);
 
     for delay in [Proxy::requests, Proxy::replies] {
         delay(&proxy, Mode::Delay(DELAY));
@@ -407,8 +411,7 @@ fn a_proxy_delays_without_narrowing() {
 async fn a_delayed_request_outlives_its_client() {
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let mut client = dial(proxy.port());
-    ask(&mut client, "PING\r\n", "+PONG\r\n");
+    let mut client = established(&proxy);
 
     proxy.requests(Mode::Delay(Duration::from_millis(100)));
     client.write_all(b"SET late value\r\n").expect("send");
@@ -425,8 +428,7 @@ fn dropped_requests_are_not_executed() {
     let server = Server::start();
     let proxy = Proxy::start(&server);
     let mut client = dial(proxy.port());
-    let mut other = dial(proxy.port());
-    ask(&mut other, "PING\r\n", "+PONG\r\n");
+    let mut other = established(&proxy);
 
     proxy.requests(Mode::Drop);
     client.write_all(b"SET lost value\r\n").expect("send");
@@ -443,8 +445,7 @@ fn dropped_requests_are_not_executed() {
 async fn dropped_replies_belong_to_executed_commands() {
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let mut client = dial(proxy.port());
-    ask(&mut client, "PING\r\n", "+PONG\r\n");
+    let mut client = established(&proxy);
 
     proxy.replies(Mode::Drop);
     client.write_all(b"SET done value\r\n").expect("send");
@@ -465,8 +466,7 @@ async fn dropped_replies_belong_to_executed_commands() {
 async fn a_black_hole_keeps_silent_and_lets_go() {
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let mut old = dial(proxy.port());
-    ask(&mut old, "PING\r\n", "+PONG\r\n");
+    let mut old = established(&proxy);
     let received = server.total_connections_received();
 
     proxy.black_hole();
@@ -507,10 +507,7 @@ async fn held_replies_arrive_late() {
 async fn a_reset_tears_connections_off() {
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let mut clients: Vec<_> = (0..3).map(|_| dial(proxy.port())).collect();
-    for client in &mut clients {
-        ask(client, "PING\r\n", "+PONG\r\n");
-    }
+    let mut clients: Vec<_> = (0..3).map(|_| established(&proxy)).collect();
 
     proxy.reset();
 
@@ -525,8 +522,7 @@ async fn a_reset_tears_connections_off() {
 fn a_proxy_refuses_and_accepts_again() {
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let mut old = dial(proxy.port());
-    ask(&mut old, "PING\r\n", "+PONG\r\n");
+    let mut old = established(&proxy);
 
     for _ in 0..3 {
         proxy.refuse();
@@ -543,8 +539,7 @@ fn a_slow_connect_delays_the_first_reply_alone() {
     const DELAY: Duration = Duration::from_secs(2);
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let mut old = dial(proxy.port());
-    ask(&mut old, "PING\r\n", "+PONG\r\n");
+    let mut old = established(&proxy);
     proxy.slow_connect(DELAY);
 
     let start = Instant::now();
@@ -564,10 +559,8 @@ fn a_slow_connect_delays_the_first_reply_alone() {
 fn the_next_replies_are_dropped_and_no_more() {
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let mut client = dial(proxy.port());
-    let mut other = dial(proxy.port());
-    ask(&mut client, "PING\r\n", "+PONG\r\n");
-    ask(&mut other, "PING\r\n", "+PONG\r\n");
+    let mut client = established(&proxy);
+    let mut other = established(&proxy);
 
     proxy.drop_next_replies(2);
     client.write_all(b"INCR counter\r\n").expect("send");
@@ -606,8 +599,7 @@ fn pushes_are_not_counted_as_replies() {
 fn a_dead_server_shows_through_the_proxy() {
     let server = Server::start();
     let proxy = Proxy::start(&server);
-    let mut client = dial(proxy.port());
-    ask(&mut client, "PING\r\n", "+PONG\r\n");
+    let mut client = established(&proxy);
 
     server.kill9();
     assert!(matches!(client.read(&mut [0]), Ok(0) | Err(_)));
@@ -624,8 +616,7 @@ async fn a_dropped_proxy_leaves_nothing_behind() {
     let server = Server::start();
     for mode in [Mode::Pass, Mode::Delay(SOON * 10), Mode::Drop, Mode::Hold] {
         let proxy = Proxy::start(&server);
-        let mut client = dial(proxy.port());
-        ask(&mut client, "PING\r\n", "+PONG\r\n");
+        let mut client = established(&proxy);
         proxy.requests(mode);
         client.write_all(b"SET key value\r\n").expect("send");
         let port = proxy.port();

@@ -61,14 +61,12 @@ async fn application_data_on_one_node_costs_one_vote() {
 async fn a_prefix_keeps_locks_apart() {
     let cluster = Cluster::start(3);
     let redlock = builder(cluster.urls()).prefix("lock:").build().await.expect("nodes");
-    for server in cluster.iter() {
-        server.command(&["HSET", "k", "field", "data"]);
-    }
+    cluster.command(&["HSET", "k", "field", "data"]);
 
     let guard = redlock.try_acquire("k").await.expect("acquired");
 
     assert_eq!(guard.key(), b"lock:k");
-    eventually(SOON, "on all nodes", || cluster.values("lock:k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("lock:k", SOON).await;
     guard.release().await.expect("released");
     cluster.no_key("lock:k", SOON).await;
     assert!(cluster.iter().all(|server| server.exists("k")));
@@ -81,7 +79,7 @@ async fn the_value_is_the_owner() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
 
     let values: HashSet<_> = cluster.values("k").into_iter().flatten().collect();
 

@@ -69,8 +69,7 @@ async fn one_change_is_one_warning() {
         changed.iter().all(|(server, ..)| server.uptime() >= TTL + ms(2_100))
     })
     .await;
-    let logs = LogCapture::default();
-    let listening = tracing::subscriber::set_default(logs.clone());
+    let (logs, listening) = LogCapture::start();
     let build = |server: &Server| Redlock::builder().node(server.url()).ttl(TTL).reply_timeout(REPLY).build();
     let clients = join_all(changed.iter().map(|(server, ..)| build(server))).await;
     let clients: Vec<_> = clients.into_iter().map(|client| client.expect("a node")).collect();
@@ -177,8 +176,7 @@ async fn each_missing_right_is_said_once() {
         let command: Vec<_> =
             ["ACL", "SETUSER", &user].into_iter().chain(rules.map(String::as_str)).collect();
         server.command(&command);
-        let logs = LogCapture::default();
-        let listening = tracing::subscriber::set_default(logs.clone());
+        let (logs, listening) = LogCapture::start();
         let redlock = Redlock::builder()
             .node(server.url_with(Some(&user), Some("secret"), 0))
             .prefix("app:")

@@ -126,8 +126,7 @@ async fn every_line_keeps_lines_alike() {
         let key = format!("k{number}");
         let guard = holder.try_acquire(&key).await.expect("free");
         // If a node does not have the lock yet, the first waiter gets that node's vote, and does not wait in the queue.
-        let everywhere = || cluster.values(&key).iter().all(Option::is_some);
-        eventually(SOON, "on all nodes", everywhere).await;
+        cluster.key_on_all(&key, SOON).await;
         let mut waits = Vec::new();
         for (place, redlock) in [&one, &other, &one, &other].into_iter().enumerate() {
             let waiting = redlock.lock(&key).wait(TTL).into_future();
@@ -172,7 +171,7 @@ async fn a_refusal_names_the_holder_where_some_nodes_cannot() {
     let cluster = Cluster::start_with(5, |i| Server::builder().binary(&of(i).program));
     let (one, other) = tokio::join!(client(cluster.urls()), client(cluster.urls()));
     let guard = one.try_acquire("k").await.expect("free");
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
     let value = quorum_value(&cluster, "k");
 
     let (mut untold, mut told) = (0, 0);
@@ -311,7 +310,7 @@ async fn a_late_digest_at_a_node_without_scripts_is_sent_again() {
     // All requests to the nodes are held until the nodes have lost their scripts.
     let meanwhile_flushed = async || {
         tokio::time::sleep(ms(100)).await;
-        cluster.iter().for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])));
+        cluster.command(&["SCRIPT", "FLUSH"]);
         proxies.iter().for_each(|proxy| proxy.pass());
     };
     let hold = || proxies.iter().for_each(|proxy| proxy.requests(Mode::Hold));
@@ -333,7 +332,7 @@ async fn a_late_digest_at_a_node_without_scripts_is_sent_again() {
 
     // The client does not wait for the release on the last node, which comes after everything else.
     let guard = redlock.try_acquire("late").await.expect("free");
-    eventually(SOON, "on all nodes", || cluster.values("late").iter().all(Option::is_some)).await;
+    cluster.key_on_all("late", SOON).await;
     proxies[0].requests(Mode::Hold);
     let (released, took) = timed(guard.release()).await;
     released.expect("four nodes confirm");

@@ -23,7 +23,7 @@ async fn alerts_and_dashboard_name_emitted_metrics() {
     let waiter = tokio::spawn(redlock.lock("k").into_future());
     until_waiting(&redlock, "k", 1).await;
     waiter.abort();
-    cluster.iter().for_each(|server| drop(server.command(&["FLUSHALL"])));
+    cluster.command(&["FLUSHALL"]);
     guard.extend(TTL).await.expect_err("lost");
     let guard = held_on_all(&redlock, "other").await;
     cluster[0].freeze();

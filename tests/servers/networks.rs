@@ -111,8 +111,7 @@ async fn the_handshake_takes_three_round_trips() {
 async fn requests_wait_for_a_reconnect() {
     let cluster = Cluster::start(3);
     let redlock = all_up(defaults(cluster.urls())).await;
-    let kill =
-        || cluster.iter().for_each(|server| drop(server.command(&["CLIENT", "KILL", "TYPE", "pubsub"])));
+    let kill = || cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     let up = || redlock.nodes().iter().filter(|node| node.health == Health::Up).count();
 
     kill();
@@ -161,7 +160,7 @@ fn deletes_are_flushed_at_runtime_shutdown() {
 #[tokio::test]
 async fn a_wrong_password_fails_at_once() {
     let cluster = Cluster::start(3);
-    cluster.iter().for_each(|server| drop(server.command(&["CONFIG", "SET", "requirepass", "right"])));
+    cluster.command(&["CONFIG", "SET", "requirepass", "right"]);
     for password in [Some("mistyped"), None] {
         let urls = cluster.iter().map(|server| server.url_with(None, password, 0));
         let building = defaults(urls).connect_timeout(Duration::from_secs(3_600)).build();

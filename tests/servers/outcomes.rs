@@ -57,8 +57,7 @@ async fn a_release_after_a_takeover_says_so_and_touches_nothing() {
     let guard = redlock.lock("k").ttl(SHORT).await.expect("acquired");
     cluster.no_key("k", SOON).await;
     let (theirs, _) = acquired(&rival, "k", SOON).await;
-    let on_all = || cluster.values("k").iter().all(Option::is_some);
-    eventually(SOON, "the rival is on all nodes", on_all).await;
+    cluster.key_on_all("k", SOON).await;
     let values = cluster.values("k");
 
     let released = guard.release().await;
@@ -82,7 +81,7 @@ async fn a_late_release_and_drop_leave_the_next_holder_alone() {
         // Waits until the key has expired on every node. Otherwise the next holder may get only a quorum of them.
         cluster.no_key(key, SOON).await;
         theirs.push(acquired(&rival, key, SOON).await.0);
-        eventually(SOON, "on all", || cluster.values(key).iter().all(Option::is_some)).await;
+        cluster.key_on_all(key, SOON).await;
     }
     let seen = Instant::now();
     let view = || {
@@ -174,7 +173,7 @@ async fn a_release_that_too_few_confirm_says_so() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
     cluster[0].freeze();
     cluster[1].freeze();
 

@@ -16,7 +16,7 @@ async fn restricted(cluster: &Cluster, more: &[&str]) -> Redlock {
         .chain(rules.split(' '))
         .chain(more.iter().copied())
         .collect();
-    cluster.iter().for_each(|server| drop(server.command(&command)));
+    cluster.command(&command);
     let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
     builder(urls).prefix("app:").reply_timeout(ms(2_000)).build().await.unwrap()
 }
@@ -114,7 +114,7 @@ async fn a_listing_has_every_lock_with_its_details_and_nothing_else() {
     let cluster = Cluster::start(3);
     let others = "for i = 1, 3000 do redis.call('SET', '[a]*cache' .. i, i) end
         redis.call('LPUSH', '[a]*list', 1) redis.call('SET', 'a-other-prefix', string.rep('A', 32))";
-    cluster.iter().for_each(|server| drop(server.command(&["EVAL", others, "0"])));
+    cluster.command(&["EVAL", others, "0"]);
     let redlock = builder(cluster.urls()).prefix("[a]*").reply_timeout(ms(5_000)).build().await.unwrap();
     let odd = ["{k}", "{k}:", "a{b}c", "a{}c", "a}b", "a{}{b}", "[x]\\"].map(String::from);
     // Together these are too large for one reply.

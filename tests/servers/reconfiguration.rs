@@ -65,7 +65,7 @@ async fn each_list_is_needed() {
     let cluster = Cluster::start(5);
     let joint = both(&cluster).await;
     let mut guard = joint.try_acquire("k").await.expect("acquired");
-    eventually(SOON, "all nodes carry it", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
 
     for node in [3, 4] {
         cluster[node].command(&["DEL", "k"]);

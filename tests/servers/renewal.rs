@@ -75,7 +75,7 @@ async fn eviction_is_healed_or_told() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = kept(&redlock, "k").await;
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
 
     cluster[0].command(&["DEL", "k"]);
     eventually(TTL / 3 + SLACK, "healed", || cluster[0].exists("k")).await;

@@ -104,7 +104,7 @@ async fn a_name_that_leads_to_another_node_costs_its_own_vote_alone() {
             |votes: &[NodeVote]| all_count(&votes[..4]) && votes[4] == NodeVote::SameServer { earlier: 4 };
         until(&redlock, "the later has no vote", &[], doubled).await;
         let guard = redlock.acquire("k").await.expect("free");
-        eventually(SOON, "all four carry it", || cluster.values("k").iter().all(Option::is_some)).await;
+        cluster.key_on_all("k", SOON).await;
         guard.release().await.expect("released");
     }
 
@@ -127,7 +127,7 @@ async fn one_server_under_two_names_keeps_no_lock_alive() {
     let rival = clients::client(cluster.urls()).await;
     clients::all_vote(&misled).await;
     let guard = misled.lock("k").keep_alive().await.expect("free");
-    eventually(SOON, "all nodes carry it", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
     let parts = held_on_all(&rival, "other").await.into_parts().await.expect("held");
 
     proxies[2].leads_to(&cluster[0]);

@@ -154,7 +154,7 @@ async fn a_lost_reply_to_a_release_is_unconfirmed_at_worst() {
     let proxies = cluster.proxies();
     let redlock = client(urls(&proxies)).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
-    eventually(SETTLED, "all have the key", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SETTLED).await;
     tokio::time::sleep(ms(50)).await;
     proxies[0].drop_next_replies(1);
     proxies[1].drop_next_replies(1);
@@ -349,7 +349,7 @@ async fn commands_sent_together_find_their_own_answers() {
         assert!(quorum_value(&cluster, &name).is_some(), "{name} is held");
     }
 
-    cluster.iter().for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])));
+    cluster.command(&["SCRIPT", "FLUSH"]);
     for released in futures::future::join_all(guards.into_iter().map(|guard| guard.release())).await {
         released.expect("every node confirms, by text if the digest is unknown");
     }

@@ -48,8 +48,7 @@ async fn passwords_never_show() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
     let counting = metrics::set_default_local_recorder(&recorder);
     let metrics = recorder.handle();
-    let logs = LogCapture::default();
-    let listening = tracing::subscriber::set_default(logs.clone());
+    let (logs, listening) = LogCapture::start();
     let cluster = Cluster::start_with(4, |i| {
         let server = Server::builder().args(["--requirepass", if i == 1 { "another" } else { SECRET }]);
         if i == 2 { server.args(["--rename-command", "HELLO", ""]) } else { server }
@@ -127,8 +126,7 @@ async fn passwords_never_show() {
 #[tokio::test]
 async fn percent_encoded_passwords_are_hidden_too() {
     let password = "S3nt:@/inel %41";
-    let logs = LogCapture::default();
-    let _listening = tracing::subscriber::set_default(logs.clone());
+    let (logs, _listening) = LogCapture::start();
     let cluster = Cluster::start_with(2, |i| {
         let server = Server::builder().args(["--requirepass", if i == 0 { password } else { "another" }]);
         if i == 1 { server.args(["--rename-command", "HELLO", ""]) } else { server }
@@ -150,8 +148,7 @@ async fn percent_encoded_passwords_are_hidden_too() {
 #[tokio::test]
 async fn pieces_of_a_repeated_password_are_hidden() {
     let password = "S3ntinel".repeat(40);
-    let logs = LogCapture::default();
-    let _listening = tracing::subscriber::set_default(logs.clone());
+    let (logs, _listening) = LogCapture::start();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("listen");
     let port = listener.local_addr().expect("an address").port();
     let repeated = password[..100].to_owned();

@@ -71,9 +71,7 @@ async fn full_memory_refuses_new_holders_only() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
-    for server in cluster.iter() {
-        server.command(&["CONFIG", "SET", "maxmemory", "1"]);
-    }
+    cluster.command(&["CONFIG", "SET", "maxmemory", "1"]);
 
     let refused = redlock.try_acquire("other").await;
     let waited = redlock.lock("other").wait(ms(200)).await;
@@ -93,7 +91,7 @@ async fn failed_saves_refuse_release_and_acquire() {
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.try_acquire("k").await.expect("acquired");
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
     let obstacles: Vec<_> = cluster[..2].iter().map(block_saves).collect();
     for server in &cluster[..2] {
         save_until(server, "err").await;
@@ -146,7 +144,7 @@ async fn eviction_is_healed_or_found() {
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
     let value = quorum_value(&cluster, "k");
 
     evict(&cluster[0]);
@@ -191,7 +189,7 @@ async fn an_empty_node_in_place_of_a_full_one() {
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
     let value = quorum_value(&cluster, "k");
 
     cluster[0].kill9();

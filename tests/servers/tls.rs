@@ -41,7 +41,7 @@ async fn locks_over_tls() {
 
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
     guard.extend(clients::TTL).await.expect("extended");
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
     assert!(guard.report().to_string().contains("tls://127.0.0.1"), "{}", guard.report());
     guard.release().await.expect("released");
     cluster.no_key("k", SOON).await;

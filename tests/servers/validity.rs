@@ -78,7 +78,7 @@ async fn extend_never_shortens() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    cluster.key_on_all("k", SOON).await;
 
     guard.extend(ms(1_000)).await.expect("extended");
 

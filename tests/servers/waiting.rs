@@ -12,9 +12,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Another client's lock, as a client in another language would set it.
 fn hold(cluster: &Cluster, key: &str, ttl: Duration) {
-    for server in cluster.iter() {
-        server.command(&["SET", key, "somebody", "NX", "PX", &ttl.as_millis().to_string()]);
-    }
+    cluster.command(&["SET", key, "somebody", "NX", "PX", &ttl.as_millis().to_string()]);
 }
 
 fn all_sets(cluster: &Cluster) -> Vec<u64> {

@@ -69,11 +69,11 @@ fn a_lost_lock_is_reported() {
         assert!(!steps.is_held());
 
         assert_eq!(code(&steps.step(&["acquire", "--ttl", "30s", "job"])), 0);
-        steps.cluster.iter().for_each(|server| drop(server.command(&["SET", "job", "thief"])));
+        steps.cluster.command(&["SET", "job", "thief"]);
         let taken = steps.step(&[step]);
         assert!(code(&taken) == 76 && err(&taken).contains("was lost"), "{taken:?}");
         assert!(steps.cluster.iter().all(|server| server.get("job").as_deref() == Some("thief")));
-        steps.cluster.iter().for_each(|server| drop(server.command(&["DEL", "job"])));
+        steps.cluster.command(&["DEL", "job"]);
     }
     assert!(!steps.scratch.path("lock").exists(), "a file of nothing is no use");
 }

@@ -159,7 +159,7 @@ fn list_and_revoke_report_as_json() {
     assert!(revoked["free_in_ms"].as_f64().is_some_and(|left| left > 0.0 && left <= 60_000.0));
     assert_eq!(json(&cluster, "list j*")["locks"][0]["revoked"], true);
 
-    cluster.iter().for_each(|server| drop(server.command(&["ACL", "SETUSER", "default", "-scan"])));
+    cluster.command(&["ACL", "SETUSER", "default", "-scan"]);
     assert!(err(&call(&cluster, "list", 78)).contains("+scan"));
 }
 

@@ -118,9 +118,7 @@ fn an_orphan_from_outside_is_left_alone() {
     assert!(brought.status.success(), "{brought:?}");
     eventually("it is up", || !scratch.read("stranger").is_empty());
 
-    for server in cluster.iter() {
-        server.command(&["DEL", "job"]);
-    }
+    cluster.command(&["DEL", "job"]);
     let output = running.end();
 
     assert_eq!(code(&output), 76, "{output:?}");

@@ -71,9 +71,7 @@ fn every_end_has_its_code() {
     assert_eq!(code(&none), 78);
     assert!(err(&none).contains("REDQUORUM_NODES"), "{}", err(&none));
 
-    for server in cluster.iter() {
-        server.command(&["SET", "job", "somebody"]);
-    }
+    cluster.command(&["SET", "job", "somebody"]);
     let held = run(&["--wait", "0", "job", "--", "true"]);
     assert_eq!(code(&held), 75);
     assert!(err(&held).contains("held by"), "{}", err(&held));
@@ -474,9 +472,7 @@ fn the_longest_hold_is_not_shortened_by_the_grace() {
 #[test]
 fn a_held_lock_is_reported_as_loudly_as_wanted() {
     let cluster = Cluster::start(3);
-    for server in cluster.iter() {
-        server.command(&["SET", "job", "somebody"]);
-    }
+    cluster.command(&["SET", "job", "somebody"]);
     let message = |flags: &[&str], expected: i32| {
         let output =
             run_to_end(cli(&cluster, &[&["run", "--wait", "0"], flags, &["job", "--", "true"]].concat()));
@@ -610,9 +606,9 @@ fn what_to_do_after_a_loss_fits_its_cause() {
     for (spoil, expected) in [(&["SET", "job", "thief"][..], "prefix"), (&["DEL", "job"], "deleted")] {
         let run = spawn(cli(&cluster, &["run", "--ttl", "3s", "job", "--", "sleep", "60"]));
         eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
-        cluster.iter().for_each(|server| drop(server.command(spoil)));
+        cluster.command(spoil);
         let output = run.end();
-        cluster.iter().for_each(|server| drop(server.command(&["DEL", "job"])));
+        cluster.command(&["DEL", "job"]);
         assert_eq!(code(&output), 76, "{output:?}");
         assert!(err(&output).contains(expected) && !err(&output).contains("--ttl"), "{spoil:?}: {output:?}");
     }

@@ -137,7 +137,7 @@ fn a_key_without_an_end_is_reported_with_its_remedy() {
         let next = |server: &Server| drop(server.command(&["SET", key, "next", "PX", "60000"]));
         cluster.iter().take(nodes).for_each(next);
         assert_eq!(deleted(), 0);
-        cluster.iter().for_each(|server| drop(server.command(&["DEL", key])));
+        cluster.command(&["DEL", key]);
         assert!(out(&run_to_end(cli(&cluster, &["status", key]))).contains("free"));
     }
 }
@@ -146,7 +146,7 @@ fn a_key_without_an_end_is_reported_with_its_remedy() {
 #[test]
 fn data_that_is_no_lock_is_not_deleted() {
     let cluster = Cluster::start(3);
-    cluster.iter().for_each(|server| drop(server.command(&["LPUSH", "job", "work"])));
+    cluster.command(&["LPUSH", "job", "work"]);
     let shown = out(&run_to_end(cli(&cluster, &["status", "job"])));
     assert!(shown.contains("data that is no lock") && !shown.contains("redis-cli"), "{shown}");
 }

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::thread;
 use std::time::Duration;
 
-use crate::{Proxy, Server, ServerBuilder};
+use crate::{Proxy, Server, ServerBuilder, eventually};
 
 /// N servers that know nothing of each other. Derefs to a slice of [`Server`].
 pub struct Cluster {
@@ -46,6 +46,18 @@ impl Cluster {
         self.servers.iter().map(Server::url).collect()
     }
 
+    /// The same with a user and a password.
+    pub fn urls_as(&self, user: &str, password: &str) -> Vec<String> {
+        self.servers.iter().map(|server| server.url_with(Some(user), Some(password), 0)).collect()
+    }
+
+    /// Runs a command on each server, in order.
+    pub fn command<A: redis::ToRedisArgs>(&self, command: &[A]) {
+        for server in &self.servers {
+            server.command(command);
+        }
+    }
+
     /// One proxy in front of each server, in the same order.
     pub fn proxies(&self) -> Vec<Proxy> {
         self.servers.iter().map(Proxy::start).collect()
@@ -54,6 +66,12 @@ impl Cluster {
     /// What each server holds under `key`, in order. A server that is down holds nothing.
     pub fn values(&self, key: &str) -> Vec<Option<String>> {
         self.servers.iter().map(|server| server.is_running().then(|| server.get(key)).flatten()).collect()
+    }
+
+    /// Waits until every server holds `key`. Panics if that takes longer than `within`.
+    pub async fn key_on_all(&self, key: &str, within: Duration) {
+        let what = format!("key {key:?} is on all servers");
+        eventually(within, &what, || self.values(key).iter().all(Option::is_some)).await;
     }
 
     /// Waits until no server holds `key`. If that takes longer than `within`, it panics and says what each server still

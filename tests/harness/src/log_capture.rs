@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
+use tracing::subscriber::DefaultGuard;
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 /// All log lines, of every level.
@@ -27,6 +28,12 @@ impl Default for LogCapture {
 }
 
 impl LogCapture {
+    /// Captures the log of this thread until the guard is dropped.
+    pub fn start() -> (Self, DefaultGuard) {
+        let logs = Self::default();
+        (logs.clone(), tracing::subscriber::set_default(logs))
+    }
+
     /// A log that cannot be written to, as with a closed standard error: it panics at each warning.
     pub fn full() -> Self {
         Self { is_full: true, ..Self::default() }

@@ -22,8 +22,7 @@ async fn dropped_on_a_plain_thread() {
 /// If a result is open for a while and then settled, there is no warning.
 #[tokio::test(start_paused = true)]
 async fn debts_that_are_settled_are_no_trouble() {
-    let logs = LogCapture::default();
-    let _listening = tracing::subscriber::set_default(logs.clone());
+    let (logs, _listening) = LogCapture::start();
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().build().await.unwrap();
     cluster.node(1).crash();

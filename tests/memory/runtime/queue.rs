@@ -126,8 +126,7 @@ async fn a_client_that_waits_for_itself_is_told() {
     let cluster = cluster_of(3).await;
     let (redlock, other) =
         (cluster.builder().build().await.unwrap(), cluster.builder().build().await.unwrap());
-    let logs = LogCapture::default();
-    let _listening = tracing::subscriber::set_default(logs.clone());
+    let (logs, _listening) = LogCapture::start();
     let guard = redlock.lock(KEY).keep_alive().await.unwrap();
 
     let once = redlock.try_acquire(KEY).await.unwrap_err();
@@ -184,8 +183,7 @@ async fn dropped_around_the_hand_over_passes_it_on() {
 #[tokio::test(start_paused = true)]
 async fn an_ordinary_wait_warns_of_nothing() {
     let cluster = cluster_of(3).await;
-    let logs = LogCapture::default();
-    let _listening = tracing::subscriber::set_default(logs.clone());
+    let (logs, _listening) = LogCapture::start();
     let redlock = cluster.builder().build().await.unwrap();
     let holder = redlock.acquire(KEY).await.unwrap();
     let waiting = waiter(&redlock, ms(9_000));

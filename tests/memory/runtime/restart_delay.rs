@@ -142,8 +142,7 @@ async fn a_guard_that_is_too_short_is_told() {
     cluster.nodes().iter().for_each(|node| node.set_age(4 * GUARD));
     cluster.nodes().iter().for_each(|node| node.put("k", b"somebody's", Some(2 * TTL)));
     for (guard, waits, times) in [(TTL, true, 1), (TTL, false, 1), (2 * TTL, true, 0)] {
-        let logs = LogCapture::default();
-        let _listening = tracing::subscriber::set_default(logs.clone());
+        let (logs, _listening) = LogCapture::start();
         let redlock = cluster.builder().restart_delay(guard).build().await.unwrap();
         for _ in 0..2 {
             if waits {
