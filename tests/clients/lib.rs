@@ -46,7 +46,12 @@ pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilde
 
 /// A client of these nodes, with all of them connected.
 pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
-    let redlock = builder(nodes).build().await.expect("a quorum of nodes");
+    connected(builder(nodes)).await
+}
+
+/// Builds the client, and waits until all its nodes are connected.
+pub async fn connected(builder: RedlockBuilder) -> Redlock {
+    let redlock = builder.build().await.expect("a quorum of nodes");
     // `build` waits only a moment for the other nodes, which may not be enough on a busy machine.
     all_vote(&redlock).await;
     redlock
@@ -54,7 +59,7 @@ pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock 
 
 /// Clients for tests that wait for a reply to time out. All others use the default, which adapts to a busy machine.
 pub mod fixed_timeout {
-    use super::{IntoNode, REPLY, Redlock, RedlockBuilder, all_vote};
+    use super::{IntoNode, REPLY, Redlock, RedlockBuilder, connected};
 
     /// [`super::builder`] with the timeout [`REPLY`].
     pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
@@ -63,9 +68,7 @@ pub mod fixed_timeout {
 
     /// [`super::client`] with the timeout [`REPLY`].
     pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
-        let redlock = builder(nodes).build().await.expect("a quorum of nodes");
-        all_vote(&redlock).await;
-        redlock
+        connected(builder(nodes)).await
     }
 }
 

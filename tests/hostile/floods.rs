@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use clients::{SOON, ms};
+use clients::{SOON, connected, ms};
 use harness::{Cluster, Server, eventually};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -15,9 +15,7 @@ use super::{MEMORY, for_so_long, patient};
 const PREFIX: &str = "app:";
 
 async fn client(cluster: &Cluster) -> Redlock {
-    let redlock = patient(cluster.urls()).prefix(PREFIX).build().await.expect("a client");
-    clients::all_vote(&redlock).await;
-    redlock
+    connected(patient(cluster.urls()).prefix(PREFIX)).await
 }
 
 /// The channels that clients listen on.

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SLACK, SOON, ms, resident};
+use clients::{REPLY, SLACK, SOON, connected, ms, resident};
 use harness::{Cluster, ReplyFramer, Server, eventually};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -394,8 +394,7 @@ async fn a_connection_out_of_step_is_given_up() {
         let lost = slip.is_empty();
         let cluster = Cluster::start(1);
         let liar = Liar::start(&cluster[0], 8).await;
-        let redlock = builder([liar.url.clone()]).build().await.expect("a client");
-        clients::all_vote(&redlock).await;
+        let redlock = connected(builder([liar.url.clone()])).await;
         let before = cluster[0].total_connections_received();
         let slipped = Arc::new(AtomicUsize::new(0));
         let once = slipped.clone();
@@ -453,8 +452,7 @@ async fn an_endless_reply_is_given_up() {
     let cluster = Cluster::start(3);
     let liar = Liar::start(&cluster[0], 9).await;
     let urls = [liar.url.clone(), cluster[1].url(), cluster[2].url()];
-    let redlock = patient(urls).build().await.expect("a client");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(patient(urls)).await;
     let before = resident();
     // A mebibyte in place of each reply, without the end of a line.
     liar.tell(|_, _| Some([b"+".as_slice(), &vec![b'x'; 1 << 20]].concat()));

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use clients::{SOON, ms, resident};
+use clients::{SOON, connected, ms, resident};
 use harness::{Cluster, eventually};
 use redquorum::Health;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -114,8 +114,7 @@ async fn a_long_value_is_a_holder() {
     for (length, ended) in [("20000000", 0), ("50000000", 2)] {
         // A timeout would end a connection too, and copying the value takes a busy server long.
         let builder = patient(cluster.urls()).ttl(3 * SOON).max_ttl(3 * SOON).reply_timeout(SOON / 2);
-        let redlock = builder.connect_timeout(SOON).build().await.expect("a client");
-        clients::all_vote(&redlock).await;
+        let redlock = connected(builder.connect_timeout(SOON)).await;
         cluster.command(&["SETRANGE", "k", length, "x"]);
         let connections =
             || -> Vec<u64> { cluster.iter().map(harness::Server::total_connections_received).collect() };

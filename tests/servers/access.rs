@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::future::IntoFuture;
 use std::time::Duration;
 
-use clients::{SOON, TTL, builder, client, ms};
+use clients::{SOON, TTL, builder, client, connected, ms};
 use futures::future::join_all;
 use harness::{Cluster, Server, eventually};
 use redis::Value;
@@ -66,8 +66,7 @@ async fn a_user_with_few_rights_is_enough() {
             rules.push("+pttl");
         }
         user(&cluster, &rules);
-        let redlock = builder(cluster.urls_as("app", "s3cret")).prefix("app:").build().await.expect("nodes");
-        clients::all_vote(&redlock).await;
+        let redlock = connected(builder(cluster.urls_as("app", "s3cret")).prefix("app:")).await;
         round_trip(&redlock, "k").await;
         eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0).await;
         cluster.command(&["SCRIPT", "FLUSH"]);
@@ -593,8 +592,7 @@ async fn each_documented_right_is_needed_for_what_is_documented() {
     assert!(error.to_lowercase().contains("permission"), "{error}");
 
     let prefix = format!("{without_eval}:");
-    let redlock = builder(urls(&without_eval, 0)).prefix(&prefix).build().await.expect("nodes");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(builder(urls(&without_eval, 0)).prefix(&prefix)).await;
     let guard = redlock.lock("forgotten").ttl(ms(1_000)).without_waiting().await.expect("free");
     cluster.command(&["SCRIPT", "FLUSH"]);
     let released = guard.release().await;

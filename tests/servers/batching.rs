@@ -1,6 +1,6 @@
 //! Releases and fencing counters that are ready together share a script, and each keeps its own outcome.
 
-use clients::{SOON, all_vote, builder, keys_left, ms, scripts};
+use clients::{SOON, builder, connected, keys_left, ms, scripts};
 use futures::future::{join_all, try_join_all};
 use harness::{Cluster, Mode, Server, eventually};
 use redquorum::{LockGuard, Redlock, ReleaseError};
@@ -8,9 +8,7 @@ use redquorum::{LockGuard, Redlock, ReleaseError};
 const LOCKS: usize = 20;
 
 async fn connect(url: String) -> Redlock {
-    let redlock = builder([url]).reply_timeout(SOON).build().await.expect("a node");
-    all_vote(&redlock).await;
-    redlock
+    connected(builder([url]).reply_timeout(SOON)).await
 }
 
 async fn lock_many(redlock: &Redlock, fenced: bool) -> Vec<LockGuard> {

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use clients::ms;
 use harness::Cluster;
 use redquorum::blocking::{LockGuard, Redlock};
 use redquorum::testing::{ManualClock, MemoryCluster};
@@ -25,10 +26,6 @@ const SOON: Duration = Duration::from_secs(10);
 
 /// Far longer than any wait here, so that no lock is freed by expiry.
 const TTL: Duration = Duration::from_secs(60);
-
-const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 fn memory() -> (MemoryCluster, Redlock) {
     let cluster = MemoryCluster::new(3);

@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use clients::{SLACK, SOON, builder, ms, sets, until_votes};
+use clients::{SLACK, SOON, builder, connected, ms, sets, until_votes};
 use harness::{Cluster, Server, eventually};
 use redquorum::Outcome;
 
@@ -56,8 +56,7 @@ async fn follow(hosts: &Path) {
     let port = cluster[0].port().to_string();
     let second = Server::builder().args(["--bind", "127.0.0.2", "--port", &port]).start();
     let nodes = [format!("redis://{NAME}:{port}"), cluster[1].url(), cluster[2].url()];
-    let redlock = builder(nodes).build().await.expect("nodes");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(builder(nodes)).await;
     assert_eq!(sets(&second), 0);
 
     write(hosts, "127.0.0.2");

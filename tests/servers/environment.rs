@@ -4,7 +4,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use clients::{SOON, all_vote, builder, client, ms};
+use clients::{SOON, builder, client, connected, ms};
 use harness::{Cluster, Server, eventually};
 use redquorum::AcquireError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -17,13 +17,8 @@ const KEY: &str = "surrounded";
 async fn rights_may_come_and_go() {
     let cluster = Cluster::start(3);
     cluster.command(&["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
-    let redlock = builder(cluster.urls_as("app", "s3cret"))
-        .ttl(ms(3_000))
-        .drift_ppm(200_000)
-        .build()
-        .await
-        .expect("a quorum");
-    all_vote(&redlock).await;
+    let redlock =
+        connected(builder(cluster.urls_as("app", "s3cret")).ttl(ms(3_000)).drift_ppm(200_000)).await;
 
     cluster[1].command(&["ACL", "SETUSER", "app", "-@all"]);
     let kept = redlock.lock(KEY).keep_alive().await.expect("two nodes are enough");
@@ -64,8 +59,7 @@ async fn rights_may_come_and_go() {
 async fn passwords_may_change() {
     let cluster = Cluster::start(3);
     cluster.command(&["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
-    let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("a quorum");
-    all_vote(&redlock).await;
+    let redlock = connected(builder(cluster.urls_as("app", "s3cret"))).await;
     cluster.command(&["ACL", "SETUSER", "app", "resetpass", ">other"]);
     cluster.command(&["CLIENT", "KILL", "USER", "app"]);
     let names_it = async || {
@@ -104,8 +98,7 @@ async fn two_locks_in_opposite_orders_end_by_the_wait() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_without_descriptors() {
     let Ok(nodes) = std::env::var("REDQUORUM_SURROUNDED_NODES") else { return };
-    let redlock = builder(nodes.split(',')).build().await.expect("a quorum");
-    all_vote(&redlock).await;
+    let redlock = connected(builder(nodes.split(','))).await;
     let mut administrators = Vec::new();
     for node in nodes.split(',') {
         let client = redis::Client::open(node).expect("an address");
@@ -189,8 +182,7 @@ async fn bytes_may_come_one_by_one() {
     let cluster = Cluster::start(3);
     let urls: Vec<_> = cluster.iter().map(|server| format!("redis://127.0.0.1:{}", drip(server))).collect();
     let patient = builder(urls).connect_timeout(SOON).reply_timeout(Duration::from_secs(2));
-    let redlock = patient.build().await.expect("a quorum");
-    all_vote(&redlock).await;
+    let redlock = connected(patient).await;
     let holder = redlock.acquire(KEY).await.expect("free");
     let waiter = tokio::spawn({
         let lock = redlock.lock(KEY).wait(SOON);

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use clients::{SOON, builder, client, ms};
+use clients::{SOON, builder, client, connected, ms};
 use harness::{Cluster, Server, eventually};
 use redis::Value;
 use redquorum::protocol::fencing::{Carry, Fence, FencingToken, Retention};
@@ -185,8 +185,7 @@ async fn a_keeper_shortens_no_key() {
             continue;
         }
         let urls: Vec<_> = cluster.iter().map(|server| user_without(server, "app", denied)).collect();
-        let redlock = builder(urls).ttl(ms(1_000)).max_ttl(LONG).build().await.expect("nodes");
-        clients::all_vote(&redlock).await;
+        let redlock = connected(builder(urls).ttl(ms(1_000)).max_ttl(LONG)).await;
         let before = clients::scripts(&cluster[0]);
         let mut guard = redlock.lock(KEY).keep_alive().without_waiting().await.expect("free");
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clients::{SLACK, SOON, TTL, all_vote, builder, client, ms, quorum_value, timed};
+use clients::{SLACK, SOON, TTL, all_vote, builder, client, connected, ms, quorum_value, timed};
 use harness::{Cluster, Mode, Server, eventually};
 use redquorum::{AcquireError, Outcome, Redlock};
 
@@ -112,11 +112,7 @@ async fn every_line_keeps_lines_alike() {
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, 5);
     // With long timeouts: a client without an answer in time would wait at another node, or in no queue.
-    let patient = async || {
-        let redlock = builder(cluster.urls()).reply_timeout(PATIENT).build().await.expect("nodes");
-        all_vote(&redlock).await;
-        redlock
-    };
+    let patient = async || connected(builder(cluster.urls()).reply_timeout(PATIENT)).await;
     let (holder, one, other) = tokio::join!(patient(), patient(), patient());
     let mut kept = [0; 5];
     for number in 0..200 {
@@ -305,8 +301,7 @@ async fn a_late_digest_at_a_node_without_scripts_is_sent_again() {
     let cluster = mixed(&lines, 5);
     let proxies = cluster.proxies();
     let urls: Vec<_> = proxies.iter().map(|proxy| proxy.url()).collect();
-    let redlock = builder(urls).reply_timeout(PATIENT).build().await.expect("nodes");
-    all_vote(&redlock).await;
+    let redlock = connected(builder(urls).reply_timeout(PATIENT)).await;
     // All requests to the nodes are held until the nodes have lost their scripts.
     let meanwhile_flushed = async || {
         tokio::time::sleep(ms(100)).await;

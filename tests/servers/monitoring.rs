@@ -1,6 +1,6 @@
 //! The alert rules and the dashboard in `deploy/` name only metrics that a client emits.
 
-use clients::{SOON, TTL, all_vote, builder, held_on_all, until_waiting};
+use clients::{SOON, TTL, builder, connected, held_on_all, until_waiting};
 use harness::{Cluster, eventually};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
@@ -13,8 +13,7 @@ async fn alerts_and_dashboard_name_emitted_metrics() {
     let recorder = PrometheusBuilder::new().set_buckets(&[1.0]).expect("a bucket").build_recorder();
     let _counting = metrics::set_default_local_recorder(&recorder);
     let cluster = Cluster::start(3);
-    let redlock = builder(cluster.urls()).build().await.expect("nodes");
-    all_vote(&redlock).await;
+    let redlock = connected(builder(cluster.urls())).await;
     let _with_restart_delay =
         redquorum::Redlock::builder().nodes(cluster.urls()).build().await.expect("nodes");
 

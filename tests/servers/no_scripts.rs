@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use clients::{SOON, builder, ms};
+use clients::{SOON, builder, connected, ms};
 use futures::future::join_all;
 use harness::{Cluster, Server, Version, eventually, server_binary, server_where};
 use redquorum::{AcquireError, Redlock, RedlockBuilder, Scripts};
@@ -141,8 +141,7 @@ async fn locks_do_without_scripts() {
     };
     for way in WAYS {
         let cluster = servers(&program, way);
-        let redlock = client(&cluster, way).build().await.expect("nodes");
-        clients::all_vote(&redlock).await;
+        let redlock = connected(client(&cluster, way)).await;
         for node in redlock.nodes() {
             assert_eq!(node.scripts, Some(Scripts::Replaced), "{way:?} {node}");
         }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use clients::{all_vote, builder, client, until_votes};
+use clients::{all_vote, builder, client, connected, until_votes};
 use harness::{Cluster, Proxy, Server, ServerBuilder, faketime, set_clock};
 use redis::Value;
 use redquorum::{FencingToken, Outcome, Redlock};
@@ -86,8 +86,7 @@ async fn the_foremost_node_holds_a_client_back() {
         _ => Server::builder(),
     });
     let years = 10 * 365 * 86_400 * 1_000_000;
-    let ahead = builder(cluster.urls()).wall_clock_off(years).build().await.expect("nodes");
-    all_vote(&ahead).await;
+    let ahead = connected(builder(cluster.urls()).wall_clock_off(years)).await;
 
     let token = token(&ahead).await.as_u64();
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clients::fixed_timeout::{builder, client};
-use clients::{REPLY, SLACK, SOON, acquired, count, ms, quorum_value, timed};
+use clients::{REPLY, SLACK, SOON, acquired, connected, count, ms, quorum_value, timed};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::{AcquireError, Outcome, ReleaseError};
 
@@ -215,8 +215,7 @@ async fn close_settles_what_is_open() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_ends_at_its_deadline() {
     let cluster = Cluster::start(3);
-    let redlock = builder(cluster.urls()).build().await.expect("nodes");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(builder(cluster.urls())).await;
     cluster[2].freeze();
     drop(redlock.try_acquire("k").await.expect("two nodes grant"));
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use clients::fixed_timeout::{builder, client};
-use clients::{REPLY, SLACK, SOON, count, lock_commands, ms, quorum_value, sets, timed};
+use clients::{REPLY, SLACK, SOON, connected, count, lock_commands, ms, quorum_value, sets, timed};
 use harness::{Cluster, Mode, Proxy, Server, eventually};
 use redquorum::{AcquireError, BuildError, Health, Outcome, Redlock};
 
@@ -114,8 +114,7 @@ async fn a_vote_split_in_half_has_no_winner() {
         let mut redlocks = Vec::new();
         for side in &proxies {
             let nodes = side.iter().map(Proxy::url);
-            let redlock = builder(nodes).reply_timeout(ms(2_000)).build().await.expect("nodes");
-            clients::all_vote(&redlock).await;
+            let redlock = connected(builder(nodes).reply_timeout(ms(2_000))).await;
             redlocks.push(redlock);
         }
         for (index, server) in cluster.iter().enumerate() {

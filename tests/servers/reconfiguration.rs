@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SOON, builder, ms};
+use clients::{REPLY, SOON, builder, connected, ms};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::{AcquireError, ChangeError, ExtendError, NodeList, Redlock};
 
@@ -211,8 +211,7 @@ async fn clients_with_both_lists_get_their_turn() {
     let (old, new) = urls.split_at(3);
     let builder = |nodes| redquorum::Redlock::builder().nodes(nodes).without_restart_delay();
     for single in [old, new] {
-        let one = builder(single).build().await.expect("nodes");
-        clients::all_vote(&one).await;
+        let one = connected(builder(single)).await;
         let both = builder(old).next_nodes(new).build().await.expect("nodes");
         let total = std::cell::Cell::new(0);
         let shares = [&one, &one, &both, &both].map(async |redlock| {

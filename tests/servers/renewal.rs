@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use clients::{
-    SLACK, SOON, acquired, all_vote, keys_left, lock_commands, lock_keys, ms, quorum_value, scripts,
+    SLACK, SOON, acquired, connected, keys_left, lock_commands, lock_keys, ms, quorum_value, scripts,
 };
 use futures::FutureExt;
 use futures::future::join_all;
@@ -16,10 +16,7 @@ use redquorum::{LockGuard, Lost, Redlock, ReleaseError, WithLockError};
 const TTL: Duration = Duration::from_secs(2);
 
 async fn client(urls: Vec<String>) -> Redlock {
-    let redlock =
-        Redlock::builder().nodes(urls).without_restart_delay().ttl(TTL).build().await.expect("nodes");
-    all_vote(&redlock).await;
-    redlock
+    connected(Redlock::builder().nodes(urls).without_restart_delay().ttl(TTL)).await
 }
 
 async fn kept(redlock: &Redlock, key: &str) -> LockGuard {
@@ -126,14 +123,8 @@ async fn own_error_comes_through_a_black_hole() {
     let proxies = cluster.proxies();
     let reply = ms(50);
     let urls = proxies.iter().map(Proxy::url);
-    let redlock = Redlock::builder()
-        .nodes(urls)
-        .without_restart_delay()
-        .reply_timeout(reply)
-        .build()
-        .await
-        .expect("nodes");
-    all_vote(&redlock).await;
+    let redlock =
+        connected(Redlock::builder().nodes(urls).without_restart_delay().reply_timeout(reply)).await;
     let mut failed = None;
 
     let result: Result<Result<(), &str>, WithLockError<_>> = redlock

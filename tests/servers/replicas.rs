@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clients::fixed_timeout::builder;
-use clients::{REPLY, SOON, held_on_all, ms};
+use clients::{REPLY, SOON, connected, held_on_all, ms};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::{NodeVote, Redlock, RedlockBuilder, ResumeError};
 
@@ -152,8 +152,7 @@ async fn a_demoted_primary_is_left() {
     let (cluster, next) = (Cluster::start(3), Server::start());
     let name = Proxy::start(&cluster[0]);
     let nodes = [name.url(), cluster[1].url(), cluster[2].url()];
-    let redlock = builder(nodes).build().await.expect("nodes");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(builder(nodes)).await;
 
     name.leads_to(&next);
     cluster[0].command(&["REPLICAOF", "127.0.0.1", &next.port().to_string()]);

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clients::fixed_timeout::{builder, client};
 use clients::{
-    REPLY, SLACK, SOON, TTL, acquired, count, is_unknown, keys_left, ms, quorum_value, scripts, sets, timed,
+    REPLY, SLACK, SOON, TTL, acquired, connected, count, is_unknown, keys_left, ms, quorum_value, scripts,
+    sets, timed,
 };
 use harness::{Cluster, Mode, Proxy, eventually};
 use redquorum::{AcquireError, ReleaseError};
@@ -102,8 +103,7 @@ async fn no_undo_touches_the_grant_of_the_next_round() {
 async fn late_grant_is_released() {
     let cluster = Cluster::start(5);
     let proxies = cluster.proxies();
-    let redlock = builder(urls(&proxies)).reply_timeout(ms(5_000)).build().await.expect("nodes");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(builder(urls(&proxies)).reply_timeout(ms(5_000))).await;
     let before = sets(&cluster[4]);
     proxies[4].requests(Mode::Delay(ms(1_000)));
 
@@ -218,8 +218,7 @@ async fn a_release_owed_to_a_silent_node_is_paid() {
 async fn an_undo_that_overtook_its_set_is_repeated() {
     let cluster = Cluster::start(3);
     let slow = Proxy::start(&cluster[2]);
-    let redlock = builder([cluster[0].url(), cluster[1].url(), slow.url()]).build().await.expect("nodes");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(builder([cluster[0].url(), cluster[1].url(), slow.url()])).await;
     // Longer than a connection may owe an answer, so that the set arrives on a connection that the client has given up.
     slow.requests(Mode::Delay(ms(3_000)));
     let guard = redlock.try_acquire("k").await.expect("two nodes grant");
@@ -243,8 +242,7 @@ async fn an_undo_that_overtook_its_set_is_repeated() {
 async fn a_reset_connection_leaves_no_key() {
     let cluster = Cluster::start(3);
     let proxies = cluster.proxies();
-    let redlock = builder(urls(&proxies)).reply_timeout(SOON).build().await.expect("nodes");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(builder(urls(&proxies)).reply_timeout(SOON)).await;
     for proxy in &proxies[..2] {
         proxy.replies(Mode::Drop);
     }

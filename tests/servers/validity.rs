@@ -4,7 +4,7 @@ use std::future::IntoFuture;
 use std::time::{Duration, Instant};
 
 use clients::fixed_timeout::{builder, client};
-use clients::{REPLY, SLACK, SOON, TTL, acquired, ms, quorum_value, scripts, sets, timed};
+use clients::{REPLY, SLACK, SOON, TTL, acquired, connected, ms, quorum_value, scripts, sets, timed};
 use harness::{Cluster, eventually};
 use redquorum::{AcquireError, ExtendError, InvalidRequest, Lost, ReleaseError};
 
@@ -111,8 +111,7 @@ async fn a_ttl_within_drift_is_refused_unsent() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_that_are_read_too_late_are_no_lock() {
     let cluster = Cluster::start(3);
-    let redlock = builder(cluster.urls()).min_validity(ms(4_000)).build().await.expect("nodes");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(builder(cluster.urls()).min_validity(ms(4_000))).await;
     // On a busy machine the nodes may answer before the first poll is over. Then the test tries again.
     let mut request = loop {
         let mut request = redlock.lock("k").ttl(ms(5_000)).without_waiting().into_future();
@@ -271,8 +270,7 @@ async fn releasing_a_lost_lock_waits_for_silent_nodes_once() {
 async fn loss_is_told_before_the_keys_expire() {
     let cluster = Cluster::start(3);
     // On a busy machine the test needs time between the end of validity and that of the keys, so the allowance is large.
-    let redlock = builder(cluster.urls()).drift_ppm(200_000).build().await.expect("nodes");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(builder(cluster.urls()).drift_ppm(200_000)).await;
     for frozen in [false, true] {
         let started = Instant::now();
         let guard = redlock.lock("k").ttl(ms(4_000)).await.expect("acquired");

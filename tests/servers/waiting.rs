@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clients::fixed_timeout::{builder, client};
-use clients::{REPLY, SLACK, SOON, acquired, lock_commands, ms, sets, timed};
+use clients::{REPLY, SLACK, SOON, acquired, connected, lock_commands, ms, sets, timed};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::AcquireError;
 
@@ -109,8 +109,7 @@ async fn a_wait_outlasts_a_crashed_holder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_pause_after_the_last_attempt() {
     let cluster = Cluster::start(3);
-    let redlock = builder(cluster.urls()).retry_delay(HOUR, HOUR).build().await.expect("nodes");
-    clients::all_vote(&redlock).await;
+    let redlock = connected(builder(cluster.urls()).retry_delay(HOUR, HOUR)).await;
     hold(&cluster, "k", 2 * SOON);
     let before = lock_commands(&cluster[0]);
 

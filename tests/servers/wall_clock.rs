@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use clients::{SLACK, SOON, acquired, all_vote, builder, ms};
+use clients::{SLACK, SOON, acquired, all_vote, builder, connected, ms};
 use harness::{Cluster, eventually, faketime, set_clock, with_clock_in};
 use redquorum::{AcquireError, IntoNode, Lost, Redlock};
 use rustix::fs::{FlockOperation, flock};
@@ -80,8 +80,7 @@ async fn a_stepped_wall_clock_changes_nothing() {
 #[ignore = "the child process of another test"]
 async fn steps_its_clock() {
     let Some((nodes, folder)) = told() else { return };
-    let redlock = builder(nodes).ttl(TTL).max_ttl(TTL).build().await.expect("nodes");
-    all_vote(&redlock).await;
+    let redlock = connected(builder(nodes).ttl(TTL).max_ttl(TTL)).await;
     for step in [HOUR, -HOUR] {
         let started = Instant::now();
         let plain = redlock.acquire("plain").await.expect("free");

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use clients::{SLACK, SOON, TTL, all_vote, builder, ms};
+use clients::{SLACK, SOON, TTL, builder, connected, ms};
 use harness::{Cluster, Server, eventually};
 use python::Python;
 use rand::RngExt;
@@ -205,9 +205,7 @@ async fn contend(cluster: Arc<Cluster>, length: Duration) -> Vec<(String, usize)
 
 /// A client with timeouts that are long enough for a busy machine.
 async fn patient(cluster: &Cluster) -> Redlock {
-    let redlock = builder(cluster.urls()).reply_timeout(ms(2_000)).build().await.expect("nodes");
-    all_vote(&redlock).await;
-    redlock
+    connected(builder(cluster.urls()).reply_timeout(ms(2_000))).await
 }
 
 /// Long enough that clients which try again and again find the lock free at times.

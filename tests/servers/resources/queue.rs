@@ -7,7 +7,7 @@ use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
 use clients::{
-    SLACK, SOON, all_vote, builder, client, held_on_all, keys_left, ms, resident, scripts, until_waiting,
+    SLACK, SOON, builder, client, connected, held_on_all, keys_left, ms, resident, scripts, until_waiting,
 };
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -95,8 +95,7 @@ async fn hand_overs_with_killed_connections(count: usize) -> Vec<Duration> {
     let mut tasks = Vec::new();
     for _ in 0..4 {
         // A request that a killed connection left open is a debt for a TTL. This TTL is over when the client closes.
-        let redlock = builder(cluster.urls()).ttl(ms(4_000)).build().await.expect("a quorum of nodes");
-        all_vote(&redlock).await;
+        let redlock = connected(builder(cluster.urls()).ttl(ms(4_000))).await;
         let (left, holders, released) = (left.clone(), holders.clone(), released.clone());
         tasks.push(tokio::spawn(async move {
             let mut gaps = Vec::new();

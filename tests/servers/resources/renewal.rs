@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use clients::{SOON, all_vote, keys_left, resident, scripts};
+use clients::{SOON, connected, keys_left, resident, scripts};
 use harness::{Cluster, Server, alone, eventually};
 use redquorum::{LockGuard, Redlock};
 
@@ -44,14 +44,7 @@ async fn take(redlock: &Redlock, prefix: &'static str, locks: u64) -> Vec<Vec<Lo
 /// Takes locks on five servers and keeps them for three TTLs. `beside` is the memory that buffers may take beside the locks.
 async fn keep(locks: u64, ttl: Duration, beside: u64) {
     let cluster = Cluster::start(5);
-    let redlock = Redlock::builder()
-        .nodes(cluster.urls())
-        .without_restart_delay()
-        .ttl(ttl)
-        .build()
-        .await
-        .expect("nodes");
-    all_vote(&redlock).await;
+    let redlock = connected(Redlock::builder().nodes(cluster.urls()).without_restart_delay().ttl(ttl)).await;
     // Buffers and the allocator's arenas grow to their size first.
     for _ in 0..10 {
         drop(take(&redlock, "warm-", 200).await);
