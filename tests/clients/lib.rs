@@ -6,7 +6,7 @@
 use std::future::IntoFuture;
 use std::time::{Duration, Instant};
 
-use redquorum::{IntoNode, LockGuard, Outcome, Redlock, RedlockBuilder, Report};
+use redquorum::{IntoNode, LockGuard, NodeVote, Outcome, Redlock, RedlockBuilder, Report};
 
 use harness::{Cluster, Server, eventually};
 
@@ -97,6 +97,11 @@ pub async fn until_waiting(redlock: &Redlock, key: &str, count: u32) {
 /// Waits until every node grants.
 pub async fn all_vote(redlock: &Redlock) {
     until_votes(redlock, |outcomes| outcomes.iter().all(|outcome| *outcome == Outcome::Granted)).await;
+}
+
+/// Whether all these votes count.
+pub fn all_count(votes: &[NodeVote]) -> bool {
+    votes.iter().all(|vote| *vote == NodeVote::Counts)
 }
 
 /// Waits until the outcomes of a whole round are as wanted, and says how long that took.

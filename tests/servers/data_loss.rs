@@ -3,14 +3,14 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SOON, a_moment, ms};
+use clients::{REPLY, SOON, a_moment, all_count, ms};
 use harness::{Cluster, Mode, Proxy, Server, eventually, faketime, set_clock};
-use redquorum::{AcquireError, IntoNode, NodeVote, Outcome, Redlock, RedlockBuilder};
+use redquorum::{AcquireError, IntoNode, LockGuard, NodeVote, Outcome, Redlock, RedlockBuilder};
+use tempfile::{NamedTempFile, TempPath};
 
 /// Short, so that delays are.
 const TTL: Duration = Duration::from_secs(2);
@@ -40,6 +40,13 @@ async fn built(builder: impl Fn() -> RedlockBuilder) -> Redlock {
     }
 }
 
+/// The same, once the votes of all its nodes count.
+async fn counting(within: Duration, builder: impl Fn() -> RedlockBuilder) -> Redlock {
+    let redlock = built(builder).await;
+    until(&redlock, within, "all count", all_count).await;
+    redlock
+}
+
 /// Waits until all votes are as wanted, by what the client knows of its nodes.
 async fn until(redlock: &Redlock, within: Duration, what: &str, wanted: impl Fn(&[NodeVote]) -> bool) {
     let now = || redlock.nodes().iter().map(|node| node.vote).collect::<Vec<_>>();
@@ -48,10 +55,6 @@ async fn until(redlock: &Redlock, within: Duration, what: &str, wanted: impl Fn(
         assert!(Instant::now() < deadline, "not within {within:?}: {what}, but {:?}", now());
         tokio::time::sleep(ms(5)).await;
     }
-}
-
-fn all_count(votes: &[NodeVote]) -> bool {
-    votes.iter().all(|vote| *vote == NodeVote::Counts)
 }
 
 fn is_too_young(vote: &NodeVote) -> bool {
@@ -123,8 +126,7 @@ fn a_flush_behind_a_stopped_client_is_noticed() {
     let build = || delayed(cluster.urls()).ttl(longer);
     running.block_on(aged(&cluster, longer.mul_f64(1.01)));
     let (known, guard) = stopped.block_on(async {
-        let known = built(build).await;
-        until(&known, SOON, "new nodes count at once", all_count).await;
+        let known = counting(SOON, build).await;
         let guard = clients::held_on_all(&known, "k").await;
         (known, guard)
     });
@@ -155,8 +157,7 @@ fn a_promotion_behind_a_stopped_client_is_noticed() {
     let build = || delayed([address.url()]).ttl(longer);
     running.block_on(aged(&cluster, longer.mul_f64(1.01)));
     let (known, guard) = stopped.block_on(async {
-        let known = built(build).await;
-        until(&known, SOON, "new nodes count at once", all_count).await;
+        let known = counting(SOON, build).await;
         replica.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
         eventually(2 * SOON, "in step", || replica.get("redquorum:node").is_some()).await;
         replica.command(&["REPLICAOF", "NO", "ONE"]);
@@ -182,8 +183,7 @@ async fn no_try_in_five_seconds_after_a_flush_succeeds() {
     let (ttl, delay) = (Duration::from_secs(5), Duration::from_millis(5_052));
     let cluster = Cluster::start(5);
     aged(&cluster, delay).await;
-    let rival = built(|| delayed(cluster.urls()).ttl(ttl)).await;
-    until(&rival, SOON, "all count", all_count).await;
+    let rival = counting(SOON, || delayed(cluster.urls()).ttl(ttl)).await;
     a_moment(LOOK).await;
     let flushed = Instant::now();
     cluster.command(&["FLUSHALL"]);
@@ -282,8 +282,7 @@ async fn rights_that_are_missing_are_done_without() {
     let rights = "~* &* +@all -client +client|setname -hget -hincrby -hkeys";
     let user = ["ACL", "SETUSER", "app", "on", ">pw"].into_iter().chain(rights.split(' '));
     server.command(&user.clone().collect::<Vec<_>>());
-    let redlock = built(|| delayed([server.url_with(Some("app"), Some("pw"), 0)])).await;
-    until(&redlock, SOON, "it counts", all_count).await;
+    let redlock = counting(SOON, || delayed([server.url_with(Some("app"), Some("pw"), 0)])).await;
     let guard = redlock.acquire("k").await.expect("free");
     // Each write goes to the disk before its answer. On a busy machine that may take longer than a release waits.
     let _ = guard.release().await;
@@ -300,10 +299,8 @@ async fn rights_that_are_missing_are_done_without() {
         .await;
 }
 
-/// A client stood still for longer than the time of two looks, and its servers send no messages by themselves (RESP2). It
-/// looks at a node before it counts that node's grant.
-#[tokio::test]
-async fn a_grant_counts_only_with_a_fresh_look() {
+/// RESP2 servers, and a client that has just been paused for more than two probes. Needs a current-thread runtime.
+async fn paused_without_pushes() -> (Cluster, Redlock) {
     let cluster = Cluster::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
     aged(&cluster, DELAY).await;
     let redlock = client(&cluster).await;
@@ -311,6 +308,14 @@ async fn a_grant_counts_only_with_a_fresh_look() {
     a_moment(LOOK).await;
     // The whole runtime stands still, as a stopped process does.
     std::thread::sleep(2 * LOOK + ms(500));
+    (cluster, redlock)
+}
+
+/// A client stood still for longer than the time of two looks, and its servers send no messages by themselves (RESP2). It
+/// looks at a node before it counts that node's grant.
+#[tokio::test]
+async fn a_grant_counts_only_with_a_fresh_look() {
+    let (cluster, redlock) = paused_without_pushes().await;
     cluster.command(&["FLUSHALL"]);
 
     let refused = redlock.try_acquire("k").await;
@@ -322,12 +327,7 @@ async fn a_grant_counts_only_with_a_fresh_look() {
 /// still.
 #[tokio::test]
 async fn who_stood_still_looks_first_and_then_counts() {
-    let cluster = Cluster::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
-    aged(&cluster, DELAY).await;
-    let redlock = client(&cluster).await;
-    until(&redlock, SOON, "all count", all_count).await;
-    a_moment(LOOK).await;
-    std::thread::sleep(2 * LOOK + ms(500));
+    let (_cluster, redlock) = paused_without_pushes().await;
 
     redlock.try_acquire("k").await.expect("nothing was forgotten").release().await.expect("released");
 }
@@ -402,6 +402,28 @@ fn pass(from: &mut TcpStream, to: &mut TcpStream) -> bool {
     }
 }
 
+/// Two clients for which the node behind the address counts.
+async fn holder_and_rival(address: &VirtualAddress) -> (Redlock, Redlock) {
+    let build = || delayed([address.url()]).ttl(3 * TTL);
+    let (holder, rival) = (built(build).await, built(build).await);
+    for redlock in [&holder, &rival] {
+        until(redlock, 2 * SOON, "it counts", all_count).await;
+    }
+    (holder, rival)
+}
+
+/// Right after an address has moved: the rival tries until the guard ends, and never gets the lock.
+async fn refused_while_valid(rival: &Redlock, guard: &LockGuard) {
+    let moved = Instant::now();
+    while guard.is_valid() {
+        let second = rival.try_acquire("k").await;
+        let (valid, vote) = (guard.is_valid(), rival.nodes()[0].vote);
+        assert!(second.is_err() || !valid, "a second holder after {:?}, {vote}", moved.elapsed());
+        tokio::time::sleep(ms(5)).await;
+    }
+    assert!(moved.elapsed() > TTL, "nothing was tried");
+}
+
 /// A replica takes its primary's place behind the same address. It has been up for long, and has the marker and the looks'
 /// counts, but may lack a lock. The client does not take it for a restarted durable node, and its grants do not count at
 /// first.
@@ -410,13 +432,7 @@ async fn a_promoted_replica_behind_the_address_stands_aside() {
     let (primary, replica) = (Server::builder().aof().start(), Server::builder().aof().start());
     let address = VirtualAddress::of(&primary, false);
     aged(std::slice::from_ref(&replica), DELAY).await;
-    let (holder, rival) = (
-        built(|| delayed([address.url()]).ttl(3 * TTL)).await,
-        built(|| delayed([address.url()]).ttl(3 * TTL)).await,
-    );
-    for redlock in [&holder, &rival] {
-        until(redlock, 2 * SOON, "it counts", all_count).await;
-    }
+    let (holder, rival) = holder_and_rival(&address).await;
     replica.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
     let marker = primary.get("redquorum:node");
     assert!(marker.is_some());
@@ -430,14 +446,7 @@ async fn a_promoted_replica_behind_the_address_stands_aside() {
     a_moment(TTL).await;
     address.moves_to(&replica);
     primary.kill9();
-    let moved = Instant::now();
-    while guard.is_valid() {
-        let second = rival.try_acquire("k").await;
-        let (valid, vote) = (guard.is_valid(), rival.nodes()[0].vote);
-        assert!(second.is_err() || !valid, "a second holder after {:?}, {vote}", moved.elapsed());
-        tokio::time::sleep(ms(5)).await;
-    }
-    assert!(moved.elapsed() > TTL, "nothing was tried");
+    refused_while_valid(&rival, &guard).await;
 }
 
 /// An administrator moves a durable node to a new server: as its replica, which is then promoted. All of that happens between
@@ -447,11 +456,7 @@ async fn a_node_that_moves_by_replication_stands_aside() {
     let primary = Server::builder().aof().args(["--repl-diskless-sync-delay", "0"]).start();
     let address = VirtualAddress::of(&primary, false);
     aged(std::slice::from_ref(&primary), DELAY).await;
-    let build = || delayed([address.url()]).ttl(3 * TTL);
-    let (holder, rival) = (built(build).await, built(build).await);
-    for redlock in [&holder, &rival] {
-        until(redlock, 2 * SOON, "it counts", all_count).await;
-    }
+    let (holder, rival) = holder_and_rival(&address).await;
     let looks = || primary.command(&["HVALS", "redquorum:beat"]);
     // Both clients look at nearly the same time.
     let before = looks();
@@ -471,14 +476,7 @@ async fn a_node_that_moves_by_replication_stands_aside() {
     address.moves_to(&new);
     primary.kill9();
 
-    let moved = Instant::now();
-    while guard.is_valid() {
-        let second = rival.try_acquire("k").await;
-        let (valid, vote) = (guard.is_valid(), rival.nodes()[0].vote);
-        assert!(second.is_err() || !valid, "a second holder after {:?}, {vote}", moved.elapsed());
-        tokio::time::sleep(ms(5)).await;
-    }
-    assert!(moved.elapsed() > TTL, "nothing was tried");
+    refused_while_valid(&rival, &guard).await;
 }
 
 /// A node has lost locks in a way that shows only to clients which knew it before. Once they have noticed, a new client does
@@ -553,8 +551,7 @@ async fn a_crowd_settles_on_one_marker() {
     let build = |database: u32| {
         delayed([format!("{}/{database}", proxy.url())]).reply_timeout(ms(200)).connect_timeout(SOON)
     };
-    let other = built(|| build(1)).await;
-    until(&other, SOON, "it counts", all_count).await;
+    let _other = counting(SOON, || build(1)).await;
     let crowd = futures::future::join_all((0..60).map(|_| built(|| build(0)))).await;
     for client in &crowd {
         until(client, SOON, "it counts", all_count).await;
@@ -582,16 +579,9 @@ async fn a_crowd_settles_on_one_marker() {
 /// give it a new one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn newcomers_learn_of_a_clock_that_was_set() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let clock = folder.path().join("clock");
-    let Some(library) = movable(&clock) else { return };
-    let cluster = Cluster::start_with(3, |number| match number {
-        0 => Server::builder().clock_in(&library, &clock),
-        _ => Server::builder(),
-    });
+    let Some((clock, cluster)) = with_movable_clocks(1) else { return };
     let build = || delayed(cluster.urls()).ttl(4 * TTL);
-    let known = built(build).await;
-    until(&known, 3 * SOON, "all count", all_count).await;
+    let known = counting(3 * SOON, build).await;
     a_moment(LOOK).await;
 
     set_clock(&clock, 60.0);
@@ -613,8 +603,7 @@ async fn an_older_state_of_a_durable_node_is_noticed() {
     let server = Server::builder().aof().start();
     let longer = 4 * TTL;
     let build = || delayed([server.url()]).ttl(longer);
-    let old = built(build).await;
-    until(&old, 2 * SOON, "it counts", all_count).await;
+    let old = counting(2 * SOON, build).await;
 
     server.kill9();
     server.restart();
@@ -653,8 +642,7 @@ async fn an_older_state_of_a_durable_node_is_noticed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_count_from_earlier_looks_proves_nothing() {
     let server = Server::builder().aof().start();
-    let redlock = built(|| delayed([server.url()]).ttl(4 * TTL)).await;
-    until(&redlock, 3 * SOON, "it counts", all_count).await;
+    let redlock = counting(3 * SOON, || delayed([server.url()]).ttl(4 * TTL)).await;
     let copy = server.command(&["DUMP", "redquorum:beat"]);
     let redis::Value::BulkString(copy) = copy else { panic!("no counts: {copy:?}") };
 
@@ -683,33 +671,32 @@ async fn a_lost_sign_is_left_again() {
     eventually(LOOK + SOON, "a script", || scripts() != "0").await;
 }
 
-/// The library that moves the servers' clocks as the file `clock` says. `None` if it is not installed, or if the server
-/// program does not start with it.
-fn movable(clock: &Path) -> Option<PathBuf> {
-    set_clock(clock, 0.0);
+/// A clock file, and three servers of which the first `movable` follow it. `None` if libfaketime is not installed, or if the
+/// server program does not start with it.
+fn with_movable_clocks(movable: usize) -> Option<(TempPath, Cluster)> {
+    let clock = NamedTempFile::new().expect("a file").into_temp_path();
+    set_clock(&clock, 0.0);
     let Some(library) = faketime() else {
         harness::skip("libfaketime is not installed");
         return None;
     };
-    if let Err(log) = Server::builder().clock_in(&library, clock).try_start() {
+    let moving = || Server::builder().clock_in(&library, &*clock);
+    if let Err(log) = moving().try_start() {
         assert!(log.contains("libfaketime"), "the server did not start: {log}");
         harness::skip("this server does not start with libfaketime");
         return None;
     }
-    Some(library)
+    let cluster = Cluster::start_with(3, |index| if index < movable { moving() } else { Server::builder() });
+    Some((clock, cluster))
 }
 
 /// The clocks of all nodes are ahead by a minute at once. So the client's own clock must have stood still: its locks end,
 /// and the nodes keep their votes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_that_stood_still_ends_what_is_held() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let clock = folder.path().join("clock");
-    let Some(library) = movable(&clock) else { return };
-    let cluster = Cluster::start_with(3, |_| Server::builder().clock_in(&library, &clock));
+    let Some((clock, cluster)) = with_movable_clocks(3) else { return };
     aged(&cluster, 8 * TTL).await;
-    let redlock = built(|| delayed(cluster.urls()).ttl(8 * TTL)).await;
-    until(&redlock, SOON, "all count", all_count).await;
+    let redlock = counting(SOON, || delayed(cluster.urls()).ttl(8 * TTL)).await;
     let guard = redlock.acquire("k").await.expect("free");
     a_moment(LOOK).await;
     let (lost, started) = (tokio::spawn(guard.lost()), Instant::now());
@@ -726,16 +713,9 @@ async fn a_clock_that_stood_still_ends_what_is_held() {
 /// If only one node's clock jumps, its grants do not count at first, and held locks stay held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_clock_that_jumps_alone_is_the_nodes() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let clock = folder.path().join("clock");
-    let Some(library) = movable(&clock) else { return };
-    let cluster = Cluster::start_with(3, |index| match index {
-        0 => Server::builder().clock_in(&library, &clock),
-        _ => Server::builder(),
-    });
+    let Some((clock, cluster)) = with_movable_clocks(1) else { return };
     aged(&cluster, 8 * TTL).await;
-    let redlock = built(|| delayed(cluster.urls()).ttl(8 * TTL)).await;
-    until(&redlock, SOON, "all count", all_count).await;
+    let redlock = counting(SOON, || delayed(cluster.urls()).ttl(8 * TTL)).await;
     let guard = redlock.acquire("k").await.expect("free");
     a_moment(LOOK).await;
 
@@ -752,22 +732,14 @@ async fn one_clock_that_jumps_alone_is_the_nodes() {
 /// stays, and that node still does not vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_password_gives_no_vote_back() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let clock = folder.path().join("clock");
-    let Some(library) = movable(&clock) else { return };
-    let cluster = Cluster::start_with(3, |index| match index {
-        0 => Server::builder().clock_in(&library, &clock),
-        _ => Server::builder(),
-    });
+    let Some((clock, cluster)) = with_movable_clocks(1) else { return };
     cluster.command(&["ACL", "SETUSER", "app", "on", ">pw", "+@all", "~*", "&*"]);
     aged(&cluster, 8 * TTL).await;
-    let redlock = built(|| delayed(cluster.urls()).ttl(8 * TTL)).await;
-    until(&redlock, SOON, "all count", all_count).await;
+    let redlock = counting(SOON, || delayed(cluster.urls()).ttl(8 * TTL)).await;
 
     set_clock(&clock, 60.0);
     until(&redlock, LOOK + ms(2_000), "the first stands aside", |votes| is_too_young(&votes[0])).await;
-    let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("pw"), 0));
-    redlock.change_nodes(urls, []).await.expect("the same nodes");
+    redlock.change_nodes(cluster.urls_as("app", "pw"), []).await.expect("the same nodes");
 
     let votes: Vec<_> = redlock.nodes().iter().map(|node| node.vote).collect();
     assert!(is_too_young(&votes[0]) && all_count(&votes[1..]), "{votes:?}");
@@ -780,8 +752,7 @@ async fn servers_that_alternate_behind_one_connection_have_no_vote() {
     let (one, other) = (Server::start(), Server::start());
     let address = VirtualAddress::of(&one, true);
     aged(std::slice::from_ref(&other), DELAY).await;
-    let redlock = built(|| delayed([address.url()])).await;
-    until(&redlock, SOON, "it counts", all_count).await;
+    let redlock = counting(SOON, || delayed([address.url()])).await;
     let marker = one.get("redquorum:node").expect("marked");
     other.command(&["SET", "redquorum:node", &marker]);
 

@@ -1,23 +1,32 @@
 //! Fencing tokens rise even if the clocks of nodes are wrong, also after counters were lost.
 
-use std::path::Path;
+use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clients::{all_vote, builder, client, connected, until_votes};
-use harness::{Cluster, Proxy, Server, ServerBuilder, faketime, set_clock};
+use harness::{Cluster, Proxy, Server, faketime, set_clock};
 use redis::Value;
 use redquorum::{FencingToken, Outcome, Redlock};
+use tempfile::{NamedTempFile, TempPath};
 
 const KEY: &str = "k";
 
 /// In seconds: far more than the ten seconds by which a client's clock may be ahead of the nodes' clocks.
 const BEHIND: i64 = 60;
 
-/// A server whose clock is behind, by the library that moves clocks.
-fn late(library: &Path, folder: &Path) -> ServerBuilder {
-    let clock = folder.join("clock");
+/// A clock file, and servers of which those in `late` are behind by it. `None` without libfaketime.
+fn with_late_clocks(nodes: usize, late: Range<usize>) -> Option<(TempPath, Cluster)> {
+    let Some(library) = faketime() else {
+        harness::skip("libfaketime is not installed");
+        return None;
+    };
+    let clock = NamedTempFile::new().expect("a file").into_temp_path();
     set_clock(&clock, -(BEHIND as f64));
-    Server::builder().clock_in(library, clock)
+    let cluster = Cluster::start_with(nodes, |index| match late.contains(&index) {
+        true => Server::builder().clock_in(&library, &*clock),
+        false => Server::builder(),
+    });
+    Some((clock, cluster))
 }
 
 /// How far a server's clock is ahead of this machine's, in seconds.
@@ -48,12 +57,7 @@ async fn without(proxies: &[Proxy], away: usize, redlock: &Redlock) {
 /// client has seen one node with the right clock, the other nodes do not hold its tokens back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_though_the_granting_nodes_are_behind() {
-    let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
-    let folder = tempfile::tempdir().expect("a folder");
-    let cluster = Cluster::start_with(3, |index| match index {
-        0 | 1 => late(&library, folder.path()),
-        _ => Server::builder(),
-    });
+    let Some((_clock, cluster)) = with_late_clocks(3, 0..2) else { return };
     let offsets: Vec<_> = cluster.iter().map(ahead).collect();
     assert!(offsets[0] < -50 && offsets[1] < -50 && offsets[2].abs() < 2, "{offsets:?}");
     let proxies = cluster.proxies();
@@ -79,12 +83,7 @@ async fn tokens_rise_though_the_granting_nodes_are_behind() {
 /// If a client's clock is years ahead, tokens are at most ten seconds ahead of the latest clock of all nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_foremost_node_holds_a_client_back() {
-    let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
-    let folder = tempfile::tempdir().expect("a folder");
-    let cluster = Cluster::start_with(3, |index| match index {
-        0 | 1 => late(&library, folder.path()),
-        _ => Server::builder(),
-    });
+    let Some((_clock, cluster)) = with_late_clocks(3, 0..2) else { return };
     let years = 10 * 365 * 86_400 * 1_000_000;
     let ahead = connected(builder(cluster.urls()).wall_clock_off(years)).await;
 
@@ -97,12 +96,7 @@ async fn the_foremost_node_holds_a_client_back() {
 /// Tokens rise when clients change to nodes whose clocks are a minute behind. The clocks of the earlier nodes still count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_over_a_change_to_nodes_that_are_behind() {
-    let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
-    let folder = tempfile::tempdir().expect("a folder");
-    let cluster = Cluster::start_with(6, |index| match index {
-        0..3 => Server::builder(),
-        _ => late(&library, folder.path()),
-    });
+    let Some((_clock, cluster)) = with_late_clocks(6, 3..6) else { return };
     let urls = cluster.urls();
     let (old, new) = urls.split_at(3);
     let redlock = client(old).await;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clients::fixed_timeout::builder;
-use clients::{REPLY, SOON, connected, held_on_all, ms};
+use clients::{REPLY, SOON, all_count, connected, held_on_all, ms};
 use harness::{Cluster, Proxy, Server, eventually};
 use redquorum::{NodeVote, Redlock, RedlockBuilder, ResumeError};
 
@@ -30,10 +30,6 @@ async fn until(redlock: &Redlock, what: &str, keep: &[usize], wanted: impl Fn(&[
         }
         tokio::time::sleep(ms(20)).await;
     }
-}
-
-fn all_count(votes: &[NodeVote]) -> bool {
-    votes.iter().all(|vote| *vote == NodeVote::Counts)
 }
 
 async fn aged(cluster: &Cluster) {

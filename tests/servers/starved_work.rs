@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clients::{SOON, builder, ms};
 use harness::{Cluster, Server};
-use redquorum::{Lost, Redlock, WithLockError};
+use redquorum::{Lost, WithLockError};
 
 const KEY: &str = "k";
 const TTL: Duration = Duration::from_secs(1);
@@ -55,52 +55,38 @@ async fn starves(cluster: &Cluster, folder: &Path, mut others: impl FnMut()) -> 
     held.exists()
 }
 
-fn is_told(outcome: Result<bool, WithLockError<bool>>, mut rival: Child) {
+/// Runs that work under the lock. `others` blocks the runtime's other threads.
+async fn starved_work_is_told(others: impl FnMut()) {
+    let (cluster, folder) = (Cluster::start(3), tempfile::tempdir().expect("a folder"));
+    let redlock = builder(cluster.urls()).ttl(TTL).build().await.expect("nodes");
+    let mut child = None;
+
+    let outcome = redlock
+        .with_lock(KEY, async |_| {
+            child = Some(rival(&cluster, folder.path()));
+            starves(&cluster, folder.path(), others).await
+        })
+        .await;
+
     let Err(WithLockError::Lost { key, reason, output }) = outcome else { panic!("{outcome:?}") };
     assert_eq!((key.as_bytes(), reason), (KEY.as_bytes(), Lost::Expired));
     assert_eq!(output, Some(true), "another process held the lock before the work had ended");
-    assert!(rival.wait().expect("it ends").success());
-}
-
-async fn holder(cluster: &Cluster) -> Redlock {
-    builder(cluster.urls()).ttl(TTL).build().await.expect("nodes")
+    assert!(child.expect("begun").wait().expect("it ends").success());
 }
 
 /// On a runtime with one thread, work may block the thread for longer than its lock lasts. The caller is told so, and
 /// gets the work's output.
 #[tokio::test(flavor = "current_thread")]
 async fn work_that_starves_its_only_thread_is_told() {
-    let (cluster, folder) = (Cluster::start(3), tempfile::tempdir().expect("a folder"));
-    let redlock = holder(&cluster).await;
-    let rival = std::cell::OnceCell::new();
-
-    let outcome = redlock
-        .with_lock(KEY, async |_| {
-            let _ = rival.set(self::rival(&cluster, folder.path()));
-            starves(&cluster, folder.path(), || {}).await
-        })
-        .await;
-
-    is_told(outcome, rival.into_inner().expect("begun"));
+    starved_work_is_told(|| {}).await;
 }
 
 /// The same on a runtime of many threads, if all of them are blocked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_starves_all_threads_is_told() {
-    let (cluster, folder) = (Cluster::start(3), tempfile::tempdir().expect("a folder"));
-    let redlock = holder(&cluster).await;
-    let rival = std::cell::OnceCell::new();
-
-    let outcome = redlock
-        .with_lock(KEY, async |_| {
-            let _ = rival.set(self::rival(&cluster, folder.path()));
-            // More tasks than there are threads, each for longer than the lock lasts, so that all threads are blocked.
-            let others = || (0..8).for_each(|_| drop(tokio::spawn(async { thread::sleep(STARVED) })));
-            starves(&cluster, folder.path(), others).await
-        })
-        .await;
-
-    is_told(outcome, rival.into_inner().expect("begun"));
+    // More tasks than there are threads, each for longer than the lock lasts, so that all threads are blocked.
+    let others = || (0..8).for_each(|_| drop(tokio::spawn(async { thread::sleep(STARVED) })));
+    starved_work_is_told(others).await;
 }
 
 /// The blocking interface returns the same error. Here the lock ends at its maximum hold.
