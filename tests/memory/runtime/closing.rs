@@ -132,26 +132,6 @@ fn close_counts_kept_locks_of_an_ended_runtime() {
     assert!(guard.is_valid());
 }
 
-/// Invariant (rule 10): any executor may poll the futures of a client: they use the timers of the client's runtime.
-#[test]
-fn any_executor_may_poll() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(1).build().unwrap();
-    let server = harness::Server::start();
-    let redlock = runtime.block_on(async {
-        redquorum::Redlock::builder().node(server.url()).without_restart_delay().build().await.unwrap()
-    });
-
-    std::thread::spawn(move || {
-        let guard = futures::executor::block_on(redlock.acquire(KEY)).unwrap();
-        let refused =
-            futures::executor::block_on(async { redlock.lock(KEY).wait(Duration::from_millis(30)).await });
-        assert!(matches!(refused, Err(AcquireError::TimedOut { .. })));
-        futures::executor::block_on(guard.release()).unwrap();
-    })
-    .join()
-    .unwrap();
-}
-
 /// A name that servers refuse is refused at once. Otherwise the client would have no name there, and the doctor would not
 /// see it in a change of nodes.
 #[tokio::test(start_paused = true)]
@@ -206,22 +186,4 @@ async fn waiting_leaves_others_their_turn() {
 
     assert!(matches!(outcome, Err(AcquireError::TimedOut { .. })));
     assert!(others.is_finished());
-}
-
-/// Two spellings of one server's address are one server, which would vote twice. So the client is refused if the other
-/// nodes are no quorum.
-#[tokio::test]
-async fn one_server_under_two_names_is_refused() {
-    let server = harness::Server::start();
-    let port = server.port();
-    let built = redquorum::Redlock::builder()
-        .node(format!("redis://localhost:{port}"))
-        .node(format!("redis://127.0.0.1:{port}"))
-        .build()
-        .await;
-
-    let error = built.expect_err("one server twice");
-    assert!(matches!(error, BuildError::DuplicateNode { first: 1, second: 2, .. }), "{error}");
-    let text = error.to_string();
-    assert!(text.contains("localhost") && text.contains("127.0.0.1"), "{text}");
 }

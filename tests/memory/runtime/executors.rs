@@ -86,8 +86,8 @@ async fn every_call(redlock: Redlock, server: &str) {
     kept.release().await.unwrap();
 }
 
-/// Every executor may poll a client's futures, also one without timers, and each call ends. The futures use the timers
-/// of the client's runtime.
+/// Rule 10: every executor may poll a client's futures, also one without timers, and each call ends. The futures use the
+/// timers of the client's runtime.
 #[test]
 fn every_executor_may_poll_every_call() {
     let (home, server) = (home(), harness::Server::start());

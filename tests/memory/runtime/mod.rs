@@ -2,7 +2,7 @@
 //!
 //! The protocol simulation shows that the decisions are right. These tests show that the runtime around them loses nothing:
 //! every await is cancelled in turn, guards are dropped everywhere, clients are closed at any time. There is no real socket
-//! under the paused clock, so minutes pass in milliseconds. Only two tests in `closing` use a server and the real clock.
+//! under the paused clock, so minutes pass in milliseconds. The tests in `executors` use a server and the real clock.
 
 mod cancel;
 mod closing;
