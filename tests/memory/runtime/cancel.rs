@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use redquorum::testing::MemoryCluster;
-
-use super::support::{KEY, WEATHERS, Weather, cancelled_after, nothing_is_left};
+use super::support::{KEY, WEATHERS, Weather, cancelled_after, nothing_is_left, start};
 
 /// More polls than any operation needs in these scenarios. A longer wait is cut there.
 const MOST_POLLS: usize = 40;
@@ -15,8 +13,7 @@ async fn acquire_cancelled_at_every_await_leaves_nothing() {
     for weather in WEATHERS {
         let mut finished = false;
         for polls in 0..MOST_POLLS {
-            let cluster = MemoryCluster::new(5);
-            let redlock = cluster.builder().build().await.unwrap();
+            let (cluster, [redlock]) = start(5).await;
             weather.set(&cluster);
 
             let guard = cancelled_after(polls, redlock.acquire(KEY)).await;
@@ -35,8 +32,7 @@ async fn acquire_cancelled_at_every_await_leaves_nothing() {
 async fn release_cancelled_at_every_await_releases() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
         for polls in 0..MOST_POLLS {
-            let cluster = MemoryCluster::new(5);
-            let redlock = cluster.builder().build().await.unwrap();
+            let (cluster, [redlock]) = start(5).await;
             let guard = redlock.acquire(KEY).await.unwrap();
             weather.set(&cluster);
 
@@ -55,8 +51,7 @@ async fn release_cancelled_at_every_await_releases() {
 async fn extend_cancelled_at_every_await_keeps_the_lock() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
         for polls in 0..MOST_POLLS {
-            let cluster = MemoryCluster::new(5);
-            let redlock = cluster.builder().build().await.unwrap();
+            let (cluster, [redlock]) = start(5).await;
             let mut guard = redlock.acquire(KEY).await.unwrap();
             let before = guard.remaining();
             weather.set(&cluster);
@@ -82,8 +77,7 @@ async fn extend_cancelled_at_every_await_keeps_the_lock() {
 async fn close_at_any_time_ends_every_wait() {
     for millis in (0..600).step_by(29) {
         for weather in WEATHERS {
-            let cluster = MemoryCluster::new(5);
-            let redlock = cluster.builder().build().await.unwrap();
+            let (cluster, [redlock]) = start(5).await;
             weather.set(&cluster);
             let waiting = tokio::spawn({
                 let redlock = redlock.clone();

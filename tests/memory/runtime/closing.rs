@@ -6,13 +6,12 @@ use harness::LogCapture;
 use redquorum::testing::MemoryCluster;
 use redquorum::{AcquireError, BuildError, InvalidRequest, ResumeError};
 
-use super::support::{KEY, cancelled_after, holders};
+use super::support::{KEY, cancelled_after, holders, spawn_close, start};
 
 /// Close says "all settled" only if that is true: a debt that no task has taken up yet counts.
 #[tokio::test(start_paused = true)]
 async fn close_counts_debts_that_nobody_took_up_yet() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     cluster.nodes().iter().for_each(|node| node.crash());
     tokio::time::sleep(Duration::from_millis(10)).await;
@@ -35,17 +34,13 @@ async fn close_counts_debts_that_nobody_took_up_yet() {
 /// A closing client serves no new requests, so it is not ready, although its nodes are well.
 #[tokio::test(start_paused = true)]
 async fn a_closing_client_has_no_quorum() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     assert!(redlock.has_quorum());
     // The release is under way for as long as a node hangs.
     cluster.node(2).hang();
     drop(guard);
-    let closing = tokio::spawn({
-        let redlock = redlock.clone();
-        async move { redlock.close(Duration::from_secs(9)).await }
-    });
+    let closing = spawn_close(&redlock, Duration::from_secs(9));
     tokio::time::sleep(Duration::from_millis(50)).await;
 
     assert!(!closing.is_finished() && !redlock.has_quorum());
@@ -55,8 +50,7 @@ async fn a_closing_client_has_no_quorum() {
 #[tokio::test(start_paused = true)]
 async fn no_lock_is_born_on_a_closing_client() {
     for polls in 1..10 {
-        let cluster = MemoryCluster::new(3);
-        let redlock = cluster.builder().build().await.unwrap();
+        let (cluster, [redlock]) = start(3).await;
         let mut acquire = Box::pin(redlock.acquire(KEY));
         let early = cancelled_after(polls, &mut acquire).await;
         if let Some(guard) = early {
@@ -64,10 +58,7 @@ async fn no_lock_is_born_on_a_closing_client() {
             break;
         }
         // The task of the acquire is busy elsewhere while its answers come and the client closes.
-        let closing = tokio::spawn({
-            let redlock = redlock.clone();
-            async move { redlock.close(Duration::from_secs(1)).await }
-        });
+        let closing = spawn_close(&redlock, Duration::from_secs(1));
         tokio::time::sleep(Duration::from_millis(100)).await;
 
         let outcome = acquire.await;
@@ -81,14 +72,10 @@ async fn no_lock_is_born_on_a_closing_client() {
 /// A client that is closing resumes no lock. The parts stay good for another client.
 #[tokio::test(start_paused = true)]
 async fn a_closing_client_resumes_nothing() {
-    let cluster = MemoryCluster::new(3);
-    let (here, there) = (cluster.builder().build().await.unwrap(), cluster.builder().build().await.unwrap());
+    let (_cluster, [here, there]) = start(3).await;
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     let held = there.acquire("another").await.unwrap();
-    let closing = tokio::spawn({
-        let there = there.clone();
-        async move { there.close(Duration::from_secs(1)).await }
-    });
+    let closing = spawn_close(&there, Duration::from_secs(1));
     tokio::time::sleep(Duration::from_millis(10)).await;
 
     let refused = there.resume(parts.clone()).await;
@@ -150,8 +137,7 @@ async fn a_name_that_servers_refuse_is_refused() {
 /// that task.
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_a_task_closes_the_client() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     let guard = redlock.lock(KEY).keep_alive().await.unwrap();
     let _log = tracing::subscriber::set_default(LogCapture::full());
 

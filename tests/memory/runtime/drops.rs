@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use redquorum::testing::MemoryCluster;
 
-use super::support::{KEY, nothing_is_left};
+use super::support::{KEY, nothing_is_left, start};
 use harness::LogCapture;
 
 /// A guard dropped on a plain thread, outside every runtime, releases its lock.
 #[tokio::test(start_paused = true)]
 async fn dropped_on_a_plain_thread() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
 
     std::thread::spawn(move || drop(guard)).join().unwrap();
@@ -23,8 +22,7 @@ async fn dropped_on_a_plain_thread() {
 #[tokio::test(start_paused = true)]
 async fn debts_that_are_settled_are_no_trouble() {
     let (logs, _listening) = LogCapture::start();
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     cluster.node(1).crash();
     drop(redlock.acquire(KEY).await.unwrap());
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -37,8 +35,7 @@ async fn debts_that_are_settled_are_no_trouble() {
 /// A panic while the lock is held releases it while unwinding.
 #[tokio::test(start_paused = true)]
 async fn dropped_while_unwinding() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
 
     let worker = tokio::spawn(async move {
@@ -53,8 +50,7 @@ async fn dropped_while_unwinding() {
 /// An aborted task releases what it held or was about to hold.
 #[tokio::test(start_paused = true)]
 async fn dropped_with_an_aborted_task() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     for millis in 0..20 {
         cluster.nodes().iter().for_each(|node| node.delay(Duration::from_millis(7)));
         let worker = tokio::spawn({
@@ -94,8 +90,7 @@ fn runtime_shuts_down_with_everything_under_way() {
     let started = std::time::Instant::now();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().unwrap();
     runtime.block_on(async {
-        let cluster = MemoryCluster::new(3);
-        let redlock = cluster.builder().build().await.unwrap();
+        let (_cluster, [redlock]) = start(3).await;
         let guard = redlock.acquire(KEY).await.unwrap();
         tokio::spawn(guard.lost());
         tokio::spawn(async move {
@@ -138,8 +133,7 @@ async fn last_handle_dropped_ends_all_tasks() {
 /// Close waits for guards that are still held, up to its deadline, and says whether all was settled.
 #[tokio::test(start_paused = true)]
 async fn close_waits_for_guards() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     let worker = tokio::spawn(async move {
         tokio::time::sleep(Duration::from_secs(2)).await;

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use redquorum::testing::{ManualClock, MemoryCluster};
 use redquorum::{ExtendError, Lost, ReleaseError};
 
-use super::support::KEY;
+use super::support::{KEY, start};
 
 /// Invariant (rule 8): with all nodes hung, the loss is told by the end of validity, and at most 5 ms before it.
 #[tokio::test(start_paused = true)]
 async fn told_at_the_end_of_validity_with_all_nodes_hung() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     cluster.nodes().iter().for_each(|node| node.hang());
     let acquired = tokio::time::Instant::now();
@@ -26,8 +26,7 @@ async fn told_at_the_end_of_validity_with_all_nodes_hung() {
 /// An extension moves the moment of loss. Tasks that watch for it need not do anything.
 #[tokio::test(start_paused = true)]
 async fn extension_moves_the_loss() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (_cluster, [redlock]) = start(3).await;
     let mut guard = redlock.acquire(KEY).await.unwrap();
     let acquired = tokio::time::Instant::now();
     let lost = tokio::spawn({
@@ -49,34 +48,23 @@ async fn extension_moves_the_loss() {
 /// Invariant (rule 8): `lost()` resolves before the first byte of the release leaves.
 #[tokio::test(start_paused = true)]
 async fn told_before_the_release_leaves() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     let mut lost = std::pin::pin!(guard.lost());
-    assert!(futures_now(lost.as_mut()).is_none());
+    assert!(lost.as_mut().now_or_never().is_none());
     let executed = cluster.node(0).executed();
 
     drop(guard);
 
-    assert_eq!(futures_now(lost.as_mut()), Some(Lost::Released));
+    assert_eq!(lost.as_mut().now_or_never(), Some(Lost::Released));
     assert_eq!(cluster.node(0).executed(), executed, "the node's task has not even run");
-}
-
-/// Polls once.
-fn futures_now<T>(future: std::pin::Pin<&mut impl Future<Output = T>>) -> Option<T> {
-    let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-    match future.poll(&mut cx) {
-        std::task::Poll::Ready(value) => Some(value),
-        std::task::Poll::Pending => None,
-    }
 }
 
 /// If a majority does not have the holder's value, the lock is lost. The extension says so at once, and so do the
 /// watchers' futures.
 #[tokio::test(start_paused = true)]
 async fn majority_that_forgot_is_a_loss() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     let mut guard = redlock.acquire(KEY).await.unwrap();
     let lost = tokio::spawn(guard.lost());
     cluster.node(0).forget(KEY);
@@ -95,8 +83,7 @@ async fn majority_that_forgot_is_a_loss() {
 /// An extension sets the key again on a node that had lost it, once a quorum confirmed.
 #[tokio::test(start_paused = true)]
 async fn extension_heals_a_node_that_forgot() {
-    let cluster = MemoryCluster::new(5);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(5).await;
     let mut guard = redlock.acquire(KEY).await.unwrap();
     cluster.node(0).wipe();
     cluster.node(1).wipe();

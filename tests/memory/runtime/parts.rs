@@ -7,15 +7,16 @@ use redquorum::{InvalidRequest, LockParts};
 use redquorum::{Lost, ResumeError};
 use tokio::time::{Instant, sleep};
 
-use super::support::{KEY, TTL, cancelled_after, client, heal, holders, nothing_is_left};
+use super::support::{
+    KEY, TTL, cancelled_after, client, heal, holders, nothing_is_left, start, start_with_ttl,
+};
 
 /// A lock goes from one client to the other without being free for a moment, whether either side keeps it alive or not.
 /// The first guard is then over.
 #[tokio::test(start_paused = true)]
 async fn goes_over_without_a_gap() {
     for (kept_before, kept_after) in [(false, false), (false, true), (true, false), (true, true)] {
-        let cluster = MemoryCluster::new(3);
-        let (here, there, rival) = (client(&cluster).await, client(&cluster).await, client(&cluster).await);
+        let (cluster, [here, there, rival]) = start_with_ttl(3).await;
         let request = here.lock(KEY);
         let guard = if kept_before { request.keep_alive() } else { request }.await.unwrap();
         let lost = guard.lost();
@@ -55,8 +56,7 @@ async fn goes_over_without_a_gap() {
 /// nothing is sent.
 #[tokio::test(start_paused = true)]
 async fn late_parts_are_refused() {
-    let cluster = MemoryCluster::new(3);
-    let (here, there) = (client(&cluster).await, client(&cluster).await);
+    let (cluster, [here, there]) = start_with_ttl(3).await;
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     sleep(parts.remaining()).await;
     assert_eq!(holders(&cluster), 3, "the keys outlive the validity");
@@ -71,8 +71,7 @@ async fn late_parts_are_refused() {
 /// A confirmation that comes after the end of the old validity does not count.
 #[tokio::test(start_paused = true)]
 async fn late_confirmations_are_none() {
-    let cluster = MemoryCluster::new(3);
-    let (here, there) = (client(&cluster).await, client(&cluster).await);
+    let (cluster, [here, there]) = start_with_ttl(3).await;
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     sleep(parts.remaining() - Duration::from_millis(5)).await;
     cluster.nodes().iter().for_each(|node| node.delay(Duration::from_millis(5)));
@@ -87,8 +86,7 @@ async fn late_confirmations_are_none() {
 /// client's key is not touched.
 #[tokio::test(start_paused = true)]
 async fn lost_parts_are_refused() {
-    let cluster = MemoryCluster::new(3);
-    let (here, there) = (client(&cluster).await, client(&cluster).await);
+    let (cluster, [here, there]) = start_with_ttl(3).await;
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     cluster.node(0).put(KEY, b"rival", None);
     cluster.node(1).forget(KEY);
@@ -104,8 +102,7 @@ async fn lost_parts_are_refused() {
 /// An outage gives the parts back and releases nothing. With them the lock can be resumed afterwards.
 #[tokio::test(start_paused = true)]
 async fn an_outage_gives_the_parts_back() {
-    let cluster = MemoryCluster::new(3);
-    let (here, there) = (client(&cluster).await, client(&cluster).await);
+    let (cluster, [here, there]) = start_with_ttl(3).await;
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     cluster.nodes().iter().for_each(MemoryNode::crash);
 
@@ -122,8 +119,7 @@ async fn an_outage_gives_the_parts_back() {
 /// A lost lock has no parts, nor has a lock that is lost while it is taken apart.
 #[tokio::test(start_paused = true)]
 async fn a_lost_lock_has_no_parts() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     sleep(TTL).await;
     assert_eq!(guard.into_parts().await, Err(Lost::Expired));
@@ -140,8 +136,7 @@ async fn a_lost_lock_has_no_parts() {
 async fn cancelled_at_every_await_leaves_nothing() {
     for polls in 0..8 {
         for hung in [false, true] {
-            let cluster = MemoryCluster::new(3);
-            let redlock = cluster.builder().build().await.unwrap();
+            let (cluster, [redlock]) = start(3).await;
             if hung {
                 cluster.node(1).hang();
             }
@@ -183,8 +178,7 @@ async fn taking_apart_waits_for_answers_only() {
 /// through any number of owners.
 #[tokio::test(start_paused = true)]
 async fn what_is_owed_is_owed_through_every_hand() {
-    let cluster = MemoryCluster::new(3);
-    let (here, there) = (client(&cluster).await, client(&cluster).await);
+    let (cluster, [here, there]) = start_with_ttl(3).await;
     cluster.node(2).hang();
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     assert!(!parts.is_portable());
@@ -204,8 +198,7 @@ async fn what_is_owed_is_owed_through_every_hand() {
 #[tokio::test(start_paused = true)]
 async fn parts_travel_as_text() {
     for hung in [false, true] {
-        let cluster = MemoryCluster::new(3);
-        let (here, there) = (client(&cluster).await, client(&cluster).await);
+        let (cluster, [here, there]) = start_with_ttl(3).await;
         if hung {
             cluster.node(1).hang();
         }

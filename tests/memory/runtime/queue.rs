@@ -5,22 +5,30 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use clients::ms;
 use harness::LogCapture;
 use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{AcquireError, LockGuard, Redlock};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::support::{KEY, nothing_is_left};
+use super::support::{KEY, build_clients, nothing_is_left};
 
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
-
-async fn cluster_of(nodes: usize) -> MemoryCluster {
+fn cluster_of(nodes: usize) -> MemoryCluster {
     let cluster = MemoryCluster::new(nodes);
     cluster.nodes().iter().for_each(|node| node.delay(ms(1)));
     cluster
+}
+
+/// Nodes that reply after a millisecond, and `N` clients of them.
+async fn start_delayed<const N: usize>(nodes: usize) -> (MemoryCluster, [Redlock; N]) {
+    let cluster = cluster_of(nodes);
+    let clients = build_clients(|| cluster.builder()).await;
+    (cluster, clients)
+}
+
+fn executed(cluster: &MemoryCluster) -> u64 {
+    cluster.nodes().iter().map(MemoryNode::executed).sum()
 }
 
 fn waiting(cluster: &MemoryCluster) -> usize {
@@ -42,11 +50,7 @@ async fn polled_in_vain(mut future: impl Future + Unpin) -> bool {
 /// and the queue is empty at the end.
 #[tokio::test(start_paused = true)]
 async fn grants_follow_the_order_of_arrival() {
-    let cluster = cluster_of(5).await;
-    let mut clients = Vec::new();
-    for _ in 0..4 {
-        clients.push(cluster.builder().build().await.unwrap());
-    }
+    let (cluster, clients) = start_delayed::<4>(5).await;
     let holder = clients[0].acquire(KEY).await.unwrap();
     let order = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let mut waiters = Vec::new();
@@ -78,9 +82,7 @@ async fn grants_follow_the_order_of_arrival() {
 #[tokio::test(start_paused = true)]
 async fn the_first_waiter_is_handed_the_lock() {
     for nodes in [1, 3, 5] {
-        let cluster = cluster_of(nodes).await;
-        let (redlock, other) =
-            (cluster.builder().build().await.unwrap(), cluster.builder().build().await.unwrap());
+        let (cluster, [redlock, other]) = start_delayed(nodes).await;
         let holder = redlock.acquire(KEY).await.unwrap();
         let first = waiter(&other, ms(9_000));
         tokio::time::sleep(ms(20)).await;
@@ -98,8 +100,7 @@ async fn the_first_waiter_is_handed_the_lock() {
 /// A wait that ends leaves the queue and says who held the lock. It does not delay the next in the queue.
 #[tokio::test(start_paused = true)]
 async fn a_wait_that_ends_leaves_the_line() {
-    let cluster = cluster_of(3).await;
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start_delayed(3).await;
     let holder = redlock.acquire(KEY).await.unwrap();
     let patient = waiter(&redlock, ms(9_000));
     let other = cluster.builder().build().await.unwrap();
@@ -123,9 +124,7 @@ async fn a_wait_that_ends_leaves_the_line() {
 /// client is not.
 #[tokio::test(start_paused = true)]
 async fn a_client_that_waits_for_itself_is_told() {
-    let cluster = cluster_of(3).await;
-    let (redlock, other) =
-        (cluster.builder().build().await.unwrap(), cluster.builder().build().await.unwrap());
+    let (_cluster, [redlock, other]) = start_delayed(3).await;
     let (logs, _listening) = LogCapture::start();
     let guard = redlock.lock(KEY).keep_alive().await.unwrap();
 
@@ -155,9 +154,7 @@ async fn a_client_that_waits_for_itself_is_told() {
 #[tokio::test(start_paused = true)]
 async fn dropped_around_the_hand_over_passes_it_on() {
     for micros in (0..8_000).step_by(250) {
-        let cluster = cluster_of(5).await;
-        let redlock = cluster.builder().build().await.unwrap();
-        let other = cluster.builder().build().await.unwrap();
+        let (cluster, [redlock, other]) = start_delayed(5).await;
         let holder = redlock.acquire(KEY).await.unwrap();
         let dropped = waiter(&other, ms(9_000));
         tokio::time::sleep(ms(20)).await;
@@ -182,7 +179,7 @@ async fn dropped_around_the_hand_over_passes_it_on() {
 /// An ordinary wait, woken by a release, is no reason for a warning.
 #[tokio::test(start_paused = true)]
 async fn an_ordinary_wait_warns_of_nothing() {
-    let cluster = cluster_of(3).await;
+    let cluster = cluster_of(3);
     let (logs, _listening) = LogCapture::start();
     let redlock = cluster.builder().build().await.unwrap();
     let holder = redlock.acquire(KEY).await.unwrap();
@@ -196,9 +193,7 @@ async fn an_ordinary_wait_warns_of_nothing() {
 /// Closing a client ends its waits and takes them out of the queue.
 #[tokio::test(start_paused = true)]
 async fn closing_leaves_the_line() {
-    let cluster = cluster_of(3).await;
-    let redlock = cluster.builder().build().await.unwrap();
-    let other = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock, other]) = start_delayed(3).await;
     let holder = redlock.acquire(KEY).await.unwrap();
     let waiters: Vec<_> = (0..5).map(|_| waiter(&other, ms(9_000))).collect();
     tokio::time::sleep(ms(50)).await;
@@ -218,9 +213,7 @@ async fn closing_leaves_the_line() {
 #[tokio::test(start_paused = true)]
 async fn a_dead_line_node_costs_a_second_at_most() {
     for dead in 0..5 {
-        let cluster = cluster_of(5).await;
-        let redlock = cluster.builder().build().await.unwrap();
-        let other = cluster.builder().build().await.unwrap();
+        let (cluster, [redlock, other]) = start_delayed(5).await;
         let holder = redlock.acquire(KEY).await.unwrap();
         let waiters = [&other, &redlock].map(|client| {
             let waiting = waiter(client, ms(30_000));
@@ -244,7 +237,7 @@ async fn a_dead_line_node_costs_a_second_at_most() {
 /// If a server forbids wake-ups, waiters look by themselves, and still get the lock in turn.
 #[tokio::test(start_paused = true)]
 async fn forbidden_wake_ups_are_made_up_for_by_looking() {
-    let cluster = cluster_of(3).await;
+    let cluster = cluster_of(3);
     cluster.nodes().iter().for_each(|node| node.forbid_wake_ups());
     let redlock = cluster.builder().build().await.unwrap();
     let holder = redlock.acquire(KEY).await.unwrap();
@@ -252,7 +245,7 @@ async fn forbidden_wake_ups_are_made_up_for_by_looking() {
     tokio::time::sleep(ms(20)).await;
     let second = waiter(&redlock, ms(9_000));
     tokio::time::sleep(ms(300)).await;
-    let asked = || cluster.nodes().iter().map(MemoryNode::executed).sum::<u64>();
+    let asked = || executed(&cluster);
     let before = asked();
     tokio::time::sleep(ms(1_000)).await;
     assert!(asked() - before >= 15, "the first asks every 50 ms, but both asked {} times", asked() - before);
@@ -272,9 +265,7 @@ async fn forbidden_wake_ups_are_made_up_for_by_looking() {
 #[tokio::test(start_paused = true)]
 async fn a_waiter_notices_that_wake_ups_are_forbidden() {
     for moment in 0..10 {
-        let cluster = cluster_of(3).await;
-        let (redlock, other) =
-            (cluster.builder().build().await.unwrap(), cluster.builder().build().await.unwrap());
+        let (cluster, [redlock, other]) = start_delayed(3).await;
         let holder = other.acquire(KEY).await.unwrap();
         let waiting = waiter(&redlock, ms(60_000));
         tokio::time::sleep(ms(300)).await;
@@ -295,9 +286,7 @@ async fn a_waiter_notices_that_wake_ups_are_forbidden() {
 /// After a lost wake-up, the waiter finds the lock by its next look, within a second.
 #[tokio::test(start_paused = true)]
 async fn a_lost_wake_up_costs_a_second_at_most() {
-    let cluster = cluster_of(3).await;
-    let redlock = cluster.builder().build().await.unwrap();
-    let other = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock, other]) = start_delayed(3).await;
     let holder = redlock.acquire(KEY).await.unwrap();
     let waiting = waiter(&other, ms(9_000));
     tokio::time::sleep(ms(50)).await;
@@ -319,9 +308,7 @@ async fn a_lost_wake_up_costs_a_second_at_most() {
 async fn a_waiter_that_is_not_polled_does_not_stall_its_client() {
     for (stalled, limit) in [(1, ms(2_000)), (2, ms(3_000))] {
         for released_after in (0..3_000).step_by(60) {
-            let cluster = cluster_of(3).await;
-            let redlock = cluster.builder().build().await.unwrap();
-            let other = cluster.builder().build().await.unwrap();
+            let (cluster, [redlock, other]) = start_delayed(3).await;
             let holder = other.acquire(KEY).await.unwrap();
             let mut unpolled = Vec::new();
             for _ in 0..stalled {
@@ -350,9 +337,7 @@ async fn a_waiter_that_is_not_polled_does_not_stall_its_client() {
 /// The same holds if that waiter took the lead from one that had read its answer first.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_stood_later_is_replaced_too() {
-    let cluster = cluster_of(3).await;
-    let redlock = cluster.builder().build().await.unwrap();
-    let other = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock, other]) = start_delayed(3).await;
     let holder = other.acquire(KEY).await.unwrap();
     // From now on the client's acquires enter the queue at once.
     redlock.lock(KEY).wait(ms(20)).await.unwrap_err();
@@ -377,9 +362,7 @@ async fn a_leader_that_stood_later_is_replaced_too() {
 #[tokio::test(start_paused = true)]
 async fn a_future_that_is_kept_keeps_its_place() {
     for kept in [true, false] {
-        let cluster = cluster_of(3).await;
-        let redlock = cluster.builder().build().await.unwrap();
-        let other = cluster.builder().build().await.unwrap();
+        let (_cluster, [redlock, other]) = start_delayed(3).await;
         let holder = other.acquire(KEY).await.unwrap();
         let acquire = || Box::pin(redlock.acquire(KEY));
         let mut first = acquire();
@@ -406,15 +389,14 @@ async fn a_future_that_is_kept_keeps_its_place() {
 /// If another kind of client holds the lock, waiters look at a slow pace, and get the lock at the latest after its TTL.
 #[tokio::test(start_paused = true)]
 async fn a_foreign_holder_is_waited_for() {
-    let cluster = cluster_of(3).await;
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start_delayed(3).await;
     cluster.nodes().iter().for_each(|node| node.put(KEY, b"foreign", Some(ms(3_000))));
     let waiting = waiter(&redlock, ms(9_000));
     let started = Instant::now();
     tokio::time::sleep(ms(1_000)).await;
-    let before: u64 = cluster.nodes().iter().map(|node| node.executed()).sum();
+    let before = executed(&cluster);
     tokio::time::sleep(ms(1_000)).await;
-    let looks = cluster.nodes().iter().map(|node| node.executed()).sum::<u64>() - before;
+    let looks = executed(&cluster) - before;
     assert!((5..=15).contains(&looks), "{looks} looks in a second");
 
     let (guard, granted) = waiting.await.unwrap().unwrap();
@@ -434,17 +416,15 @@ async fn a_foreign_holder_is_waited_for() {
 /// Idle waiters of one client together look once a second, however many they are.
 #[tokio::test(start_paused = true)]
 async fn idle_waiters_share_one_look_a_second() {
-    let cluster = cluster_of(3).await;
-    let redlock = cluster.builder().build().await.unwrap();
-    let other = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock, other]) = start_delayed(3).await;
     let _holder = redlock.acquire(KEY).await.unwrap();
     let waiters: Vec<_> = (0..500).map(|_| waiter(&other, ms(60_000))).collect();
     tokio::time::sleep(ms(1_000)).await;
     assert_eq!(waiting(&cluster), 500);
 
-    let before: u64 = cluster.nodes().iter().map(|node| node.executed()).sum();
+    let before = executed(&cluster);
     tokio::time::sleep(ms(5_000)).await;
-    let looks = cluster.nodes().iter().map(|node| node.executed()).sum::<u64>() - before;
+    let looks = executed(&cluster) - before;
 
     assert!((4..=7).contains(&looks), "{looks} looks in five seconds");
     assert!(other.inspect(KEY).await.unwrap().waiting() == 500);

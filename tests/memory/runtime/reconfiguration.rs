@@ -6,7 +6,7 @@ use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{AcquireError, BuildError, ChangeError, ExtendError, Redlock, ReleaseError};
 use tokio::task::JoinHandle;
 
-use super::support::{KEY, TTL, cancelled_after, client};
+use super::support::{KEY, TTL, cancelled_after, client, start_with_ttl};
 
 /// A client of five nodes can go over to these.
 fn fewer(cluster: &MemoryCluster) -> &[MemoryNode] {
@@ -58,8 +58,7 @@ async fn a_step_ends_with_the_last_earlier_lock() {
 /// Lists without a list in common with the present ones would make two holders.
 #[tokio::test(start_paused = true)]
 async fn a_skipped_step_is_refused() {
-    let cluster = MemoryCluster::new(5);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(5).await;
 
     let skipped = redlock.change_nodes(fewer(&cluster), []).await.unwrap_err();
 
@@ -74,8 +73,7 @@ async fn a_skipped_step_is_refused() {
 /// A lock that left its guard for another process is held until its validity ends.
 #[tokio::test(start_paused = true)]
 async fn a_lock_on_its_way_is_waited_for() {
-    let cluster = MemoryCluster::new(5);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(5).await;
     let parts = redlock.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     let began = tokio::time::Instant::now();
 
@@ -87,8 +85,7 @@ async fn a_lock_on_its_way_is_waited_for() {
 /// A lock whose validity has ended is not waited for, although its guard exists. It does not come back.
 #[tokio::test(start_paused = true)]
 async fn an_expired_lock_is_not_waited_for() {
-    let cluster = MemoryCluster::new(5);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(5).await;
     let mut expired = redlock.acquire(KEY).await.unwrap();
     std::mem::forget(redlock.acquire("forgotten").await.unwrap());
     let began = tokio::time::Instant::now();
@@ -104,8 +101,7 @@ async fn an_expired_lock_is_not_waited_for() {
 /// An acquire that waits goes on with the new lists, within its own limit.
 #[tokio::test(start_paused = true)]
 async fn waiting_acquires_move_on() {
-    let cluster = MemoryCluster::new(5);
-    let (redlock, rival) = (client(&cluster).await, client(&cluster).await);
+    let (cluster, [redlock, rival]) = start_with_ttl(5).await;
     for queued in [true, false] {
         let redlock = if queued {
             redlock.clone()
@@ -160,8 +156,7 @@ async fn unusable_nodes_change_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_change_may_be_dropped_at_any_await() {
     for polls in 0.. {
-        let cluster = MemoryCluster::new(5);
-        let redlock = client(&cluster).await;
+        let (cluster, [redlock]) = start_with_ttl(5).await;
         let change = || redlock.change_nodes(cluster.nodes(), fewer(&cluster));
         let held = redlock.acquire("held").await.unwrap();
         tokio::spawn(async move {
@@ -185,8 +180,7 @@ async fn a_change_may_be_dropped_at_any_await() {
 /// Closing ends a change, whatever it waits for, and no lock is born afterwards.
 #[tokio::test(start_paused = true)]
 async fn a_closed_client_does_not_change() {
-    let cluster = MemoryCluster::new(5);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(5).await;
     let held = redlock.acquire(KEY).await.unwrap();
     let change = begun(&redlock, cluster.nodes(), fewer(&cluster)).await;
 
@@ -222,8 +216,7 @@ async fn locks_do_not_wait_for_new_nodes() {
 /// Changes leave nothing behind: no task, and so no connection.
 #[tokio::test(start_paused = true)]
 async fn a_thousand_changes_leave_no_task() {
-    let cluster = MemoryCluster::new(5);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(5).await;
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     redlock.acquire(KEY).await.unwrap().release().await.unwrap();
     let before = tasks();
@@ -242,8 +235,7 @@ async fn a_thousand_changes_leave_no_task() {
 #[tokio::test(start_paused = true)]
 async fn a_crowd_moves_on() {
     const WAITERS: usize = 300;
-    let cluster = MemoryCluster::new(5);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(5).await;
     let held = redlock.lock(KEY).keep_alive().await.unwrap();
     let waiters: Vec<_> = (0..WAITERS)
         .map(|_| {
@@ -294,8 +286,7 @@ async fn the_last_new_node_is_waited_for() {
 /// does not count as taken.
 #[tokio::test(start_paused = true)]
 async fn going_back_waits_for_no_lock_of_the_same_list() {
-    let cluster = MemoryCluster::new(5);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(5).await;
     let held = redlock.lock(KEY).keep_alive().await.unwrap();
     let change = begun(&redlock, cluster.nodes(), fewer(&cluster)).await;
 

@@ -7,7 +7,10 @@ use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{AcquireError, ExtendError, InvalidRequest, LockGuard, Lost, Redlock, ReleaseError};
 use tokio::time::{Instant, sleep};
 
-use super::support::{KEY, TTL, WEATHERS, Weather, cancelled_after, client, heal, holders, nothing_is_left};
+use super::support::{
+    KEY, TTL, WEATHERS, Weather, cancelled_after, client, heal, holders, nothing_is_left, spawn_close, start,
+    start_with_ttl,
+};
 
 const TICK: Duration = Duration::from_millis(1);
 
@@ -16,6 +19,14 @@ const SETTLED: Duration = Duration::from_secs(15);
 
 async fn kept(redlock: &Redlock) -> LockGuard {
     redlock.lock(KEY).keep_alive().await.unwrap()
+}
+
+async fn many_kept(redlock: &Redlock, count: u64) -> Vec<LockGuard> {
+    let mut guards = Vec::new();
+    for i in 0..count {
+        guards.push(redlock.lock(format!("k{i}")).keep_alive().await.unwrap());
+    }
+    guards
 }
 
 /// An extension by hand returns its own result, and not that of the renewal task, which may be under way. So at any
@@ -39,8 +50,7 @@ async fn extended_by_hand_means_by_so_much() {
 /// A holder that extends by hand again and again, each time to less than the TTL, keeps its lock alive as any other.
 #[tokio::test(start_paused = true)]
 async fn short_extensions_by_hand_end_no_lock() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (_cluster, [redlock]) = start_with_ttl(3).await;
     let mut guard = kept(&redlock).await;
     for step in 0..50 {
         sleep(TTL / 5).await;
@@ -65,8 +75,7 @@ async fn nothing_is_sent(cluster: &MemoryCluster, what: &str) {
 /// A kept lock is held across any number of TTLs, on a quorum at every moment; a plain one is not.
 #[tokio::test(start_paused = true)]
 async fn held_across_many_ttls() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
     let guard = kept(&redlock).await;
     let plain = redlock.lock("plain").await.unwrap();
 
@@ -88,8 +97,7 @@ async fn held_across_many_ttls() {
 #[tokio::test(start_paused = true)]
 async fn an_outage_within_the_validity_is_survived() {
     for fault in [MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::crash] {
-        let cluster = MemoryCluster::new(5);
-        let redlock = client(&cluster).await;
+        let (cluster, [redlock]) = start_with_ttl(5).await;
         let guard = kept(&redlock).await;
         for outage in 0..20 {
             sleep(TTL + outage * TTL / 37).await;
@@ -107,8 +115,7 @@ async fn an_outage_within_the_validity_is_survived() {
 #[tokio::test(start_paused = true)]
 async fn told_at_the_end_of_the_last_confirmed_validity() {
     for moment in (0..1_000).step_by(37) {
-        let cluster = MemoryCluster::new(3);
-        let redlock = client(&cluster).await;
+        let (cluster, [redlock]) = start_with_ttl(3).await;
         let guard = kept(&redlock).await;
         let lost = tokio::spawn(guard.lost());
         sleep(TTL + Duration::from_millis(moment)).await;
@@ -134,8 +141,7 @@ async fn told_at_the_end_of_the_last_confirmed_validity() {
 #[tokio::test(start_paused = true)]
 async fn a_majority_that_denies_is_a_loss_at_once() {
     for (rival, reason) in [(false, Lost::Forgotten), (true, Lost::TakenOver)] {
-        let cluster = MemoryCluster::new(3);
-        let redlock = client(&cluster).await;
+        let (cluster, [redlock]) = start_with_ttl(3).await;
         let guard = kept(&redlock).await;
         sleep(2 * TTL).await;
         let changed = Instant::now();
@@ -163,8 +169,7 @@ async fn a_majority_that_denies_is_a_loss_at_once() {
 /// Late answers can bring a loss as well, without a wait for the next extension.
 #[tokio::test(start_paused = true)]
 async fn late_denials_are_a_loss_too() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
     let mut guard = redlock.acquire(KEY).await.unwrap();
     cluster.node(0).crash();
     cluster.node(2).delay(Duration::from_millis(5));
@@ -183,8 +188,7 @@ async fn late_denials_are_a_loss_too() {
 /// A kept lock heals: nodes that lost it, or that another client held at first, have it after one extension.
 #[tokio::test(start_paused = true)]
 async fn missing_nodes_are_healed_by_keeping() {
-    let cluster = MemoryCluster::new(5);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(5).await;
     cluster.nodes()[3..].iter().for_each(|node| node.put(KEY, b"rival", None));
     let guard = kept(&redlock).await;
     cluster.nodes()[3..].iter().for_each(|node| assert!(node.forget(KEY)));
@@ -201,8 +205,7 @@ async fn missing_nodes_are_healed_by_keeping() {
 /// After a loss, the same client can have and keep the same lock again.
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_was_lost_is_kept_again() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
     let lost = kept(&redlock).await;
     cluster.nodes().iter().for_each(MemoryNode::crash);
     assert_eq!(lost.lost().await, Lost::Expired);
@@ -225,8 +228,7 @@ async fn a_lock_that_was_lost_is_kept_again() {
 async fn what_was_told_lost_stays_lost() {
     // In each run the renewal task tries at other moments, at times within the last four milliseconds.
     for _ in 0..60 {
-        let cluster = MemoryCluster::new(3);
-        let redlock = client(&cluster).await;
+        let (cluster, [redlock]) = start_with_ttl(3).await;
         let (kept, mut own) = (kept(&redlock).await, redlock.lock("own").await.unwrap());
         cluster.nodes().iter().for_each(MemoryNode::crash);
         assert_eq!(tokio::join!(kept.lost(), own.lost()), (Lost::Expired, Lost::Expired));
@@ -308,8 +310,7 @@ async fn settings_that_cannot_keep_are_refused() {
 async fn dropped_at_any_moment_nothing_follows() {
     for millis in (0..700).step_by(7) {
         for fault in [None, Some(0), Some(2)] {
-            let cluster = MemoryCluster::new(3);
-            let redlock = client(&cluster).await;
+            let (cluster, [redlock]) = start_with_ttl(3).await;
             cluster.nodes().iter().for_each(|node| node.delay(Duration::from_millis(4)));
             let guard = kept(&redlock).await;
             sleep(Duration::from_millis(millis)).await;
@@ -333,14 +334,10 @@ async fn dropped_at_any_moment_nothing_follows() {
 /// A thousand guards whose keys are gone leave neither work nor traffic behind when they are released or dropped.
 #[tokio::test(start_paused = true)]
 async fn a_thousand_lost_guards_leave_nothing() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let baseline = tasks();
-    let mut guards = Vec::new();
-    for i in 0..1_000 {
-        guards.push(redlock.lock(format!("k{i}")).keep_alive().await.unwrap());
-    }
+    let guards = many_kept(&redlock, 1_000).await;
     assert_eq!(tasks(), baseline, "no task of its own for a kept lock");
     cluster.nodes().iter().for_each(MemoryNode::wipe);
     for (i, guard) in guards.into_iter().enumerate() {
@@ -361,8 +358,7 @@ async fn a_thousand_lost_guards_leave_nothing() {
 async fn acquire_cancelled_at_every_await_is_not_kept() {
     for weather in WEATHERS {
         for polls in 0..20 {
-            let cluster = MemoryCluster::new(5);
-            let redlock = cluster.builder().build().await.unwrap();
+            let (cluster, [redlock]) = start(5).await;
             weather.set(&cluster);
 
             let guard = cancelled_after(polls, redlock.lock(KEY).keep_alive().into_future()).await;
@@ -381,8 +377,7 @@ async fn acquire_cancelled_at_every_await_is_not_kept() {
 async fn release_cancelled_at_every_await_releases() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
         for polls in 0..20 {
-            let cluster = MemoryCluster::new(5);
-            let redlock = cluster.builder().build().await.unwrap();
+            let (cluster, [redlock]) = start(5).await;
             let guard = redlock.lock(KEY).keep_alive().await.unwrap();
             sleep(4 * TTL).await;
             weather.set(&cluster);
@@ -425,14 +420,10 @@ async fn extend_cancelled_at_every_await_keeps_keeping() {
 /// released before the connections end.
 #[tokio::test(start_paused = true)]
 async fn closing_keeps_tells_and_releases() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
     let mut guard = kept(&redlock).await;
     let lost = tokio::spawn(guard.lost());
-    let closing = tokio::spawn({
-        let redlock = redlock.clone();
-        async move { redlock.close(5 * TTL).await }
-    });
+    let closing = spawn_close(&redlock, 5 * TTL);
 
     sleep(5 * TTL - TICK).await;
     assert!(guard.is_valid() && !lost.is_finished());
@@ -455,10 +446,7 @@ async fn closing_releases_ten_thousand_kept_locks() {
     let cluster = MemoryCluster::new(3);
     cluster.nodes().iter().for_each(|node| node.delay(TICK));
     let redlock = cluster.builder().build().await.unwrap();
-    let mut guards = Vec::new();
-    for i in 0..10_000 {
-        guards.push(redlock.lock(format!("k{i}")).keep_alive().await.unwrap());
-    }
+    let _guards = many_kept(&redlock, 10_000).await;
     let began = Instant::now();
 
     assert!(!redlock.close(TTL).await, "they were held to the end");
@@ -471,13 +459,9 @@ async fn closing_releases_ten_thousand_kept_locks() {
 /// If the last kept lock is released while the client closes, the client closes at once, with nothing open.
 #[tokio::test(start_paused = true)]
 async fn closing_waits_for_kept_locks_no_longer_than_needed() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (_cluster, [redlock]) = start_with_ttl(3).await;
     let guard = kept(&redlock).await;
-    let closing = tokio::spawn({
-        let redlock = redlock.clone();
-        async move { redlock.close(10 * TTL).await }
-    });
+    let closing = spawn_close(&redlock, 10 * TTL);
     sleep(2 * TTL).await;
     let released = Instant::now();
 
@@ -511,8 +495,7 @@ async fn the_last_guard_ends_the_client() {
 #[tokio::test(start_paused = true)]
 async fn a_kept_lock_is_handed_over() {
     for released in [false, true] {
-        let cluster = MemoryCluster::new(5);
-        let (here, there) = (client(&cluster).await, client(&cluster).await);
+        let (cluster, [here, there]) = start_with_ttl(5).await;
         let guard = kept(&here).await;
         let waiting = tokio::spawn(async move {
             let guard = there.lock(KEY).keep_alive().await.unwrap();
@@ -541,12 +524,8 @@ async fn a_kept_lock_is_handed_over() {
 #[tokio::test(start_paused = true)]
 async fn ten_thousand_kept_locks_share_their_requests() {
     const LOCKS: u64 = 10_000;
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
-    let mut guards = Vec::new();
-    for i in 0..LOCKS {
-        guards.push(redlock.lock(format!("k{i}")).keep_alive().await.unwrap());
-    }
+    let (cluster, [redlock]) = start(3).await;
+    let guards = many_kept(&redlock, LOCKS).await;
     let ttl = Duration::from_secs(10);
     for _ in 0..3 {
         let before = executed(&cluster);
@@ -563,8 +542,7 @@ async fn ten_thousand_kept_locks_share_their_requests() {
 /// A guard's report has the answers that came after the acquire, whether the lock is kept alive or not.
 #[tokio::test(start_paused = true)]
 async fn late_answers_are_reported() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
     cluster.node(2).delay(Duration::from_millis(5));
     for keeps in [true, false] {
         let request = redlock.lock(if keeps { "kept" } else { "plain" });
@@ -597,10 +575,7 @@ async fn extensions_leave_room_for_releases() {
     let cluster = MemoryCluster::new(3);
     let seconds = Duration::from_secs;
     let redlock = cluster.builder().ttl(seconds(30)).reply_timeout(seconds(9)).build().await.unwrap();
-    let mut guards = Vec::new();
-    for i in 0..5_000 {
-        guards.push(redlock.lock(format!("k{i}")).keep_alive().await.unwrap());
-    }
+    let mut guards = many_kept(&redlock, 5_000).await;
     // All are due between the seventh second and the tenth.
     cluster.nodes().iter().for_each(|node| node.delay(seconds(3)));
     sleep(Duration::from_millis(9_800)).await;
@@ -618,8 +593,7 @@ async fn an_extension_after_the_loss_is_refused() {
         .into_iter()
         .flat_map(|fault: fn(&MemoryNode)| [0, 1, 2, 3, 5, 50].map(|millis| (fault, millis)))
     {
-        let cluster = MemoryCluster::new(3);
-        let redlock = client(&cluster).await;
+        let (cluster, [redlock]) = start_with_ttl(3).await;
         let mut guard = kept(&redlock).await;
         cluster.nodes().iter().for_each(fault);
         assert_eq!(guard.lost().await, Lost::Expired);

@@ -8,6 +8,8 @@ use tokio::time::Instant;
 
 use harness::LogCapture;
 
+use super::support::start;
+
 const TTL: Duration = Duration::from_secs(10);
 
 /// TTL × (1 + drift) + 2 ms.
@@ -159,8 +161,7 @@ async fn a_guard_that_is_too_short_is_told() {
 /// A client has a quorum only while a majority of its nodes is connected and may vote.
 #[tokio::test(start_paused = true)]
 async fn a_quorum_is_there_while_a_majority_may_vote() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.unwrap();
+    let (cluster, [redlock]) = start(3).await;
     assert!(redlock.has_quorum());
 
     cluster.node(0).crash();

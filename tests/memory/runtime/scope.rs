@@ -8,13 +8,15 @@ use std::time::Duration;
 use redquorum::testing::{ManualClock, MemoryCluster};
 use redquorum::{AcquireError, LockGuard, Lost, Redlock, WithLockError};
 
-use super::support::{KEY, TTL, WEATHERS, Weather, cancelled_after, client, heal, holders, nothing_is_left};
+use super::support::{
+    KEY, TTL, WEATHERS, Weather, cancelled_after, client, heal, holders, nothing_is_left, start,
+    start_with_ttl,
+};
 
 /// The lock is held for as long as the work takes, for any number of TTLs, and released when the result is there.
 #[tokio::test(start_paused = true)]
 async fn held_during_the_work_and_released_after_it() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
 
     let result = redlock
         .with_lock(KEY, async |guard| {
@@ -55,8 +57,7 @@ async fn own_error_comes_back_though_the_release_goes_wrong() {
 #[tokio::test(start_paused = true)]
 async fn a_loss_that_only_the_release_shows_is_told() {
     for (rival, wanted) in [(false, Lost::Forgotten), (true, Lost::TakenOver)] {
-        let cluster = MemoryCluster::new(3);
-        let redlock = client(&cluster).await;
+        let (cluster, [redlock]) = start_with_ttl(3).await;
 
         let result = redlock
             .with_lock(KEY, async |_| {
@@ -80,8 +81,7 @@ async fn a_loss_that_only_the_release_shows_is_told() {
 /// If the lock is not acquired, the error is that of the acquire, and the work does not begin.
 #[tokio::test(start_paused = true)]
 async fn work_is_not_begun_without_the_lock() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (_cluster, [redlock]) = start_with_ttl(3).await;
     let _held = redlock.acquire(KEY).await.unwrap();
 
     let result = redlock.lock(KEY).without_waiting().with(async |_| panic!("begun")).await;
@@ -98,8 +98,7 @@ async fn loss_drops_the_work_in_time() {
             self.0.store(true, Ordering::SeqCst);
         }
     }
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
     let dropped = Arc::new(AtomicBool::new(false));
     let mut hung = None;
 
@@ -127,8 +126,7 @@ async fn loss_drops_the_work_in_time() {
 /// Work that holds the lock for longer than the maximum is dropped at that time.
 #[tokio::test(start_paused = true)]
 async fn maximum_hold_drops_the_work() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
     let started = tokio::time::Instant::now();
 
     let result = redlock.lock(KEY).max_hold(3 * TTL).with(async |_| std::future::pending::<()>().await).await;
@@ -186,8 +184,7 @@ async fn work_that_outlasts_its_lock_is_no_success() {
 /// A panic of the work passes through, and the lock is released.
 #[tokio::test(start_paused = true)]
 async fn panic_releases() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
 
     let work = tokio::spawn(redlock.lock(KEY).with(async |_| {
         tokio::time::sleep(TTL).await;
@@ -204,8 +201,7 @@ async fn panic_releases() {
 async fn cancelled_at_every_await_leaves_nothing() {
     for weather in WEATHERS {
         for polls in 0..30 {
-            let cluster = MemoryCluster::new(5);
-            let redlock = cluster.builder().build().await.unwrap();
+            let (cluster, [redlock]) = start(5).await;
             weather.set(&cluster);
 
             let work = redlock.with_lock(KEY, async |_| {
@@ -227,8 +223,7 @@ async fn cancelled_at_every_await_leaves_nothing() {
 /// A closed client drops the work, tells why, and releases the lock within the deadline.
 #[tokio::test(start_paused = true)]
 async fn closing_drops_the_work() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(3).await;
     let work = tokio::spawn(redlock.lock(KEY).with(async |_| std::future::pending::<()>().await));
     tokio::time::sleep(2 * TTL).await;
     let closing = tokio::time::Instant::now();
@@ -342,8 +337,7 @@ where
 /// Work under a lock can be started, and spawned, from methods, traits, trait objects and generic functions.
 #[tokio::test(start_paused = true)]
 async fn work_is_started_from_everywhere() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = client(&cluster).await;
+    let (_cluster, [redlock]) = start_with_ttl(3).await;
     let service = Arc::new(Service { redlock: redlock.clone(), name: KEY.to_owned() });
 
     assert_eq!(service.method().await.unwrap(), 2 * KEY.len());

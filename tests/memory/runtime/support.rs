@@ -5,8 +5,9 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use redquorum::Redlock;
 use redquorum::testing::MemoryCluster;
+use redquorum::{Redlock, RedlockBuilder};
+use tokio::task::JoinHandle;
 
 /// Polls a future a number of times, then drops it. `None` if it was not finished by then. With numbers from zero up, every
 /// await of the future is cancelled in turn.
@@ -79,6 +80,35 @@ pub const TTL: Duration = Duration::from_secs(1);
 /// A client of these nodes, with that TTL.
 pub async fn client(cluster: &MemoryCluster) -> Redlock {
     cluster.builder().ttl(TTL).build().await.unwrap()
+}
+
+/// `N` clients, built one after the other.
+pub async fn build_clients<const N: usize>(builder: impl Fn() -> RedlockBuilder) -> [Redlock; N] {
+    let mut clients = Vec::new();
+    for _ in 0..N {
+        clients.push(builder().build().await.unwrap());
+    }
+    clients.try_into().unwrap()
+}
+
+/// New nodes, and `N` clients with the default settings.
+pub async fn start<const N: usize>(nodes: usize) -> (MemoryCluster, [Redlock; N]) {
+    let cluster = MemoryCluster::new(nodes);
+    let clients = build_clients(|| cluster.builder()).await;
+    (cluster, clients)
+}
+
+/// The same with the short [`TTL`].
+pub async fn start_with_ttl<const N: usize>(nodes: usize) -> (MemoryCluster, [Redlock; N]) {
+    let cluster = MemoryCluster::new(nodes);
+    let clients = build_clients(|| cluster.builder().ttl(TTL)).await;
+    (cluster, clients)
+}
+
+/// Closes the client in a task.
+pub fn spawn_close(redlock: &Redlock, limit: Duration) -> JoinHandle<bool> {
+    let redlock = redlock.clone();
+    tokio::spawn(async move { redlock.close(limit).await })
 }
 
 /// On how many nodes the key is.

@@ -3,9 +3,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 
-use redquorum::testing::MemoryCluster;
-
-use super::support::{KEY, Weather, client};
+use super::support::{KEY, Weather, start_with_ttl};
 
 async fn with_wake_ups<F: IntoFuture>(future: F) -> (F::Output, usize) {
     let (mut future, mut polls) = (pin!(future.into_future()), 0);
@@ -19,8 +17,7 @@ async fn with_wake_ups<F: IntoFuture>(future: F) -> (F::Output, usize) {
 /// The nodes reply one after the other, and the report has the time of each.
 #[tokio::test(start_paused = true)]
 async fn only_the_deciding_grant_wakes_the_caller() {
-    let cluster = MemoryCluster::new(5);
-    let redlock = client(&cluster).await;
+    let (cluster, [redlock]) = start_with_ttl(5).await;
     Weather::Slow.set(&cluster);
 
     let (guard, acquiring) = with_wake_ups(redlock.lock(KEY)).await;
