@@ -122,8 +122,7 @@ fn a_limit_for_files_leaves_no_lock() {
     let limited = |args: &[&str]| {
         let inner = cli(&steps.cluster, args);
         let mut shell = Command::new("sh");
-        shell.args(["-c", "ulimit -f 0; exec \"$@\"", "sh"]).arg(inner.get_program()).args(inner.get_args());
-        shell.env("REDQUORUM_NODES", steps.cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+        wrap(shell.args(["-c", "ulimit -f 0; exec \"$@\"", "sh"]), &inner);
         run_to_end(shell)
     };
     let acquired = limited(&["acquire", "job", "--parts", &steps.file()]);

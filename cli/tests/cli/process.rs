@@ -27,13 +27,7 @@ fn contained(inner: &Command) -> Option<Command> {
         return None;
     }
     let mut command = Command::new("unshare");
-    command.args(contained).arg(inner.get_program()).args(inner.get_args());
-    for (name, value) in inner.get_envs() {
-        match value {
-            Some(value) => command.env(name, value),
-            None => command.env_remove(name),
-        };
-    }
+    wrap(command.args(contained), inner);
     Some(command)
 }
 
@@ -151,8 +145,7 @@ fn a_number_that_is_given_away_at_once_is_a_strangers() {
             [ $stranger != $number ] || same=$((same + 1))
         done; echo $same";
     let mut shell = Command::new("sh");
-    shell.args(["-c", script]).arg(&number).arg(runs).arg(inner.get_program()).args(inner.get_args());
-    shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+    wrap(shell.args(["-c", script]).arg(&number).arg(runs), &inner);
     let Some(mut container) = contained(&shell) else { return };
 
     let output = container.output().expect("a shell");
@@ -226,8 +219,7 @@ fn too_few_files_are_an_error() {
             let inner = cli(&cluster, args);
             let mut shell = Command::new("sh");
             let limited = format!("ulimit -n {files}; exec \"$@\"");
-            shell.args(["-c", &limited, "sh"]).arg(inner.get_program()).args(inner.get_args());
-            shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+            wrap(shell.args(["-c", &limited, "sh"]), &inner);
             let output = run_to_end(shell);
             let message = err(&output);
             // The system itself could not load the program.

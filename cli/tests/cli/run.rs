@@ -177,8 +177,7 @@ fn ctrl_c_ends_the_script() {
         let script = "cd $0; echo $$ > pid; for step in 1 2; do echo $step >> steps; \"$@\"; done";
         let run = cli(&cluster, &["run", "--wait", "forever", "job", "--", "sleep", "30"]);
         let mut shell = std::process::Command::new("bash");
-        shell.args(["-c", script]).arg(scratch.dir()).arg(run.get_program()).args(run.get_args());
-        shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+        wrap(shell.args(["-c", script]).arg(scratch.dir()), &run);
         let Some(terminal) = Terminal::open(shell) else { return harness::skip("no tmux") };
         let sleeps = || terminal.tmux(&["display", "-p", "#{pane_current_command}"]).stdout == b"sleep\n";
         match is_held {
@@ -188,7 +187,7 @@ fn ctrl_c_ends_the_script() {
 
         terminal.type_in("C-c");
 
-        let pid = nix::unistd::Pid::from_raw(scratch.read("pid").trim().parse().expect("a number"));
+        let pid = scratch.pid("pid");
         eventually("the script ends", || !is_alive(pid));
         assert_eq!(scratch.read("steps"), "1\n", "held by another: {is_held}");
         drop(holder);
@@ -314,9 +313,7 @@ fn children_of_others_are_left_alone() {
 
         assert_eq!(code(&output), if lost { 124 } else { 0 }, "{output:?}");
         let lives = |name: &str| {
-            let text = scratch.read(name);
-            let pid: i32 = text.trim().parse().unwrap_or_else(|_| panic!("no number in {name}: {text:?}"));
-            let pid = nix::unistd::Pid::from_raw(pid);
+            let pid = scratch.pid(name);
             (pid, is_alive(pid))
         };
         let (agent, orphan, daemon) = (lives("agent"), lives("orphan"), lives("gone"));
@@ -346,7 +343,7 @@ fn a_daemon_with_a_title_is_the_commands() {
     let output = spawn(command).end();
 
     assert_eq!(code(&output), 124, "{output:?}");
-    let daemon = nix::unistd::Pid::from_raw(scratch.read("pid").parse().expect("a number"));
+    let daemon = scratch.pid("pid");
     assert!(!is_alive(daemon), "it is left");
 }
 
@@ -512,11 +509,10 @@ fn a_stop_for_the_tool_stops_no_other() {
     let script = "set -m; (sh -c 'while :; do date +%s%N > $0; sleep 0.01; done' $0/beat & exec \"$@\") & echo $! > $0/pid; \
                   while [ -e $0/pid ]; do sleep 0.05; done";
     let mut shell = std::process::Command::new("bash");
-    shell.args(["-c", script]).arg(scratch.dir()).arg(inner.get_program()).args(inner.get_args());
-    shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
+    wrap(shell.args(["-c", script]).arg(scratch.dir()), &inner);
     let shell = spawn(shell);
     eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
-    let pid = nix::unistd::Pid::from_raw(scratch.read("pid").trim().parse().expect("a number"));
+    let pid = scratch.pid("pid");
     let state = || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next())

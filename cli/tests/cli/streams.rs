@@ -53,16 +53,7 @@ fn with(states: [State; 3], command: &Command) -> i32 {
         .map(|stream| format!(" {stream}>&-"))
         .collect();
     let mut shell = Command::new("sh");
-    shell
-        .args(["-c", &format!("exec \"$@\"{closed}"), "sh"])
-        .arg(command.get_program())
-        .args(command.get_args());
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => shell.env(name, value),
-            None => shell.env_remove(name),
-        };
-    }
+    wrap(shell.args(["-c", &format!("exec \"$@\"{closed}"), "sh"]), command);
     let mut readers = Vec::new();
     let [input, output, error] = states.map(|state| stream(state, &mut readers));
     let mut child = shell.stdin(input).stdout(output).stderr(error).spawn().expect("the tool runs");

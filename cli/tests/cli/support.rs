@@ -48,6 +48,17 @@ pub fn cli_at(program: &str, args: &[&str]) -> Command {
     command
 }
 
+/// Appends the command line of `inner` to a wrapper such as a shell, and gives the wrapper its environment.
+pub fn wrap(wrapper: &mut Command, inner: &Command) {
+    wrapper.arg(inner.get_program()).args(inner.get_args());
+    for (name, value) in inner.get_envs() {
+        match value {
+            Some(value) => wrapper.env(name, value),
+            None => wrapper.env_remove(name),
+        };
+    }
+}
+
 /// As a shell counts it: on a terminal, the tool ends by Ctrl-C or Ctrl-\\ itself, and by no other signal.
 pub fn code(output: &Output) -> i32 {
     use std::os::unix::process::ExitStatusExt as _;
@@ -194,5 +205,11 @@ impl Scratch {
     /// What is in a file; nothing if there is none yet.
     pub fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+
+    /// The process id that a command wrote to a file.
+    pub fn pid(&self, name: &str) -> Pid {
+        let text = self.read(name);
+        Pid::from_raw(text.trim().parse().unwrap_or_else(|_| panic!("no number in {name}: {text:?}")))
     }
 }
