@@ -84,12 +84,6 @@ impl Nodes {
     pub fn frozen(&self) -> &Server {
         &self.frozen
     }
-
-    /// Undoes [`Nodes::strike`].
-    pub fn heal(&self) {
-        self.frozen.thaw();
-        self.dead.restart();
-    }
 }
 
 /// The version line of the server program, such as `Redis server v=7.0.15`.
