@@ -492,18 +492,15 @@ mod tests {
                 outcome: (*outcome).clone(),
                 elapsed: Duration::ZERO,
             };
-            let nodes = outcomes.iter().map(node).collect();
-            let report = Report {
-                quorum: Quorum::of(5).unwrap(),
-                nodes,
-                done: "granted",
-                is_own: false,
-                is_slot: false,
-                hint: None,
-            };
+            let report = of_nodes(outcomes.iter().map(node).collect());
 
             assert_eq!(report.is_split(), split, "{report}");
         }
+    }
+
+    fn of_nodes(nodes: Vec<NodeReport>) -> Report {
+        let quorum = Quorum::of(nodes.len()).unwrap();
+        Report { quorum, nodes: nodes.into(), done: "granted", is_own: false, is_slot: false, hint: None }
     }
 
     /// A report says what the nodes did in the words of what they were asked.
@@ -514,14 +511,7 @@ mod tests {
             outcome: Outcome::Granted,
             elapsed: Duration::from_millis(2),
         };
-        let of = Report {
-            quorum: Quorum::of(1).unwrap(),
-            nodes: [node].into(),
-            done: "granted",
-            is_own: false,
-            is_slot: false,
-            hint: None,
-        };
+        let of = of_nodes(vec![node]);
         for (report, word) in [
             (of.clone(), "granted"),
             (of.clone().of_an_extension(), "extended"),

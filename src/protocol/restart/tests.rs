@@ -17,16 +17,11 @@ fn at(millis: u64) -> Instant {
 /// A look at `millis` at a primary that has run for a day: its time is a day and that long.
 fn probe(millis: u64) -> Reading {
     Reading {
-        sent: at(millis),
-        received: at(millis),
         time: Some(LONG.as_micros() as u64 + millis * 1_000),
         replication: Some(Id::of(b"history")),
         role: Some(Role::Primary),
         marker: marker(b"marker", Duration::ZERO),
-        run: None,
-        former: None,
-        kept: None,
-        has_served: None,
+        ..Reading::nothing(at(millis), at(millis))
     }
 }
 
