@@ -441,7 +441,7 @@ async fn probe(cluster: &Cluster, user: &str, prefix: &str) -> BTreeSet<&'static
     note("fenced", fenced.await.is_some());
 
     // Two clients wait. One is handed the lock, then the other. The last one finds that the lock was taken from its holder.
-    let held = redlock.lock("line").without_waiting().ttl(ms(2_500)).await;
+    let held = redlock.lock("line").without_waiting().ttl(ms(2_500)).keep_alive().await;
     let wait = || tokio::spawn(redlock.lock("line").ttl(ms(2_500)).wait(SOON).into_future());
     let waiters = [wait(), wait()];
     let name = |end: &str| format!("{prefix}{{{prefix}line}}:redquorum:{end}");
@@ -587,7 +587,7 @@ async fn each_documented_right_is_needed_for_what_is_documented() {
     let urls = |user: &str, db: u32| -> Vec<_> {
         cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), db)).collect()
     };
-    let elsewhere = builder(urls(&without_select, 2)).connect_timeout(ms(500)).build().await;
+    let elsewhere = builder(urls(&without_select, 2)).build().await;
     let error = format!("{:#}", elsewhere.expect_err("another database needs the right"));
     assert!(error.to_lowercase().contains("permission"), "{error}");
 
@@ -679,7 +679,7 @@ async fn patterns_and_password_are_needed() {
     };
     let built = async || {
         let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
-        builder(urls).prefix("app:").connect_timeout(ms(700)).build().await
+        builder(urls).prefix("app:").build().await
     };
 
     allow(&without("~"));

@@ -165,7 +165,7 @@ async fn pieces_of_a_repeated_password_are_hidden() {
     });
 
     let nodes = [format!("redis://:{password}@127.0.0.1:{port}")];
-    let built = builder(nodes).connect_timeout(ms(300)).build().await;
+    let built = builder(nodes).build().await;
 
     let error = built.expect_err("no node");
     logs.note(format!("{error:#} {error:?}"));

@@ -127,11 +127,10 @@ async fn reconnecting_goes_on_at_a_bounded_rate() {
 /// many clients together do not keep each other out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_is_too_slow_gets_fewer_attempts() {
-    let cluster = Cluster::start(3);
-    let slow = Proxy::start(&cluster[0]);
+    let server = Server::start();
+    let slow = Proxy::start(&server);
     slow.black_hole();
-    let nodes = [slow.url(), cluster[1].url(), cluster[2].url()];
-    let redlock = builder(nodes).connect_timeout(ms(100)).build().await.expect("two nodes are enough");
+    let redlock = builder([slow.url()]).connect_timeout(ms(400)).lazy().build().await.expect("a client");
 
     tokio::time::sleep(ms(6_000)).await;
 

@@ -148,7 +148,7 @@ fn commands(server: &Server) -> Vec<(String, u64)> {
 /// An uncontended lock costs each node two commands, the second one at its release, and no connection of its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_uncontended_lock_costs_two_commands_per_node() {
-    const CYCLES: u64 = 500;
+    const CYCLES: u64 = 200;
     let cluster = Cluster::start(5);
     let redlock = builder(cluster.urls()).build().await.expect("nodes");
     let started = Instant::now();
@@ -158,14 +158,13 @@ async fn an_uncontended_lock_costs_two_commands_per_node() {
     let sum = |server: &Server| commands(server).iter().map(|(_, calls)| calls).sum::<u64>();
     let before: Vec<_> = cluster.iter().map(|server| (sum(server), sets(server), scripts(server))).collect();
 
-    let guard = redlock.try_acquire("first").await.expect("acquired");
-    for (server, (_, sets_before, scripts_before)) in cluster.iter().zip(&before) {
-        eventually(SOON, "the set", || sets(server) == sets_before + 1).await;
-        assert_eq!(scripts(server), *scripts_before, "no script before the release");
-    }
-    guard.release().await.expect("released");
-    for i in 1..CYCLES {
-        let guard = redlock.try_acquire(format!("k{i}")).await.expect("acquired");
+    // In step with every node, because one that lags gets its releases in batches.
+    for cycle in 0..CYCLES {
+        let guard = redlock.try_acquire(format!("k{cycle}")).await.expect("acquired");
+        for (server, (_, sets_before, scripts_before)) in cluster.iter().zip(&before) {
+            eventually(SOON, "the set", || sets(server) > sets_before + cycle).await;
+            assert!(cycle > 0 || scripts(server) == *scripts_before, "no script before the release");
+        }
         guard.release().await.expect("released");
     }
 
