@@ -35,7 +35,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
         .connect_timeout(ms(300))
         .lazy();
     // The restart delay is on, since nodes forget in a storm. It can be switched off, to show that the checker then finds
-    // broken laws.
+    // violations.
     let builder = match std::env::var_os("REDQUORUM_STORM_UNGUARDED") {
         None => builder,
         Some(_) => builder.without_restart_delay(),

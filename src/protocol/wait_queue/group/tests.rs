@@ -119,7 +119,7 @@ fn a_wake_up_belongs_to_its_owner_or_is_passed_on() {
     assert!(cleanup.ends() > at(5).after(QUEUE_LIFE));
 }
 
-/// Law: a wake-up counts only for an owner of this client, for its own key, and for a short time after its release.
+/// Invariant: a wake-up counts only for an owner of this client, for its own key, and for a short time after its release.
 /// Otherwise a user that may publish could make a client delete other clients' keys.
 #[test]
 fn wake_ups_of_others_are_dropped() {
@@ -141,7 +141,7 @@ fn wake_ups_of_others_are_dropped() {
     assert!(groups.retired.owners.is_empty() && groups.retired.ends.is_empty());
 }
 
-/// Law: a flood of wake-ups makes little work: one in 100 ms for an owner at a node, and a bounded number for a node in a second.
+/// Invariant: a flood of wake-ups makes little work: one in 100 ms for an owner at a node, and a bounded number for a node in a second.
 #[test]
 fn floods_of_wake_ups_are_dropped() {
     let mut groups = groups();
@@ -458,7 +458,7 @@ fn those_at_worse_nodes_follow() {
     assert!(signals(&mut groups).is_empty(), "they were told");
 }
 
-/// Law: a node whose clock stands still keeps no queue. The leader leaves it. A waiter that returns there leaves again, and
+/// Invariant: a node whose clock stands still keeps no queue. The leader leaves it. A waiter that returns there leaves again, and
 /// calls no other, until the clock goes on. A clock that is read late, or runs at another rate, does not stand still.
 #[test]
 fn a_node_whose_clock_stands_still_is_left() {

@@ -365,7 +365,7 @@ fn polls_follow_place_and_holder() {
     }
 }
 
-/// Law: no client waits in vain for a key without an end. The first waiter claims once a second without the node's vote,
+/// Invariant: no client waits in vain for a key without an end. The first waiter claims once a second without the node's vote,
 /// because the other nodes may be free. It keeps its place. If the node gives its vote later, it goes on as with any vote.
 #[test]
 fn the_head_claims_although_the_key_has_no_end() {
@@ -404,7 +404,7 @@ fn the_head_claims_although_the_key_has_no_end() {
     }
 }
 
-/// Law: a key without an end is claimed once a second, whatever node has it. A head whose node gave its vote keeps that vote
+/// Invariant: a key without an end is claimed once a second, whatever node has it. A head whose node gave its vote keeps that vote
 /// between two claims: the next in the queue would get it otherwise, and claim too.
 #[test]
 fn a_vote_is_kept_for_a_key_without_an_end() {
