@@ -59,7 +59,8 @@ async fn mismatched_ports_are_told_apart() {
     let distrusted = cluster[1].url();
     let tls_to_plain = cluster[2].url().replace("redis:", "rediss:");
     let nodes = [plain_to_tls, distrusted, tls_to_plain];
-    let budget = ms(1_000);
+    // Loading the platform's roots may take a second in a debug build.
+    let budget = ms(5_000);
 
     let (built, took) = timed(builder(nodes.clone()).connect_timeout(budget).build()).await;
     let error = built.expect_err("no node can be used");

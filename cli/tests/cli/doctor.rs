@@ -782,6 +782,8 @@ fn servers_that_tell_less_are_judged_by_what_they_tell() {
         harness::StandIn::start(&[
             Reports("run_id", "0"),
             Reports("redis_version", "6.0.14"),
+            Omits("valkey_version"),
+            Omits("server_name"),
             Omits("uptime"),
             Omits("maxmemory"),
             Lacks("CONFIG"),
