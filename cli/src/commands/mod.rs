@@ -84,7 +84,7 @@ pub enum Command {
     Watch(watch::Args),
     /// Gives a tour of locks, failures and primitives, on in-memory nodes
     Demo {
-        /// Uses your nodes, which must allow scripts. Local proxies inject the faults, so other clients are not affected
+        /// Uses your nodes. Local proxies inject the faults, so other clients are not affected
         #[arg(long)]
         real: bool,
     },

@@ -3,7 +3,7 @@
 use std::process::Output;
 use std::time::Duration;
 
-use harness::Cluster;
+use harness::{Cluster, Server, server_where};
 use nix::sys::signal::Signal;
 
 use crate::support::{cli_without_nodes, run_to_end, spawn};
@@ -31,11 +31,18 @@ fn demo(nodes: &[String]) -> Output {
 
 #[track_caller]
 fn assert_all_well(output: &Output) {
+    assert_passes_without(output, &[]);
+}
+
+#[track_caller]
+fn assert_passes_without(output: &Output, parts: &[&str]) {
     let shown = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{shown}\n{}", String::from_utf8_lossy(&output.stderr));
     for step in STEPS {
         assert!(shown.contains(step), "{step:?} is missing from:\n{shown}");
     }
+    let skipped = shown.split("Skipped: ").skip(1).filter_map(|rest| rest.split(" needs scripts").next());
+    assert_eq!(skipped.collect::<Vec<_>>(), parts, "{shown}");
     assert!(shown.contains("All checks passed"), "{shown}");
     assert!(!shown.contains('\x1b'), "no colours without a terminal:\n{shown}");
     let widest = shown.lines().map(|line| line.chars().count()).max();
@@ -55,6 +62,24 @@ fn demo_ends_well_on_servers() {
     assert_all_well(&demo(&cluster.urls()));
     for server in cluster.iter() {
         assert_eq!(server.keys(), [""; 0], "the demo leaves nothing behind");
+    }
+}
+
+/// What needs scripts is skipped, whether one node denies them or all do.
+#[test]
+fn demo_skips_what_needs_scripts() {
+    let Some(program) = server_where(|version| version.at_least((8, 4), (8, 1))) else {
+        return harness::skip("needs Redis 8.4 or Valkey 8.1");
+    };
+    let cluster = Cluster::start_with(3, |_| Server::builder().binary(&program));
+    for denying in [1, 3] {
+        for server in cluster.iter().take(denying) {
+            server.command(&["ACL", "SETUSER", "default", "-@scripting"]);
+        }
+        assert_passes_without(&demo(&cluster.urls()), &["the wait queue", "a read lock", "an election"]);
+        for server in cluster.iter() {
+            assert_eq!(server.keys(), [""; 0], "the demo leaves nothing behind");
+        }
     }
 }
 

@@ -35,8 +35,10 @@ pub async fn contended(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     )?;
 
     let waiter = tokio::spawn(b.lock("report").into_future());
-    let is_queued = eventually(async || Ok(a.inspect("report").await?.waiting() > 0)).await?;
-    demo.check(is_queued && !waiter.is_finished(), "worker-b waits in the queue")?;
+    if demo.has_scripts_for("the wait queue") {
+        let is_queued = eventually(async || Ok(a.inspect("report").await?.waiting() > 0)).await?;
+        demo.check(is_queued && !waiter.is_finished(), "worker-b waits in the queue")?;
+    }
 
     let released = Instant::now();
     release(guard).await?;

@@ -47,6 +47,9 @@ pub async fn semaphore(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
 
 pub async fn rw_lock(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     console.step("Read-write lock");
+    if !demo.has_scripts_for("a read lock") {
+        return Ok(());
+    }
     let [a, b] = [a, b].map(|client| client.rw_lock("catalog"));
     let (first, second) = (a.read().await?, b.read().await?);
     demo.check(first.is_valid() && second.is_valid(), "both workers read \"catalog\" at the same time")?;
@@ -61,6 +64,9 @@ pub async fn rw_lock(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
 
 pub async fn election(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     console.step("Leader election");
+    if !demo.has_scripts_for("an election") {
+        return Ok(());
+    }
     let [a, b] = [a, b].map(|client| client.election(ELECTION));
     let first = a.campaign("worker-a").await?;
     let (term, standby) = (first.term(), tokio::spawn(b.campaign("worker-b").into_future()));

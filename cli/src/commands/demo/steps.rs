@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-use redquorum::{AcquireError, Guard, Redlock, ReleaseError};
+use redquorum::{AcquireError, Guard, Redlock, ReleaseError, Scripts};
 
 use super::console::Console;
 use super::nodes::Nodes;
@@ -26,13 +26,31 @@ impl Demo {
     pub async fn settle(&self) -> Result {
         self.nodes.heal();
         for client in [&self.a, &self.b] {
-            let all_reply =
-                async || Ok(client.inspect("order").await?.nodes().iter().all(|node| node.state.is_ok()));
+            let mut failures = Vec::new();
+            let all_reply = async || {
+                failures = (1..)
+                    .zip(client.inspect("order").await?.nodes())
+                    .filter_map(|(number, node)| Some(format!("n{number}: {}", node.state.as_ref().err()?)))
+                    .collect();
+                Ok(failures.is_empty())
+            };
             if !eventually(all_reply).await? {
-                return Err("a node does not reply; run `redquorum doctor`".into());
+                let failures = failures.join("; ");
+                return Err(format!("a node does not reply ({failures}); run `redquorum doctor`").into());
             }
         }
         Ok(())
+    }
+
+    /// Whether every node allows scripts. If not, says that `part` is skipped.
+    pub fn has_scripts_for(&self, part: &str) -> bool {
+        let refuses = |scripts| scripts != Scripts::Allowed;
+        let refusing = self.a.nodes().iter().position(|node| node.scripts.is_some_and(refuses));
+        if let Some(index) = refusing {
+            self.console
+                .remark(format!("Skipped: {part} needs scripts, which n{} does not allow.", index + 1));
+        }
+        refusing.is_none()
     }
 
     pub fn check(&self, holds: bool, claim: impl Display) -> Result {
