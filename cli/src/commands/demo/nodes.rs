@@ -2,10 +2,12 @@
 //!
 //! Real servers are never stopped or reconfigured: each gets a local proxy that injects the faults.
 
+use std::cell::Cell;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, RedisResult, Value};
 use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{Redlock, RedlockBuilder};
@@ -18,6 +20,9 @@ const LATENCY: Duration = Duration::from_millis(1);
 
 /// The `redis` crate's default is too short for a busy machine.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A proxy is silent while it checks its peer. By default, a client would give up after 2 s and cause another check.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All nodes of the demo.
 pub struct Nodes {
@@ -36,6 +41,8 @@ pub enum Node {
 pub struct Server {
     info: ConnectionInfo,
     proxy: Proxy,
+    /// Kept between queries, because each closed connection stays in the socket table that the proxies read.
+    direct: Cell<Option<MultiplexedConnection>>,
 }
 
 impl Nodes {
@@ -55,7 +62,7 @@ impl Nodes {
                 return Err("its fault proxies support only plain redis:// addresses".into());
             };
             let proxy = Proxy::start(format!("{host}:{port}")).await?;
-            nodes.push(Node::Real(Box::new(Server { info, proxy })));
+            nodes.push(Node::Real(Box::new(Server { info, proxy, direct: Cell::default() })));
         }
         Ok(Self { nodes, cluster: None })
     }
@@ -65,7 +72,8 @@ impl Nodes {
         if let Some(cluster) = &self.cluster {
             return cluster.builder();
         }
-        self.nodes.iter().fold(Redlock::builder().without_restart_delay(), |builder, node| match node {
+        let builder = Redlock::builder().without_restart_delay().connect_timeout(CONNECT_TIMEOUT);
+        self.nodes.iter().fold(builder, |builder, node| match node {
             Node::Real(server) => builder.node(server.proxied()),
             Node::Memory(_) => builder,
         })
@@ -157,11 +165,21 @@ impl Server {
 
     /// Sends a command past the proxy.
     async fn query(&self, command: &str, key: &[u8]) -> RedisResult<Value> {
+        let mut command = redis::cmd(command);
+        command.arg(key);
+        // The server may have closed an idle connection.
+        if let Some(mut kept) = self.direct.take()
+            && let Ok(value) = command.query_async(&mut kept).await
+        {
+            self.direct.set(Some(kept));
+            return Ok(value);
+        }
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(QUERY_TIMEOUT))
             .set_response_timeout(Some(QUERY_TIMEOUT));
         let client = redis::Client::open(self.info.clone())?;
         let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
-        redis::cmd(command).arg(key).query_async(&mut connection).await
+        self.direct.set(Some(connection.clone()));
+        command.query_async(&mut connection).await
     }
 }
