@@ -24,6 +24,20 @@ impl Witness {
     }
 }
 
+/// The result of a future, and how long it took on a clock that ticks only while this process runs and all servers reply.
+/// A timer of the client counts almost in full, and a stall of the machine as one tick.
+async fn timed_without_stalls<T>(cluster: &Cluster, future: impl Future<Output = T>) -> (T, Duration) {
+    const TICK: Duration = ms(50);
+    let (mut future, mut took) = (std::pin::pin!(future), Duration::ZERO);
+    loop {
+        if let Ok(result) = tokio::time::timeout(TICK, &mut future).await {
+            return (result, took);
+        }
+        tokio::task::block_in_place(|| cluster.iter().for_each(|server| drop(server.try_command(&["PING"]))));
+        took += TICK;
+    }
+}
+
 /// Another process that takes part. It is killed when dropped.
 struct Process(Child);
 
@@ -164,12 +178,12 @@ async fn hand_overs_survive_killed_connections_and_flushed_scripts() {
     let cluster = Arc::new(Cluster::start(3));
     let (witness, mut tasks) = (Witness::default(), Vec::new());
     for _ in 0..2 {
-        let (redlock, witness) = (client(cluster.urls()).await, witness.clone());
+        let (redlock, witness, cluster) = (client(cluster.urls()).await, witness.clone(), cluster.clone());
         tasks.push(tokio::spawn(async move {
             for _ in 0..60 {
-                let asked = Instant::now();
-                let guard = redlock.acquire(KEY).await.expect("a turn");
-                assert!(asked.elapsed() < ms(2_000) + SLACK, "{:?}", asked.elapsed());
+                let (guard, took) = timed_without_stalls(&cluster, redlock.acquire(KEY)).await;
+                let guard = guard.expect("a turn");
+                assert!(took < ms(2_000) + SLACK, "{took:?}");
                 assert_eq!(witness.0.fetch_add(1, Ordering::SeqCst), 0, "two holders at a time");
                 tokio::time::sleep(ms(5)).await;
                 assert_eq!(witness.0.fetch_sub(1, Ordering::SeqCst), 1, "two holders at a time");
@@ -219,7 +233,7 @@ async fn stopped_and_killed_processes_are_passed_over() {
     for (waiters, signal) in [(5, rustix::process::Signal::STOP), (1_000, rustix::process::Signal::KILL)] {
         let cluster = Cluster::start(5);
         let redlock = client(cluster.urls()).await;
-        let holder = held_on_all(&redlock, KEY).await;
+        let (holder, acquiring) = clients::timed(held_on_all(&redlock, KEY)).await;
         let others = Process::start(&cluster, &waiters.to_string());
         until_waiting(&redlock, KEY, waiters).await;
         let waiter = tokio::spawn(redlock.lock(KEY).into_future());
@@ -227,13 +241,17 @@ async fn stopped_and_killed_processes_are_passed_over() {
         others.signal(signal);
         tokio::time::sleep(ms(50)).await;
 
-        let released = Instant::now();
+        let wake_ups = || cluster.iter().map(|server| server.commandstats("publish"));
+        let before: Vec<_> = wake_ups().collect();
+        // A hand-over lasts 500 ms, or longer if the holder has seen a slow round trip.
+        let hand_over = ms(500).max(4 * acquiring + ms(200));
         holder.release().await.expect("released");
-        let guard = waiter.await.expect("a task").expect("a turn");
+        let (guard, took) = timed_without_stalls(&cluster, waiter).await;
+        let guard = guard.expect("a task").expect("a turn");
 
-        let took = released.elapsed();
-        println!("behind {waiters}: {took:?}");
-        assert!(took < ms(1_500) + SLACK, "behind {waiters}: {took:?}");
+        let sent = wake_ups().zip(before).map(|(after, before)| after - before).max();
+        assert!(sent <= Some(2), "behind {waiters}: {sent:?} wake-ups for two clients");
+        assert!(took < hand_over + ms(1_000) + SLACK, "behind {waiters}: {took:?}");
         guard.release().await.expect("released");
     }
 }

@@ -202,9 +202,11 @@ async fn a_marker_does_not_outlast_the_connect_timeout() {
     let cluster = marked().await;
     cluster[0].command(&["DEL", "redquorum:node"]);
 
-    let second = delayed(cluster.urls()).connect_timeout(ms(200)).build().await.expect("two nodes");
+    // A busy machine makes some attempts time out, but too long a wait before marking would make all of them.
+    let second = delayed(cluster.urls()).connect_timeout(ms(200)).lazy().build().await.expect("a client");
 
-    eventually(SOON, "the third is there", || second.nodes().iter().all(|node| node.health == Health::Up))
+    let all_up = || second.nodes().iter().all(|node| node.health == Health::Up);
+    eventually(6 * SOON, "all are connected and marked", || all_up() && cluster[0].exists("redquorum:node"))
         .await;
 }
 

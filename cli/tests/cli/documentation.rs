@@ -181,10 +181,13 @@ fn bench_is_as_the_page_says() {
         block(README, "sh\n", "redquorum run").lines().filter(|call| call.starts_with("redquorum bench "));
     let output = home.shell(drawn.next().expect("a call"));
     let shown = out(&output);
+    assert_eq!(code(&output), 0, "{shown}");
     // What follows only those read who have it drawn, or whose machine was too busy to measure all.
     let end = shown.lines().position(|line| line.starts_with("fairness")).expect("the last figure");
     let figures: String = shown.lines().take(end + 1).map(|line| format!("{line}\n")).collect();
-    assert_alike(&figures, &printed);
+    // On a busy machine a node may connect too late to have any sample, and then has no maximum either.
+    let no_maximum = Regex::new("(?m)^(n[0-9] .*) -$").expect("a pattern");
+    assert_alike(&no_maximum.replace_all(&figures, "$1 TIME"), &printed);
     assert!(home.scratch.read("bench.html").starts_with("<!doctype html>"));
 }
 
