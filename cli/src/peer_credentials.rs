@@ -3,24 +3,35 @@
 //!
 //! Linux tells whose a connection is. Elsewhere everybody on the machine is served.
 
+use std::io;
+
 use tokio::net::TcpStream;
+
+/// Returns the connection if it is this user's. The check reads the kernel's whole socket table, which can take seconds, so
+/// call this in the connection's own task.
+pub async fn admit(accepted: TcpStream) -> io::Result<TcpStream> {
+    let check = move || is_this_user(&accepted).then_some(accepted);
+    tokio::task::spawn_blocking(check).await?.ok_or_else(|| io::ErrorKind::PermissionDenied.into())
+}
 
 /// Whether the process at the other end of a connection over the loopback belongs to this user.
 #[cfg(target_os = "linux")]
-pub fn is_this_user(accepted: &TcpStream) -> bool {
+fn is_this_user(accepted: &TcpStream) -> bool {
     let (Ok(peer), Ok(here)) = (accepted.peer_addr(), accepted.local_addr()) else { return false };
     let connections = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
     owner(&connections, peer, here) == Some(rustix::process::geteuid().as_raw())
 }
 
 #[cfg(not(target_os = "linux"))]
-pub fn is_this_user(_: &TcpStream) -> bool {
+fn is_this_user(_: &TcpStream) -> bool {
     true
 }
 
-/// The user of the connection from one address to another, by the kernel's table of connections.
+/// The user of the connection from one address to another, by the kernel's table of connections. Only an established
+/// one has a user: a closed one is listed as root's, although its data can still be read.
 #[cfg(target_os = "linux")]
 fn owner(connections: &str, from: std::net::SocketAddr, to: std::net::SocketAddr) -> Option<u32> {
+    const ESTABLISHED: &str = "01";
     let [from, to] = [from, to].map(|address| match address {
         std::net::SocketAddr::V4(address) => {
             format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port())
@@ -29,8 +40,8 @@ fn owner(connections: &str, from: std::net::SocketAddr, to: std::net::SocketAddr
     });
     connections.lines().find_map(|line| {
         let mut words = line.split_whitespace().skip(1);
-        let is_it = words.next()? == from && words.next()? == to;
-        is_it.then(|| words.nth(4)?.parse().ok()).flatten()
+        let is_it = words.next()? == from && words.next()? == to && words.next()? == ESTABLISHED;
+        is_it.then(|| words.nth(3)?.parse().ok()).flatten()
     })
 }
 
@@ -49,10 +60,11 @@ mod tests {
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 101 1 0 100 0 0 10 0
    1: 0100007F:C001 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  1001        0 102 1 0 20 4 30 10 -1
+   2: 0100007F:0007 0100007F:1F90 05 00000000:00000000 03:00001770 00000000     0        0 0 3 0
 ";
-        let [here, there, nobody] = [8080, 0xc001, 7].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let [here, there, closed] = [8080, 0xc001, 7].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         assert_eq!(owner(TABLE, there, here), Some(1001));
-        assert_eq!((owner(TABLE, here, there), owner(TABLE, nobody, here)), (None, None));
+        assert_eq!((owner(TABLE, here, there), owner(TABLE, closed, here)), (None, None));
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
@@ -60,7 +72,9 @@ mod tests {
             let address = listener.local_addr().expect("an address");
             let (client, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
             let (client, (accepted, _)) = (client.expect("connected"), accepted.expect("accepted"));
-            assert!(is_this_user(&accepted) && client.peer_addr().is_ok());
+            let accepted = admit(accepted).await.expect("this user's");
+            drop(client);
+            assert!(admit(accepted).await.is_err());
         });
     }
 }

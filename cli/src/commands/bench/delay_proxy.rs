@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use crate::peer_credentials::is_this_user;
+use crate::peer_credentials::admit;
 
 /// Pieces under way in one direction; then reading pauses.
 const UNDER_WAY: usize = 1024;
@@ -19,11 +19,9 @@ pub async fn start(target: String, delay: Duration) -> io::Result<u16> {
     let port = listener.local_addr()?.port();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            if !is_this_user(&client) {
-                continue;
-            }
             let target = target.clone();
             tokio::spawn(async move {
+                let client = admit(client).await?;
                 let server = TcpStream::connect(target).await?;
                 client.set_nodelay(true)?;
                 server.set_nodelay(true)?;
