@@ -177,7 +177,8 @@ impl Inspection {
             && self.nodes.iter().all(|node| node.holder().is_none())
     }
 
-    /// The number of waiters in the queue, over all nodes.
+    /// The number of waiters in the queue, over all nodes. The first one is not counted while the queue's node has reserved
+    /// the key for it: during a hand-over, or if the holder's quorum lacks that node.
     pub fn waiting(&self) -> u32 {
         self.nodes.iter().filter_map(|node| Some(node.state.as_ref().ok()?.waiting)).sum()
     }

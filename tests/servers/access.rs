@@ -259,6 +259,8 @@ async fn the_documented_rights_are_enough() {
     let urls: Vec<_> = urls.collect();
     let (one, other) = tokio::join!(of_user(urls.clone()).build(), of_user(urls).build());
     let (one, other) = (one.expect("nodes"), other.expect("nodes"));
+    eventually(SOON, "all nodes", || one.nodes().iter().all(|node| node.health == redquorum::Health::Up))
+        .await;
 
     let mut guard = one.acquire("k").await.expect("the guard ends");
     let (waiter, second) =
