@@ -222,10 +222,14 @@ fn forged_counters_are_found() {
         cluster[1].command(&["ZADD", name, "8999999999999996", "n"]);
         cluster[0].command(&["ZADD", name, "1700000000000000", "n"]);
     }
+    cluster[0].command(&["SET", "{legacy}:redquorum:fence", "1700000000000000 AB"]);
+    cluster[1].command(&["SET", "{legacy}:redquorum:fence", "8999999999999996 AB"]);
+    cluster[1].command(&["SET", "{text}:redquorum:fence", "17"]);
+    cluster[1].command(&["RPUSH", "{list}:redquorum:fence", "17"]);
     let (code, _, value) = diagnose(&cluster.urls(), &[]);
     assert_eq!(code, 1, "{value}");
     let findings = value["findings"].as_array().expect("findings");
-    assert_eq!(findings.len(), 3, "{value}");
+    assert_eq!(findings.len(), 6, "{value}");
     for finding in findings {
         assert_eq!(
             (&finding["fault"], &finding["node"]),
@@ -250,11 +254,17 @@ fn forged_counters_are_found() {
 fn nodes_that_cannot_be_asked_are_found() {
     let cluster = good_set();
     let locked = good().args(["--requirepass", "s3cret"]).start();
+    let mut admin = redis::Client::open(locked.url_with(None, Some("s3cret"), 0)).expect("an address");
+    redis::cmd("ACL")
+        .arg(&["SETUSER", "app", "on", ">0ther", "~*", "&*", "+@all"])
+        .exec(&mut admin)
+        .expect("a user");
     let with = |url: String| vec![cluster[0].url(), cluster[1].url(), url];
     assert_found(&with(locked.url()), &[], 2, &["denied"]);
     assert_found(&with(locked.url_with(None, Some("wrong"), 0)), &[], 2, &["denied"]);
-    // The client is in, and may read the settings with the password of the default user.
-    assert_found(&with(locked.url_with(None, Some("s3cret"), 0)), &[], 1, &["tells-password"]);
+    assert_found(&with(locked.url_with(None, Some("s3cret"), 0)), &[], 0, &[]);
+    // Another user may read the settings, with the password of the default user.
+    assert_found(&with(locked.url_with(Some("app"), Some("0ther"), 0)), &[], 1, &["tells-password"]);
 
     cluster[2].kill9();
     assert_found(&cluster.urls(), &[], 2, &["unreachable"]);

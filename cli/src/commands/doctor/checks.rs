@@ -171,7 +171,7 @@ pub const CHECKS: &[Check] = &[
         Warning,
         Needs::Info("aof_enabled"),
         node_checks::no_append_only_file,
-        "a node that forgets its keys does not vote after a restart, for the longest TTL; two at a time may be an outage"
+        "a node that forgets its keys does not vote after a restart, for the longest TTL; if a majority restarts, no lock is granted"
     ),
     check!(
         "fsync",
@@ -262,7 +262,7 @@ pub const CHECKS: &[Check] = &[
         Warning,
         Needs::Scan,
         quorum_checks::fencing_counter,
-        "no correct client writes such a number; on a majority of the nodes it is believed, and uses up the tokens"
+        "no correct client writes such a value; on a majority of the nodes it uses up the tokens"
     ),
     check!(
         "few-clients-left",

@@ -437,7 +437,8 @@ pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
 
 pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
     each(survey, |endpoint, server| {
-        server.reveals_password.then(|| {
+        // The default user has just logged in with it.
+        (server.reveals_password && endpoint.user() != "default").then(|| {
             let what = format!(
                 "tells \"{}\" the password of its default user: CONFIG GET requirepass",
                 endpoint.user()

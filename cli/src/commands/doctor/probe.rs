@@ -75,8 +75,8 @@ pub struct ServerInfo {
     pub administrator: Administrator,
     /// The clients of this library that are connected, by name and host. `None` if the server hides them.
     pub clients: Option<Vec<(String, String)>>,
-    /// Fencing counters by their keys, as far as they were found.
-    pub counters: HashMap<Vec<u8>, u64>,
+    /// Fencing counters by their keys, as far as they were found. `None` if a key holds other data.
+    pub counters: HashMap<Vec<u8>, Option<u64>>,
     /// Whether the scan for counters reached its end.
     pub has_all_counters: bool,
     /// Whether it is one of several shards of a cluster.
@@ -282,7 +282,10 @@ fn clients(list: &str) -> Vec<(String, String)> {
 }
 
 /// The fencing counters of a node. Also returns whether these are all.
-async fn counters(connection: &mut MultiplexedConnection, prefix: &str) -> (HashMap<Vec<u8>, u64>, bool) {
+async fn counters(
+    connection: &mut MultiplexedConnection,
+    prefix: &str,
+) -> (HashMap<Vec<u8>, Option<u64>>, bool) {
     let pattern: String = prefix.chars().flat_map(|char| ['\\', char]).collect();
     let pattern = [pattern.as_bytes(), b"*", COUNTER].concat();
     let (mut cursor, mut found) = (0_u64, HashMap::new());
@@ -293,11 +296,7 @@ async fn counters(connection: &mut MultiplexedConnection, prefix: &str) -> (Hash
         // Not one after the other: a node may be far away.
         let asking = names.into_iter().map(|name| {
             let mut connection = connection.clone();
-            async move {
-                let mut score = redis::cmd("ZSCORE");
-                let score = score.arg(&name).arg("n").query_async::<Option<f64>>(&mut connection).await;
-                Some((name, score.ok()?? as u64))
-            }
+            async move { counter(&mut connection, &name).await.ok().map(|number| (name, number)) }
         });
         found.extend(futures::future::join_all(asking).await.into_iter().flatten());
         cursor = next;
@@ -306,6 +305,22 @@ async fn counters(connection: &mut MultiplexedConnection, prefix: &str) -> (Hash
         }
     }
     (found, false)
+}
+
+/// The number of a counter in the current format or that of the first release. `None` if the key holds other data.
+async fn counter(connection: &mut MultiplexedConnection, name: &[u8]) -> Result<Option<u64>, RedisError> {
+    let is_other_type = |error: &RedisError| error.code() == Some("WRONGTYPE");
+    match redis::cmd("ZSCORE").arg(name).arg("n").query_async::<Option<f64>>(connection).await {
+        Err(error) if is_other_type(&error) => {}
+        score => return Ok(Some(score?.unwrap_or_default() as u64)),
+    }
+    let text: Vec<u8> = match redis::cmd("GETRANGE").arg(name).arg(0).arg(63).query_async(connection).await {
+        Err(error) if is_other_type(&error) => return Ok(None),
+        text => text?,
+    };
+    let text = String::from_utf8_lossy(&text);
+    let is_owner = |owner: &str| !owner.is_empty() && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
+    Ok(text.split_once(' ').filter(|(_, owner)| is_owner(owner)).and_then(|(number, _)| number.parse().ok()))
 }
 
 /// Sends commands one after the other, without waiting for the answer to the one before: a node may be far away.

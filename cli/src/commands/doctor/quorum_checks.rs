@@ -149,21 +149,24 @@ pub fn client_clock(survey: &Survey) -> Vec<Finding> {
     )
 }
 
-/// Counters ahead of every clock. A client draws numbers that are ten seconds ahead of the foremost node at most, and
-/// each token is one more than the last.
+/// Counters that are unreadable, or ahead of every clock. A client draws numbers that are ten seconds ahead of the foremost
+/// node at most, and each token is one more than the last.
 pub fn fencing_counter(survey: &Survey) -> Vec<Finding> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let ahead = survey.distinct().filter_map(|(.., server)| Some(server.clock?.ahead)).fold(0.0, f64::max);
     let most = now.as_micros() as f64 + ahead + COUNTER_AHEAD;
     let mut findings = Vec::new();
     for (index, endpoint, server) in survey.distinct() {
-        let mut far: Vec<_> = server.counters.iter().filter(|(_, number)| **number as f64 > most).collect();
+        let mut far: Vec<_> = server
+            .counters
+            .iter()
+            .filter(|(_, number)| number.is_none_or(|number| number as f64 > most))
+            .collect();
         far.sort();
         for (name, number) in far.into_iter().take(COUNTERS_SHOWN) {
             let others = survey.distinct().filter(|(_, _, server)| {
-                server.counters.get(name).is_some_and(|number| *number as f64 > most)
+                server.counters.get(name).copied().flatten().is_some_and(|number| number as f64 > most)
             });
-            let by = time(Duration::from_micros((*number as f64 - now.as_micros() as f64) as u64));
             let fix = match others.count() > survey.endpoints.len() / 2 {
                 false => Fix::command(endpoint.delete(name)),
                 true => Fix::advice(
@@ -171,7 +174,13 @@ pub fn fencing_counter(survey: &Survey) -> Vec<Finding> {
                 ),
             };
             let name = sanitize(&String::from_utf8_lossy(name));
-            let what = format!("its fencing counter {name} stands at {number}: {by} ahead of all clocks");
+            let what = match *number {
+                Some(number) => {
+                    let by = time(Duration::from_micros((number as f64 - now.as_micros() as f64) as u64));
+                    format!("has the fencing counter {name} at {number}, {by} ahead of all clocks")
+                }
+                None => format!("has other data in place of the fencing counter {name}"),
+            };
             findings.push(Finding { node: Some(index), what, fix });
         }
     }
