@@ -27,19 +27,24 @@ spec:
                   valueFrom:
                     fieldRef:
                       fieldPath: metadata.labels['batch.kubernetes.io/job-name']
-                - name: PASSWORD
-                  valueFrom:
-                    secretKeyRef: {name: redquorum, key: password}
+                # A file, because the job inherits the environment.
+                - name: REDQUORUM_PASSWORD_FILE
+                  value: /etc/redquorum-secret/password
                 - name: REDQUORUM_NODES
                   value: >-
-                    redis://:$(PASSWORD)@redquorum-0.redquorum
-                    redis://:$(PASSWORD)@redquorum-1.redquorum
-                    redis://:$(PASSWORD)@redquorum-2.redquorum
-                    redis://:$(PASSWORD)@redquorum-3.redquorum
-                    redis://:$(PASSWORD)@redquorum-4.redquorum
+                    redis://redquorum-0.redquorum
+                    redis://redquorum-1.redquorum
+                    redis://redquorum-2.redquorum
+                    redis://redquorum-3.redquorum
+                    redis://redquorum-4.redquorum
               resources:
                 requests: {cpu: 100m, memory: 64Mi}
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true
                 capabilities: {drop: [ALL]}
+              volumeMounts:
+                - {name: secret, mountPath: /etc/redquorum-secret, readOnly: true}
+          volumes:
+            - name: secret
+              secret: {secretName: redquorum}

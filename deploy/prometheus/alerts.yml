@@ -8,6 +8,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A client cannot reach {{ $labels.node }}, so fault tolerance is reduced.
+      # Also fires if callers cancel before an acquire can fail.
+      - alert: RedquorumMajorityDown
+        expr: avg by (job, instance) (redquorum_node_up) <= 0.5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Client {{ $labels.instance }} cannot reach a majority of its nodes.
       - alert: RedquorumNoQuorum
         expr: |
           sum by (job, outcome) (
