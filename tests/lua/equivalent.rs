@@ -11,7 +11,7 @@ pub struct Equivalent {
     pub why: &'static str,
 }
 
-pub const EQUIVALENT: [Equivalent; 13] = [
+pub const EQUIVALENT: [Equivalent; 12] = [
     Equivalent {
         from: "left >= tonumber(ttl)",
         to: &["left > tonumber(ttl)"],
@@ -33,11 +33,6 @@ pub const EQUIVALENT: [Equivalent; 13] = [
         from: "ahead > 0",
         to: &["ahead >= 0", "ahead > 1", "ahead > -1"],
         why: "less than a millisecond is added to the life, which is zero",
-    },
-    Equivalent {
-        from: "number > before",
-        to: &["number >= before"],
-        why: "a counter is given the number that it has",
     },
     Equivalent {
         from: "if not member then break end",
