@@ -443,8 +443,8 @@ async fn probe(cluster: &Cluster, user: &str, prefix: &str) -> BTreeSet<&'static
     note("fenced", fenced.await.is_some());
 
     // Two clients wait. One is handed the lock, then the other. The last one finds that the lock was taken from its holder.
-    let held = redlock.lock("line").without_waiting().ttl(ms(2_500)).keep_alive().await;
-    let wait = || tokio::spawn(redlock.lock("line").ttl(ms(2_500)).wait(SOON).into_future());
+    let held = redlock.acquire("line").await.expect("a free lock");
+    let wait = || tokio::spawn(redlock.lock("line").ttl(ms(2_500)).wait(2 * SOON).into_future());
     let waiters = [wait(), wait()];
     let name = |end: &str| format!("{prefix}{{{prefix}line}}:redquorum:{end}");
     let in_queue = || cluster.iter().any(|server| server.exists(&name("line")));
@@ -462,9 +462,8 @@ async fn probe(cluster: &Cluster, user: &str, prefix: &str) -> BTreeSet<&'static
     }
     note("line", queued >= 4);
     note("woken", waking >= 4);
-    if let Ok(held) = held {
-        let _ = held.release().await;
-    }
+    assert!(!waiters.iter().any(tokio::task::JoinHandle::is_finished), "{user}: a wait ended early");
+    let _ = held.release().await;
     let mut all = true;
     for waiter in waiters {
         match waiter.await.expect("no panic") {

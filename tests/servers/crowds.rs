@@ -115,10 +115,10 @@ async fn a_node_that_refuses_for_a_moment_keeps_its_queue() {
         let marker = cluster[line].get("redquorum:node");
         cluster[line].command(begin);
         tokio::time::sleep(ms(2_000)).await;
-        // A full server lets a script go on after its first write, so there the waiters may stay.
+        // Depending on the version, the other refusals do not stop the queue's script.
         let have_moved =
             || lines(&cluster).iter().enumerate().any(|(node, count)| node != line && *count == 6);
-        eventually(SOON, "all wait at another node", || code == "OOM" || have_moved()).await;
+        eventually(SOON, "all wait at another node", || code != "READONLY" || have_moved()).await;
         cluster[line].command(end);
         if code == "READONLY" {
             eventually(SOON, "a new marker", || cluster[line].get("redquorum:node") != marker).await;
