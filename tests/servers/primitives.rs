@@ -34,6 +34,7 @@ async fn the_documented_acl_suffices_for_all_but_listing() {
     let lock = redlock.rw_lock("rw");
     let mut readers = [lock.read().await.unwrap(), lock.read().keep_alive().await.unwrap()];
     assert_eq!(quorum_value(&cluster, "app:rw").as_deref(), Some("redquorum:readers"));
+    eventually(SOON, "all have a reader", || cluster.iter().all(|server| server.exists("app:rw"))).await;
     let writer = tokio::spawn(lock.write().into_future());
     until_waiting(&redlock, "rw", 1).await;
     assert!(lock.try_read().await.unwrap_err().is_contention());
@@ -121,6 +122,8 @@ async fn a_listing_has_every_lock_with_its_details_and_nothing_else() {
     let long = (0..200).map(|number| format!("{number:5000}"));
     let held = redlock.lock_all(odd.into_iter().chain(long)).metadata("me").fenced().await.unwrap();
     let _reader = redlock.rw_lock("~rw").read().await.unwrap();
+    // A node that still has to load the reader's script would reserve the key for the writer instead of queueing it.
+    eventually(SOON, "all have the reader", || cluster.iter().all(|server| server.exists("[a]*~rw"))).await;
     let _writer = tokio::spawn(redlock.rw_lock("~rw").write().into_future());
     let _waiter = tokio::spawn(redlock.lock("{k}").into_future());
     until_waiting(&redlock, "~rw", 1).await;
