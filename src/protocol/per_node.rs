@@ -4,8 +4,8 @@
 
 use std::ops::{Deref, DerefMut};
 
-/// The most nodes that a quorum lock is usually given.
-const FEW: usize = 7;
+/// The usual number of nodes. Every lease pays for this many places.
+const FEW: usize = 5;
 
 /// As many values as there are nodes, in their order.
 #[derive(Clone, Debug)]

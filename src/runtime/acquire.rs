@@ -9,7 +9,7 @@ use super::driver::Driver;
 use super::retries::Retries;
 use super::waiting;
 use crate::node::State;
-use crate::protocol::acquire::{Acquisition, Availability, Rules, Step};
+use crate::protocol::acquire::{Acquisition, Availability, Failed, Rules, Step};
 use crate::protocol::backoff::Backoff;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
@@ -41,17 +41,14 @@ pub(crate) async fn acquire(
     let mut retries = Retries::default();
     loop {
         match (acquisition.step(), &ranks) {
-            (Step::Attempt(asking), _) => match attempt(shared, request, queues, asking).await? {
-                Ok(held) => return Ok(held),
-                Err((failed, mut driver)) => {
-                    if !retries.allow(shared, &failed.round).await {
-                        acquisition.handle_failure(failed, random(), shared.clock.now());
-                    }
-                    if acquisition.awaits_undo() {
-                        Box::pin(driver.undone()).await;
-                    }
-                }
-            },
+            (Step::Attempt(asking), _) => {
+                // Boxed, so that a waiter's future has no room for a failed attempt.
+                let failure = match attempt(shared, request, queues, asking).await? {
+                    Ok(held) => return Ok(held),
+                    Err(failure) => Box::pin(handle_failure(shared, failure, &mut retries, &mut acquisition)),
+                };
+                failure.await;
+            }
             (Step::Queue { .. }, Some(ranks)) => {
                 // Boxed: thousands may wait, and most acquires never do.
                 let stay = Box::pin(waiting::wait(shared, request, ranks, &mut acquisition));
@@ -75,6 +72,20 @@ pub(crate) async fn acquire(
             // Without ranks there is no queue, so the acquisition fails.
             (Step::Fail | Step::Queue { .. }, _) => return Err(NotAcquired::Failed(acquisition.into_end())),
         }
+    }
+}
+
+async fn handle_failure(
+    shared: &Shared,
+    (failed, mut driver): (Failed, Driver),
+    retries: &mut Retries,
+    acquisition: &mut Acquisition,
+) {
+    if !retries.allow(shared, &failed.round).await {
+        acquisition.handle_failure(failed, random(), shared.clock.now());
+    }
+    if acquisition.awaits_undo() {
+        driver.undone().await;
     }
 }
 

@@ -115,13 +115,17 @@ pub(super) async fn attempt(
     }
     // Made before the clock starts: the call to the kernel is not part of the round.
     let owner = new_owner(request)?;
-    let options = request.options(shared, queues, None);
-    let terms = request.terms.adapted(shared.slowest());
-    let mut lease = Lease::acquire(terms, request.key.clone(), owner, asking, options, shared.clock.now());
-    if let Role::Reader { gate } = &request.role {
-        lease.share(gate.clone());
-    }
-    let mut driver = Driver::start(lease, shared.clone(), request.metrics_kind);
+    // In a block, or the future would reserve room for the lease although it has moved.
+    let mut driver = {
+        let options = request.options(shared, queues, None);
+        let terms = request.terms.adapted(shared.slowest());
+        let mut lease =
+            Lease::acquire(terms, request.key.clone(), owner, asking, options, shared.clock.now());
+        if let Role::Reader { gate } = &request.role {
+            lease.share(gate.clone());
+        }
+        Driver::start(lease, shared.clone(), request.metrics_kind)
+    };
     let _in_flight = shared.contended_keys.attempt(&request.key);
     let event = driver.event().await;
     // A closing client gets no new lock. Without the client's tasks, which end with its runtime, waiting does not help.
