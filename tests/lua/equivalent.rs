@@ -11,7 +11,7 @@ pub struct Equivalent {
     pub why: &'static str,
 }
 
-pub const EQUIVALENT: [Equivalent; 12] = [
+pub const EQUIVALENT: [Equivalent; 11] = [
     Equivalent {
         from: "left >= tonumber(ttl)",
         to: &["left > tonumber(ttl)"],
@@ -44,7 +44,6 @@ pub const EQUIVALENT: [Equivalent; 12] = [
         to: &["local heard = 2", "local heard = 1000"],
         why: "any number above zero says that the client will hear of it",
     },
-    Equivalent { from: "stored or 0", to: &["stored or -1", "stored or 1"], why: "no token is below 1" },
     Equivalent {
         from: "queue, 0, 0, 'WITHSCORES'",
         to: &["queue, 0, 1, 'WITHSCORES'", "queue, 0, -1, 'WITHSCORES'"],
