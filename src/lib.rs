@@ -1,38 +1,50 @@
 //! A distributed lock for Rust services, held on a majority of independent Redis-compatible servers.
 #![cfg_attr(feature = "runtime", doc = "```no_run")]
 #![cfg_attr(not(feature = "runtime"), doc = "```ignore")]
-//! use std::time::Duration;
+//! use redquorum::Redlock;
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let nodes = ["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"];
-//!     let redlock = redquorum::Redlock::builder().nodes(nodes).build().await?;
+//!     let redlock = Redlock::connect("redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3").await?;
 //!
-//!     let guard = redlock.lock("invoice:4711").ttl(Duration::from_secs(5)).await?;
-//!     println!("held for another {:?}", guard.remaining());
-//!     guard.release().await?;
+//!     // Waits for the lock, renews it during the work, and releases it, also after an error.
+//!     redlock.run("invoice:4711", async |_guard| std::fs::write("invoice-4711.txt", "paid")).await?;
 //!     Ok(())
 //! }
 //! ```
 //!
+//! [`Redlock::connect`] uses the default settings, and [`Redlock::builder`] changes them. [`Redlock::run`] covers most
+//! uses. [`Redlock::lock`] sets options for one lock, and yields a [`LockGuard`] that you can hold yourself.
+//!
 //! # What a held lock means
 //!
-//! Until `LockGuard::remaining` is zero, no other client of the same nodes holds the lock, under
+//! Until [`LockGuard::remaining`] is zero, no other client of the same nodes holds the lock, under
 //! [assumptions](docs::safety) about clocks and data loss.
 //!
-//! - **A lock cannot stop your code.** A paused process resumes after its lock has expired. Watch `LockGuard::lost`, and
+//! - **A lock cannot stop your code.** A paused process resumes after its lock has expired. Watch [`LockGuard::lost`], and
 //!   if a late write would do harm, let the resource check a [fencing token](docs::fencing).
 //! - **Restarted nodes do not vote immediately.** A node that may have lost data waits for the longest TTL
-//!   (`RedlockBuilder::restart_delay`). [Some losses](docs::safety#undetected-cases) cannot be detected.
+//!   ([`RedlockBuilder::restart_delay`]), so the first lock on new servers takes about 10 s.
+//!   [Some losses](docs::safety#undetected-cases) cannot be detected.
 //! - **Waiting is FIFO, with [exceptions](docs::guide#waiting).** A newcomer can win during a hand-over.
+//!
+//! # Primitives
+//!
+//! These are [built from the same lock](docs::primitives), and take the same [`LockRequest`] options.
+//!
+//! - [`Redlock::lock_all`] takes several keys, all or none, without deadlock.
+//! - [`Redlock::semaphore`] admits a fixed number of holders.
+//! - [`Redlock::rw_lock`] admits many readers or one writer.
+//! - [`Redlock::election`] elects a leader among standbys.
+//! - [`LockRequest::once`] runs a job once per period across machines.
 //!
 //! # How it works
 //!
-//! 1. The client reads its clock and sends `SET key owner NX PX ttl` to all nodes, with a random owner.
+//! 1. The client reads its clock and sends `SET key owner NX PX ttl` to all nodes. The *owner* is a new random value.
 //! 2. It holds the lock once a majority grants it, for the TTL minus the elapsed time and a drift allowance.
 //! 3. An extension renews the TTL where the key still has this owner, and also needs a majority.
 //! 4. A release or a failed attempt deletes the key wherever it has this owner.
-//! 5. Unanswered deletions are retried in the background until the node replies or the key expires.
+//! 5. Unconfirmed deletions are retried in the background until the node replies or the key expires.
 //!
 //! # Choosing a TTL
 //!
@@ -45,13 +57,13 @@
 //! | 10 s (default) | 102 ms | 9.898 s | 1 s |
 //! | 60 s | 602 ms | 59.398 s | 6 s |
 //!
-//! For work of unknown length, keep the default and renew the lock with `Redlock::with_lock` or
-//! `LockRequest::keep_alive`. A TTL above the client's needs `RedlockBuilder::max_ttl`.
+//! For work of unknown length, keep the default and let [`Redlock::run`] or [`LockRequest::keep_alive`] renew the lock.
+//! A TTL above the client's needs [`RedlockBuilder::max_ttl`].
 //!
 //! # Cancellation and shutdown
 //!
 //! Any future may be dropped at any `await`, and a guard on any thread: the client cleans up in the background. Call
-//! `Redlock::close` before the runtime ends, or remaining keys are left to their TTL.
+//! [`Redlock::close`] before the runtime ends, or remaining keys are left to their TTL.
 //!
 //! A `tracing` subscriber or metrics recorder that panics in a background task closes the client.
 //!
@@ -60,11 +72,11 @@
 //! | Feature | Enables |
 //! | --- | --- |
 //! | `runtime` (default) | The client |
-//! | `blocking` | The same API without async |
+//! | `blocking` | The `blocking` module, for synchronous code |
 //! | `tls` | `rediss://` addresses, through rustls |
-//! | `serde` | Serializing `LockParts`, to pass a lock to another process |
+//! | `serde` | `Settings` for configuration files; serializing [`LockParts`] and [`FencingToken`] |
 //! | `metrics` | Reporting through the `metrics` crate |
-//! | `testing` | In-memory nodes with fault injection |
+//! | `testing` | The `testing` module: in-memory nodes with fault injection |
 //!
 //! The manual is in [`docs`]; start with the [guide](docs::guide).
 #![cfg_attr(docsrs, feature(doc_cfg))]

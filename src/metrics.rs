@@ -1,7 +1,6 @@
-//! What is counted and measured, and under which names, through the `metrics` crate. Without the feature `metrics`
-//! everything here is empty and costs nothing.
+//! Reporting through the `metrics` crate. Without the `metrics` feature, every function here is a no-op.
 //!
-//! The names are part of the interface; `docs/operations.md` has them all in one table.
+//! The metric names are a stable interface, listed in `docs/operations.md`.
 
 #[cfg(feature = "metrics")]
 pub(crate) use on::*;
@@ -59,7 +58,7 @@ mod on {
         pairs.map(|(name, value)| Label::from_static_parts(name, value)).collect()
     }
 
-    /// One acquire, from the call on. If its caller gives it up, it counts as cancelled.
+    /// Measures one acquire. If dropped before `end`, it counts as cancelled.
     #[derive(Debug)]
     pub(crate) struct Acquire {
         began: Instant,
@@ -72,12 +71,12 @@ mod on {
             Self { began: now(), is_open: true, kind }
         }
 
-        /// It was no acquire: the request is not valid.
+        /// Excludes an invalid request from the metrics.
         pub(crate) fn dismiss(&mut self) {
             self.is_open = false;
         }
 
-        /// It has ended: with a lease, or with the name of its obstacle.
+        /// Records the result: the lease, or the `outcome` label of the failure.
         pub(crate) fn end(mut self, ended: Result<&Lease, &'static str>, now: impl FnOnce() -> Instant) {
             self.is_open = false;
             let outcome = ended.map_or_else(|why| why, |_| "held");
@@ -100,13 +99,13 @@ mod on {
         }
     }
 
-    /// A node answered a call, or its outcome is not known.
+    /// Counts the outcome of one call to a node.
     pub(crate) fn answered(node: &Arc<str>, operation: &'static str, reply: &Reply) {
         if let Reply::Each(replies) = reply {
             return replies.iter().for_each(|reply| answered(node, "extend", reply));
         }
         let outcome = match reply {
-            // What a grant is worth is weighed later.
+            // Whether the grant counts as a vote is decided later.
             Reply::Granted
             | Reply::Fenced(_)
             | Reply::Uncounted(_)
@@ -131,22 +130,20 @@ mod on {
             .increment(1);
     }
 
-    /// A node took so long to answer.
     pub(crate) fn round_trip(node: &Arc<str>, took: Duration) {
         histogram!("redquorum_node_seconds", "node" => node.clone()).record(took);
     }
 
-    /// A node takes calls, or takes none.
     pub(crate) fn node_up(node: &Arc<str>, up: bool) {
         gauge!("redquorum_node_up", "node" => node.clone()).set(if up { 1.0 } else { 0.0 });
     }
 
-    /// A node's grants do not count for a while.
+    /// Counts a suspected data loss, which starts the node's restart delay.
     pub(crate) fn too_young(node: &Arc<str>) {
         counter!("redquorum_node_too_young_total", "node" => node.clone()).increment(1);
     }
 
-    /// The cleanups of a client have changed.
+    /// Records the change between two snapshots of a client's cleanup counts.
     pub(crate) fn cleanups(before: Balance, now: Balance) {
         gauge!("redquorum_pending_cleanups").increment(now.open as f64 - before.open as f64);
         let dropped = now.settled.dropped.saturating_sub(before.settled.dropped);
@@ -155,17 +152,17 @@ mod on {
         }
     }
 
-    /// Wake-ups were dropped: for no waiter of this client's, or too many.
+    /// Counts wake-ups that were for an unknown waiter or over the rate limit.
     pub(crate) fn wake_ups_dropped(count: u64) {
         counter!("redquorum_wakeups_dropped_total").increment(count);
     }
 
-    /// A place in the queue, from 1.
+    /// Records a waiter's position on entering a queue, from 1.
     pub(crate) fn queue_position(place: u32) {
         histogram!("redquorum_queue_place").record(f64::from(place));
     }
 
-    /// One acquire that waits in the queue, for as long as this lives.
+    /// Counts one waiter in `redquorum_waiters` until it is dropped.
     #[derive(Debug)]
     pub(crate) struct Waiting(());
 
@@ -182,13 +179,13 @@ mod on {
         }
     }
 
-    /// One lease's life. It is watched from outside: the lease itself reports nothing.
+    /// Derives a lease's metrics by observing its state, since the sans-I/O lease reports nothing itself.
     #[derive(Debug, Default)]
     pub(crate) struct Hold {
         kind: Kind,
         began: Option<Instant>,
         ended: Option<Instant>,
-        /// When the holder is told that the validity ends, and whether that is the end of the longest hold.
+        /// When `lost()` resolves, and whether `max_hold` is the reason.
         told: Option<(Instant, bool)>,
     }
 
@@ -197,7 +194,7 @@ mod on {
             Self { kind, ..Self::default() }
         }
 
-        /// Looks at the lease after it changed. Its holder is told so long before the end of the validity.
+        /// Observes the lease after each change. `early` is how long before the deadline `lost()` resolves.
         pub(crate) fn see(&mut self, lease: &Lease, early: Duration, now: impl FnOnce() -> Instant) {
             if let Some(validity) = lease.validity() {
                 self.told = Some((validity.until().before(early), validity.until() >= lease.limit()));
@@ -220,7 +217,7 @@ mod on {
                         End::Expired => "expired",
                         End::TakenOver => "taken_over",
                         End::MaxHoldReached => "max_hold_reached",
-                        // Its holder may have let it go because it had ended.
+                        // A release after `lost()` has resolved counts as a loss.
                         End::Released => match self.told {
                             Some((told, false)) if now >= told => "expired",
                             Some((told, true)) if now >= told => "max_hold_reached",
@@ -235,7 +232,7 @@ mod on {
             }
         }
 
-        /// What happened to the lease.
+        /// Counts a finished extension or release.
         pub(crate) fn happened(&self, event: Event, now: impl FnOnce() -> Instant) {
             let extended = |outcome: &'static str| {
                 counter!("redquorum_extends_total", labels(self.kind, Some(("outcome", outcome))))

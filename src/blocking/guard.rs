@@ -1,4 +1,4 @@
-//! The handle on a held lock, for code that blocks.
+//! The blocking handle on a held lock.
 
 use std::fmt;
 use std::pin::pin;
@@ -17,11 +17,12 @@ use crate::runtime::loss::Lost;
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock. The guard
 /// cannot stop your code when the lock ends: check [`LockGuard::is_valid`] before each step that matters.
 ///
-/// Dropping the guard releases the lock in the background, on any thread, even while unwinding. If the client itself is
-/// gone, dropping its last guard waits for the release, see [the module](super#ending). [`LockGuard::release`] does the
-/// same and returns the outcome.
+/// Dropping the guard releases the lock in the background, from any thread and also while unwinding. If the client has
+/// been dropped, dropping its last guard [waits for the release](super#ending). [`LockGuard::release`] also reports the
+/// outcome.
 ///
-/// `G` is the async guard inside. The other kinds have aliases, such as [`SemaphorePermit`](super::SemaphorePermit).
+/// `G` is the wrapped async guard. The other primitives have aliases, such as
+/// [`SemaphorePermit`](super::SemaphorePermit).
 ///
 /// ```no_run
 /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -39,7 +40,7 @@ use crate::runtime::loss::Lost;
 #[must_use = "dropping the guard releases the lock at once"]
 pub struct LockGuard<G = crate::LockGuard> {
     inner: G,
-    // Last: the release is with the nodes before the thread is asked to end.
+    // Declared last, so that the release is queued before the thread is told to stop.
     runtime: Arc<Runtime>,
 }
 
@@ -48,7 +49,6 @@ impl<G: Guard> LockGuard<G> {
         Self { inner, runtime }
     }
 
-    /// The guard of the async interface, which this one holds.
     pub(super) fn inner(&self) -> &G {
         &self.inner
     }
@@ -58,21 +58,21 @@ impl<G: Guard> LockGuard<G> {
         self.inner
     }
 
-    /// How long the holder may still act; zero once the lock is lost. It sends nothing, and does not block.
+    /// The lock's remaining validity, or zero once it is lost. Reads the clock and does not block.
     pub fn remaining(&self) -> Duration {
         self.inner.remaining()
     }
 
-    /// Whether the holder may still act. It sends nothing, and does not block.
+    /// Whether the lock is still held. Reads the clock and does not block.
     pub fn is_valid(&self) -> bool {
         self.inner.is_valid()
     }
 
-    /// Waits until the holder may no longer act, for `timeout` at most, and returns the reason; `None` if it still may.
-    /// [`Duration::ZERO`] only checks; [`Duration::MAX`] waits until the lock is lost.
+    /// Waits up to `timeout` for the lock to be lost. Returns the reason, or `None` if the lock is still held.
+    /// [`Duration::ZERO`] only checks, and [`Duration::MAX`] waits without limit.
     ///
-    /// It returns 4 ms before the validity ends, because timers may fire late. It needs no answer from a node. Let the work run
-    /// in a thread of its own, and wait here:
+    /// A loss is reported 4 ms before the validity ends, because timers may fire late, and does not depend on a reply
+    /// from any node. To supervise work, run it on another thread and wait here:
     ///
     /// ```no_run
     /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), redquorum::AcquireError> {
@@ -118,14 +118,14 @@ impl<G: Guard> LockGuard<G> {
         self.runtime.wait(told).flatten()
     }
 
-    /// Gives the key another `ttl` of life on the nodes, counted from now. The validity never becomes shorter. Blocks
-    /// for a reply timeout, or 50 ms if that is more. See [`redquorum::LockGuard::extend`](crate::LockGuard::extend).
+    /// Extends the lock to `ttl` from now. The validity never becomes shorter. If the nodes hang, the call may block
+    /// for the remaining validity. See [`redquorum::LockGuard::extend`](crate::LockGuard::extend).
     ///
     /// # Errors
     ///
-    /// - [`ExtendError::Unconfirmed`]: the lock is still held until its old validity ends. Extend it again.
+    /// - [`ExtendError::Unconfirmed`]: the lock keeps its old validity; try again.
     /// - [`ExtendError::Lost`] and [`ExtendError::Expired`]: stop the work. The lock cannot be revived.
-    /// - [`ExtendError::Closed`]: nothing was sent, and the lock ends with its validity.
+    /// - [`ExtendError::Closed`] and [`ExtendError::Invalid`]: nothing was sent, and the lock keeps its old validity.
     pub fn extend(&mut self, ttl: Duration) -> Result<(), ExtendError> {
         let extended = self.runtime.wait(self.inner.extend(ttl));
         extended.unwrap_or_else(|| {
@@ -138,12 +138,13 @@ impl<G: Guard> LockGuard<G> {
         })
     }
 
-    /// Releases the lock: deletes its key, if it is still this holder's, on every node that may have set it. Returns as
-    /// soon as a quorum has confirmed, after a reply timeout at most. The rest goes on in the background.
+    /// Releases the lock by deleting this holder's key on every node that may have it. Blocks until a quorum has
+    /// confirmed, or for one reply timeout; the other deletions finish in the background.
     ///
     /// # Errors
     ///
-    /// Each error says whether the lock was still held. You need not release it again.
+    /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely unconfirmed. Neither
+    /// needs a retry.
     pub fn release(self) -> Result<(), ReleaseError> {
         let Self { inner, runtime } = self;
         let first = &inner.locks()[0];
@@ -165,18 +166,18 @@ impl LockGuard {
         self.inner.fencing_token()
     }
 
-    /// The value under the key on the nodes: [`redquorum::LockGuard::value`](crate::LockGuard::value).
+    /// The random value that identifies this holder on the nodes, as 32 hex digits.
     pub fn value(&self) -> Option<String> {
         self.inner.value()
     }
 
-    /// What each node answered when the lock was acquired or last extended. Does not block.
+    /// Each node's reply to the acquire or to the last extension. Does not block.
     pub fn report(&self) -> Report {
         self.inner.report()
     }
 
-    /// Takes the lock out of its guard without releasing it, so that another process can resume it. Blocks for a reply
-    /// timeout at most. See [`redquorum::LockGuard::into_parts`](crate::LockGuard::into_parts).
+    /// Converts the guard into [`LockParts`] without releasing the lock, so that another process can resume it. Blocks
+    /// for up to one reply timeout. See [`redquorum::LockGuard::into_parts`](crate::LockGuard::into_parts).
     ///
     /// # Errors
     ///

@@ -1,7 +1,8 @@
-//! The same locks for code without async: threads, scripts, tests.
+//! The lock API for synchronous code.
 //!
-//! Names, guarantees and errors are those of the async interface. A call here blocks its thread until the result is
-//! there. A request ends with `.acquire()` instead of `.await`.
+//! Guarantees and errors are those of the async API. Each call blocks its thread, and a request ends with `.acquire()`
+//! instead of `.await`. Beyond that, [`Redlock::list`] takes its limit as an argument, a permit with options starts
+//! with [`Semaphore::request`], and a job that runs once has only [`LockRequest::once`], without `begin_once`.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -21,38 +22,37 @@
 //!
 //! # Threads
 //!
-//! Each client has one thread of its own, named `redquorum`. It does all work in the background: connections, timers,
-//! kept locks, releases of dropped guards. Clients, guards and requests are [`Send`] and [`Sync`], so all threads can
-//! share one client, by reference or as a clone. Any thread may drop, release or extend a guard.
+//! Each client has one background thread, named `redquorum`, for connections, timers, renewal and the releases of
+//! dropped guards. Clients, guards and requests are [`Send`] and [`Sync`], so all threads can share one client, by
+//! reference or as a clone. Any thread may drop, release or extend a guard.
 //!
-//! You may make a call inside an async runtime, but it blocks the thread there, too. On a runtime with one thread no
-//! other task runs meanwhile. So if another task on that thread holds the lock, a call that waits for it times out. In
-//! async code, use the async interface.
+//! A call inside an async runtime works, but blocks that runtime's thread. If another task on the same thread holds the
+//! lock, a call that waits for it times out. Prefer the async API there.
 //!
 //! # Losing a lock
 //!
-//! A function cannot be stopped from outside, so nothing here stops work whose lock is lost. The work has to check:
-//! [`LockGuard::is_valid`] before each step that matters, which only reads a clock, or [`LockGuard::lost`], which can
-//! also wait and says why. [`Redlock::with_lock`] checks once more when the work has ended.
+//! A running function cannot be cancelled, so work whose lock is lost must stop itself. Check [`LockGuard::is_valid`],
+//! which only reads a clock, before each step that matters, or use [`LockGuard::lost`], which can wait and gives the
+//! reason. [`Redlock::with_lock`] checks once more after the work.
 //!
 //! # Ending
 //!
-//! When you drop the last clone and guard of a client, the call waits until the nodes have answered the last releases.
-//! That takes a round trip, 500 ms if a node does not answer, and 1 s at most. So a program that returns from `main`
-//! leaves no lock behind.
+//! Dropping the last clone and guard of a client waits for the replies to outstanding releases, so a program that
+//! returns from `main` leaves no lock behind. This takes a round trip, 500 ms if a node does not reply, and never more
+//! than 1 s.
 //!
 //! A program that ends by [`std::process::exit`], or keeps its client in a `static`, drops nothing. It should release
 //! its guards, or call [`Redlock::close`], which also ends the waits of other threads. Otherwise the TTL frees its
 //! locks.
 //!
-//! A process made by `fork` has a copy of the client, but not its thread. Calls there fail at once, as on a closed
-//! client. Build a new client there.
+//! A child created by `fork` has a copy of the client but not its thread, so its calls fail immediately. Build a new
+//! client in the child.
 //!
 //! # Time in tests
 //!
-//! To use nodes in memory (feature `testing`), end `MemoryCluster::builder` with
-//! [`build_blocking`](crate::RedlockBuilder::build_blocking). Tokio's paused clock does not reach the client's thread;
-//! a `ManualClock` does.
+//! To use in-memory nodes (feature `testing`), end `MemoryCluster::builder` with
+//! [`build_blocking`](crate::RedlockBuilder::build_blocking). Tokio's paused clock does not affect the client's thread;
+//! use a `ManualClock` instead.
 
 mod guard;
 mod primitives;
@@ -79,9 +79,8 @@ use crate::client::{IntoNode, RedlockBuilder};
 
 /// A client that takes locks on a majority of independent nodes. Its calls block.
 ///
-/// It is [`redquorum::Redlock`](crate::Redlock) with a thread of its own instead of a runtime. Cheap to clone: all
-/// clones share the thread, and one connection per node. Dropping the last clone or guard waits for the answers to the
-/// last releases, see [the module](self#ending).
+/// It wraps [`redquorum::Redlock`](crate::Redlock) and runs it on a background thread. Clones are cheap, and share that
+/// thread and one connection per node. Dropping the last clone or guard [waits for outstanding releases](self#ending).
 ///
 /// ```no_run
 /// # fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -103,27 +102,27 @@ use crate::client::{IntoNode, RedlockBuilder};
 #[derive(Clone)]
 pub struct Redlock {
     inner: crate::Redlock,
-    // Last: what the client leaves behind is handed over before the thread is asked to end.
+    // Declared last, so that the client queues its releases before the thread is told to stop.
     runtime: Arc<Runtime>,
 }
 
 impl RedlockBuilder {
-    /// Builds a client for code without async, as [`RedlockBuilder::build`] does. The calling thread waits until a
-    /// quorum is connected.
+    /// Builds a client for synchronous code, as [`RedlockBuilder::build`] does for async code. Blocks until a quorum is
+    /// connected.
     ///
     /// # Errors
     ///
     /// As with [`RedlockBuilder::build`]; and [`BuildError::NoThread`].
     pub fn build_blocking(self) -> Result<Redlock, BuildError> {
         let runtime = Runtime::start().map_err(|error| BuildError::NoThread(error.to_string()))?;
-        // The runtime is of this process, so there is always an answer.
+        // `wait` returns `None` only after a fork, and this runtime was just started.
         let inner = runtime.wait(self.build()).unwrap_or(Err(BuildError::NoRuntime))?;
         Ok(Redlock { inner, runtime: Arc::new(runtime) })
     }
 }
 
 impl Redlock {
-    /// Starts building a client. The builder is that of the async interface; end it with
+    /// Starts building a client. The builder is shared with the async API; end it with
     /// [`RedlockBuilder::build_blocking`].
     pub fn builder() -> RedlockBuilder {
         crate::Redlock::builder()
@@ -138,7 +137,7 @@ impl Redlock {
         Self::builder().nodes(crate::NodeAddress::parse_list(nodes.as_ref())?).build_blocking()
     }
 
-    /// Acquires the lock named `key`, with the client's settings. Waits for it, for 30 s by default.
+    /// Acquires the lock `key` with the client's settings, waiting for up to 30 s by default.
     ///
     /// # Errors
     ///
@@ -146,12 +145,13 @@ impl Redlock {
     ///
     /// # Fairness
     ///
-    /// Waiters get the lock in the order of their arrival, across threads and processes, as described there.
+    /// Waiters get the lock in order of arrival, across threads and processes, with [a few
+    /// exceptions](crate::docs::guide#waiting).
     pub fn acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
         self.lock(key).acquire()
     }
 
-    /// Asks for the lock named `key` once, without waiting: one round to all nodes, for a reply timeout at most.
+    /// Makes one attempt to acquire the lock `key`, without waiting for its holder.
     ///
     /// # Errors
     ///
@@ -164,8 +164,8 @@ impl Redlock {
         self.lock(key).without_waiting().acquire()
     }
 
-    /// A request for the lock named `key`, with its own settings. End it with [`LockRequest::acquire`] or
-    /// [`LockRequest::with`].
+    /// Starts a request for the lock `key`. Set its options, then end it with [`LockRequest::acquire`],
+    /// [`LockRequest::run`] or [`LockRequest::with`].
     ///
     /// ```no_run
     /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -178,8 +178,7 @@ impl Redlock {
         LockRequest::new(self.inner.lock(key), self.runtime.clone())
     }
 
-    /// Runs `work` under the lock named `key`. Acquires the lock as [`Redlock::acquire`] does, keeps it alive while the
-    /// work runs, and releases it, even if the work panics.
+    /// Acquires the lock `key`, renews it while `work` runs, and releases it, even if the work panics.
     ///
     /// The work runs on the caller's thread and **is not stopped if the lock is lost**. It should check its guard
     /// ([`LockGuard::is_valid`], [`LockGuard::lost`]) before each step that matters. If the lock was lost before the
@@ -204,9 +203,8 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// [`WithLockError::Acquire`]: the work was not begun. [`WithLockError::Lost`]: the lock was lost before the work
-    /// had ended. If the release after the work fails, the client logs a warning and repeats the release in the
-    /// background.
+    /// [`WithLockError::Acquire`] if the work did not start. [`WithLockError::Lost`] if the lock ended before the work
+    /// did. An unconfirmed release is not an error: the client logs a warning and retries in the background.
     ///
     /// # Fairness
     ///
@@ -236,18 +234,17 @@ impl Redlock {
         self.lock(key).run(work)
     }
 
-    /// A request to resume a lock from its parts ([`LockGuard::into_parts`], also of the async interface). End it with
-    /// [`ResumeRequest::acquire`]. The rules are those of [`redquorum::Redlock::resume`](crate::Redlock::resume).
+    /// Starts a request to resume a lock from [parts](LockGuard::into_parts) made by either API. End it with
+    /// [`ResumeRequest::acquire`]. See [`redquorum::Redlock::resume`](crate::Redlock::resume).
     pub fn resume(&self, parts: LockParts) -> ResumeRequest {
         ResumeRequest::new(self.inner.resume(parts), self.runtime.clone())
     }
 
-    /// Looks at the lock named `key` on every node, without changing anything: the holder, the remaining life and the
-    /// number of waiters. Takes a reply timeout at most.
+    /// Reads the holder, remaining TTL and number of waiters of the lock `key` from every node. Changes nothing.
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest`] if a lock cannot have this name. If a node did not answer, the result says so.
+    /// [`InvalidRequest`] if `key` is not a valid lock name. A node that does not reply is reported in the result.
     pub fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, InvalidRequest> {
         let name = key.as_ref();
         let shared = self.inner.shared();
@@ -256,30 +253,28 @@ impl Redlock {
         self.runtime.wait(self.inner.inspect(name)).unwrap_or_else(unasked)
     }
 
-    /// The state of each node, as [`redquorum::Redlock::nodes`](crate::Redlock::nodes) describes it. It sends nothing,
-    /// and does not block.
+    /// The status of each node. Does not block. See [`redquorum::Redlock::nodes`](crate::Redlock::nodes).
     pub fn nodes(&self) -> Vec<NodeStatus> {
         self.inner.nodes()
     }
 
-    /// Whether a majority of the nodes is connected and may vote now. It sends nothing, and does not block.
+    /// Whether a majority of the nodes is connected and eligible to vote. Does not block.
     pub fn has_quorum(&self) -> bool {
         self.inner.has_quorum()
     }
 
-    /// The name of this client in `CLIENT LIST` on the servers, as
-    /// [`redquorum::Redlock::client_name`](crate::Redlock::client_name) describes it. Does not block.
+    /// The name under which this client appears in the servers' `CLIENT LIST`. See
+    /// [`redquorum::Redlock::client_name`](crate::Redlock::client_name).
     pub fn client_name(&self) -> String {
         self.inner.client_name()
     }
 
-    /// Goes over to other lists of nodes while the client is in use, as
-    /// [`redquorum::Redlock::change_nodes`](crate::Redlock::change_nodes) describes it. It blocks until no lock depends
-    /// on the earlier lists. Release the locks of the calling thread first: those that are kept alive never end meanwhile.
+    /// Switches the client to new node lists, and blocks until no lock depends on the old ones. Release the calling
+    /// thread's locks first, or an auto-renewed one blocks the call forever.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// As with [`redquorum::Redlock::change_nodes`](crate::Redlock::change_nodes), which also describes the steps.
     pub fn change_nodes<N: IntoNode>(
         &self,
         nodes: impl IntoIterator<Item = N>,
@@ -289,7 +284,8 @@ impl Redlock {
     }
 
     /// Closes the client and all its clones, as [`redquorum::Redlock::close`](crate::Redlock::close) does. Acquires
-    /// that wait on other threads end with [`AcquireError::Closed`]. Returns `true` if all this was done in time.
+    /// that wait on other threads fail with [`AcquireError::Closed`]. Returns `true` if every lock was released and
+    /// cleaned up in time.
     ///
     /// Release the guards of the calling thread first. Otherwise the call waits for them until its deadline.
     ///
@@ -306,8 +302,8 @@ impl Redlock {
         self.runtime.wait(self.inner.close(deadline)).unwrap_or(false)
     }
 
-    /// The number of deletions without an answer, as
-    /// [`redquorum::Redlock::pending_cleanups`](crate::Redlock::pending_cleanups) describes it. Does not block.
+    /// The number of deletions that a node has not confirmed. Does not block. See
+    /// [`redquorum::Redlock::pending_cleanups`](crate::Redlock::pending_cleanups).
     pub fn pending_cleanups(&self) -> usize {
         self.inner.pending_cleanups()
     }
@@ -325,14 +321,14 @@ mod tests {
     use crate::testing::MemoryCluster;
     use crate::{ExtendError, Lost, ReleaseError, ResumeError};
 
-    /// Invariant: in a process that was forked off no call waits for a thread that is not there.
+    /// In a forked process, no call waits for the missing background thread.
     #[test]
     fn calls_in_a_forked_process_fail_at_once() {
         let cluster = MemoryCluster::new(3);
         let here = cluster.builder().build_blocking().unwrap();
         let there = Redlock { inner: here.inner.clone(), runtime: Arc::new(Runtime::forked()) };
         let copy = |guard: &LockGuard| {
-            // A guard cannot be copied as a fork does; another one of the same client serves.
+            // A guard cannot be duplicated as `fork` would, so use another guard of the same client.
             let other = here.acquire([guard.key().as_bytes(), b"-copy"].concat()).unwrap();
             LockGuard::new(other.into_inner(), there.runtime.clone())
         };

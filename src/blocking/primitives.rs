@@ -1,4 +1,4 @@
-//! The primitives beside the plain lock, for code that blocks.
+//! The blocking forms of the primitives other than the plain lock.
 
 use std::sync::Arc;
 use std::time::Duration;

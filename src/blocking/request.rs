@@ -1,4 +1,4 @@
-//! Requests whose last call blocks. The settings are those of the async interface.
+//! Blocking requests, which forward their options to the async ones.
 
 use std::fmt;
 use std::future::IntoFuture;
@@ -11,7 +11,8 @@ use crate::client::error::{AcquireError, ResumeError, WithLockError};
 use crate::client::guards::Guard;
 use crate::client::with_lock::{judge, released};
 
-/// A request for a lock: set what it needs, then end it with [`LockRequest::acquire`] or [`LockRequest::with`].
+/// A request for a lock. Set its options, then end it with [`acquire`](Self::acquire), [`run`](Self::run) or
+/// [`with`](Self::with).
 ///
 /// ```no_run
 /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), redquorum::AcquireError> {
@@ -33,18 +34,17 @@ impl<G: Guard> LockRequest<G> {
         Self { inner, runtime }
     }
 
-    /// The life of the key on each node, instead of the client's TTL. Whole milliseconds, more than the drift allowance,
-    /// at most the client's `max_ttl`.
+    /// The TTL of this lock. See [`redquorum::LockRequest::ttl`](crate::LockRequest::ttl).
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.inner = self.inner.ttl(ttl);
         self
     }
 
-    /// Waits for the lock for this time at most. The last attempt begins within it, and takes a reply timeout at most.
-    /// Zero means one attempt.
+    /// How long to wait for the lock. Zero means one attempt. The last attempt starts within the limit and may end
+    /// after it.
     ///
-    /// Only [`Redlock::close`](super::Redlock::close) can end the wait of a thread earlier. It ends all waits of the
-    /// client.
+    /// Only [`Redlock::close`](super::Redlock::close) can interrupt a wait, and it interrupts all of the client's
+    /// waits.
     pub fn wait(mut self, limit: Duration) -> Self {
         self.inner = self.inner.wait(limit);
         self
@@ -62,26 +62,27 @@ impl<G: Guard> LockRequest<G> {
         self
     }
 
-    /// Asks once. If that fails, the error is the cause itself, not [`AcquireError::TimedOut`].
+    /// Makes one attempt. A failure is reported directly, such as [`AcquireError::Held`], not as
+    /// [`AcquireError::TimedOut`].
     pub fn without_waiting(mut self) -> Self {
         self.inner = self.inner.without_waiting();
         self
     }
 
-    /// Keeps the lock alive, as [`redquorum::LockRequest::keep_alive`](crate::LockRequest::keep_alive) does.
+    /// Renews the lock in the background. See [`redquorum::LockRequest::keep_alive`](crate::LockRequest::keep_alive).
     pub fn keep_alive(mut self) -> Self {
         self.inner = self.inner.keep_alive();
         self
     }
 
-    /// Keeps the lock alive for this time at most, as [`redquorum::LockRequest::max_hold`](crate::LockRequest::max_hold)
-    /// does.
+    /// Renews the lock in the background for at most this long. See
+    /// [`redquorum::LockRequest::max_hold`](crate::LockRequest::max_hold).
     pub fn max_hold(mut self, longest: Duration) -> Self {
         self.inner = self.inner.max_hold(longest);
         self
     }
 
-    /// Does not keep this lock alive, although the client keeps all others alive.
+    /// Turns renewal off for this lock, on a client built with [`keep_alive`](crate::RedlockBuilder::keep_alive).
     pub fn without_keep_alive(mut self) -> Self {
         self.inner = self.inner.without_keep_alive();
         self
@@ -93,7 +94,8 @@ impl<G: Guard> LockRequest<G> {
         self
     }
 
-    /// Keeps others out for this time, as [`redquorum::LockRequest::hold_at_least`](crate::LockRequest::hold_at_least) does.
+    /// Keeps the lock for at least this long. See
+    /// [`redquorum::LockRequest::hold_at_least`](crate::LockRequest::hold_at_least).
     pub fn hold_at_least(mut self, duration: Duration) -> Self {
         self.inner = self.inner.hold_at_least(duration);
         self
@@ -120,8 +122,8 @@ impl<G: Guard> LockRequest<G> {
         Ok(LockGuard::new(acquired?, runtime))
     }
 
-    /// Runs `work` under the lock of this request, which is kept alive meanwhile.
-    /// [`Redlock::with_lock`](super::Redlock::with_lock) says what happens if the lock is lost.
+    /// Acquires the lock, renews it while `work` runs, and releases it. The work is not stopped if the lock is lost;
+    /// see [`Redlock::with_lock`](super::Redlock::with_lock).
     ///
     /// ```no_run
     /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -174,7 +176,7 @@ impl<G> fmt::Debug for LockRequest<G> {
     }
 }
 
-/// A request to resume a lock from its parts: set what it needs, then end it with [`ResumeRequest::acquire`].
+/// A request to resume a lock from its parts. Set its options, then end it with [`ResumeRequest::acquire`].
 ///
 /// ```no_run
 /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -197,32 +199,31 @@ impl ResumeRequest {
         Self { inner, runtime }
     }
 
-    /// The life of the key from now on, instead of the client's TTL. Whole milliseconds, more than the drift allowance,
-    /// at most the client's `max_ttl`.
+    /// The TTL to which the lock is extended. See [`redquorum::ResumeRequest::ttl`](crate::ResumeRequest::ttl).
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.inner = self.inner.ttl(ttl);
         self
     }
 
-    /// Keeps the lock alive, as [`LockRequest::keep_alive`] does.
+    /// Renews the lock in the background, as [`LockRequest::keep_alive`] does.
     pub fn keep_alive(mut self) -> Self {
         self.inner = self.inner.keep_alive();
         self
     }
 
-    /// Keeps the lock alive for this time from now at most.
+    /// Renews the lock in the background for at most this long, counted from the resumption.
     pub fn max_hold(mut self, longest: Duration) -> Self {
         self.inner = self.inner.max_hold(longest);
         self
     }
 
-    /// Does not keep this lock alive, although the client keeps all others alive.
+    /// Turns renewal off for this lock, on a client built with [`keep_alive`](crate::RedlockBuilder::keep_alive).
     pub fn without_keep_alive(mut self) -> Self {
         self.inner = self.inner.without_keep_alive();
         self
     }
 
-    /// Resumes the lock. Blocks until a quorum of the nodes has confirmed it, for a reply timeout at most.
+    /// Resumes the lock, and blocks until a quorum has confirmed it or the attempt has failed.
     ///
     /// # Errors
     ///

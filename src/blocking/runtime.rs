@@ -1,8 +1,7 @@
 //! The hidden runtime of a blocking client: one thread for all work in the background.
 //!
-//! Knows threads and futures, and nothing of locks. The caller's own thread polls the caller's future, and sleeps
-//! between two polls. Nodes, timers and renewal run on the hidden thread. So a blocking call works on any thread.
-//! Tokio's own `block_on` would panic on a thread that is already inside a runtime.
+//! The caller's thread polls the caller's future and sleeps between polls, while node tasks, timers and renewal run on
+//! the hidden thread. Unlike Tokio's `block_on`, this also works on a thread that is already inside a runtime.
 
 use std::convert::Infallible;
 use std::io;
@@ -17,11 +16,10 @@ use tokio::sync::oneshot;
 use super::signal::Signal;
 use super::worker::Worker;
 
-/// The name of the thread, as debuggers and `top` show it.
-const NAME: &str = "redquorum";
+const THREAD_NAME: &str = "redquorum";
 
-/// How long the tasks of a dropped client may go on. Longer than connections wait for the answers to the last releases.
-const LONGEST_END: Duration = Duration::from_secs(1);
+/// How long the tasks of a dropped client may keep running. Longer than a connection waits for its last replies.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Poll interval for the end of the tasks.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -38,11 +36,11 @@ impl Runtime {
     ///
     /// # Errors
     ///
-    /// What the operating system refused: a thread, or the descriptors to wait for sockets with.
+    /// The operating system refused the thread, or the file descriptors of the I/O driver.
     pub(super) fn start() -> io::Result<Self> {
-        let runtime = runtime::Builder::new_current_thread().enable_all().thread_name(NAME).build()?;
+        let runtime = runtime::Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build()?;
         let handle = runtime.handle().clone();
-        Ok(Self { handle, worker: Worker::start(NAME, move |over| serve(runtime, over))? })
+        Ok(Self { handle, worker: Worker::start(THREAD_NAME, move |over| serve(runtime, over))? })
     }
 
     /// Waits for a future on the caller's thread. `None` in a forked process: it lacks the hidden thread, so the future
@@ -54,13 +52,13 @@ impl Runtime {
         let signal = Arc::new(Signal::default());
         let waker = Waker::from(signal.clone());
         let mut cx = Context::from_waker(&waker);
-        // The thread may run a task of the caller's own runtime. Tokio would count these polls against that task's budget.
-        // Once it is used up, no future here would become ready.
+        // This thread may be running a task of the caller's runtime. Tokio would charge these polls to that task's
+        // cooperative budget, and once that is spent, no future here would become ready.
         let mut future = pin!(tokio::task::unconstrained(future));
         loop {
             let polled = {
-                // The future's timers and tasks run on the hidden runtime, even if the caller is inside another one. That
-                // one's timers may stand still while its thread is blocked here.
+                // Enter the hidden runtime even if the caller is inside another one, whose timers may not fire while
+                // its thread is blocked here.
                 let _inside = self.handle.enter();
                 future.as_mut().poll(&mut cx)
             };
@@ -71,7 +69,7 @@ impl Runtime {
         }
     }
 
-    /// A runtime as a forked process has it.
+    /// Simulates the runtime as a forked child sees it.
     #[cfg(test)]
     pub(super) fn forked() -> Self {
         let Self { handle, worker } = Self::start().expect("a thread");
@@ -84,7 +82,7 @@ fn serve(runtime: runtime::Runtime, over: oneshot::Receiver<Infallible>) {
     runtime.block_on(async {
         // Nothing is ever sent: it ends when the sender is dropped.
         let _ = over.await;
-        let (tasks, until) = (Handle::current().metrics(), Instant::now() + LONGEST_END);
+        let (tasks, until) = (Handle::current().metrics(), Instant::now() + SHUTDOWN_TIMEOUT);
         while tasks.num_alive_tasks() > 0 && Instant::now() < until {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -99,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    /// What a future waits for comes from the hidden thread, and wakes the caller.
+    /// An event on the hidden thread wakes the caller.
     #[test]
     fn waits_for_what_the_hidden_thread_does() {
         let runtime = Runtime::start().expect("a thread");
@@ -110,10 +108,10 @@ mod tests {
             });
             task.await.expect("no panic")
         });
-        assert_eq!(name.flatten().as_deref(), Some(NAME));
+        assert_eq!(name.flatten().as_deref(), Some(THREAD_NAME));
     }
 
-    /// A caller that parks its thread for reasons of its own finds its token untouched.
+    /// Waiting does not consume the caller's `thread::park` token.
     #[test]
     fn leaves_the_token_of_the_thread_alone() {
         let runtime = Runtime::start().expect("a thread");
@@ -133,7 +131,7 @@ mod tests {
         assert_eq!(runtime.wait(std::future::pending::<()>()), None);
         runtime.handle.spawn(std::future::pending::<()>());
         drop(runtime);
-        assert!(before.elapsed() < LONGEST_END);
+        assert!(before.elapsed() < SHUTDOWN_TIMEOUT);
     }
 
     /// Dropping a runtime waits for its tasks, but for a limited time.
@@ -143,6 +141,6 @@ mod tests {
         runtime.handle.spawn(std::future::pending::<()>());
         let before = Instant::now();
         drop(runtime);
-        assert!(before.elapsed() >= LONGEST_END && before.elapsed() < 5 * LONGEST_END);
+        assert!(before.elapsed() >= SHUTDOWN_TIMEOUT && before.elapsed() < 5 * SHUTDOWN_TIMEOUT);
     }
 }

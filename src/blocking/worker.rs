@@ -1,6 +1,6 @@
 //! One thread that works for a client until the client is gone.
 //!
-//! Knows threads, and nothing of futures. `tests/loom` tries every order of its steps.
+//! `tests/loom` checks every interleaving of its start and shutdown.
 
 use std::convert::Infallible;
 use std::{io, process};
@@ -18,7 +18,7 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Starts a thread that does this work. The receiver is ready, without a value, when the work has to end.
+    /// Runs `work` on a new thread. The receiver resolves, with an error, when the work must stop.
     ///
     /// # Errors
     ///
@@ -37,7 +37,7 @@ impl Worker {
         self.process != process::id()
     }
 
-    /// The same as a forked process has it: a fork itself needs unsafe code.
+    /// Simulates the worker as a forked child sees it. A real fork would need unsafe code.
     #[cfg(test)]
     pub(crate) fn forked(mut self) -> Self {
         self.process = self.process.wrapping_add(1);
@@ -49,7 +49,7 @@ impl Drop for Worker {
     fn drop(&mut self) {
         self.running = None;
         let Some(thread) = self.thread.take() else { return };
-        // A program may end right after this, and its last releases would not have been written.
+        // Join the thread, or the program might exit before its last releases are written.
         if !self.is_elsewhere() && thread.thread().id() != thread::current().id() {
             // Only its end matters here, not a panic.
             let _ = thread.join();

@@ -5,9 +5,10 @@ use std::fmt;
 use crate::client::error::BuildError;
 use crate::node::{Address, url};
 
-/// A node's address: a URL, `host:port`, or a `Client` or `ConnectionInfo` of the `redis` crate.
+/// A type that converts into a node address: a URL, `host:port`, or a `Client` or `ConnectionInfo` of the `redis`
+/// crate.
 pub trait IntoNode {
-    /// Checks the address.
+    /// Parses and validates the address.
     ///
     /// # Errors
     ///
@@ -15,7 +16,7 @@ pub trait IntoNode {
     fn into_node(self) -> Result<NodeAddress, BuildError>;
 }
 
-/// A checked address of a node. It shows no password.
+/// A validated node address. `Debug` and `Display` never show its password.
 #[derive(Clone, Debug)]
 pub struct NodeAddress(Address);
 
@@ -62,7 +63,7 @@ impl IntoNode for &NodeAddress {
     }
 }
 
-/// Takes the client's address, credentials and certificates. The lock opens a connection of its own.
+/// Uses the `redis` client's address, credentials and certificates, but opens a separate connection.
 impl IntoNode for &redis::Client {
     fn into_node(self) -> Result<NodeAddress, BuildError> {
         self.get_connection_info().clone().into_node()
@@ -111,7 +112,7 @@ impl NodeAddress {
         collect_list("node", nodes.into_iter().map(IntoNode::into_node))
     }
 
-    /// What the `redis` crate needs to connect to this server, credentials included. `None` for an in-memory node.
+    /// The `redis` crate's connection settings for this server, including credentials. `None` for an in-memory node.
     pub fn connection_info(&self) -> Option<redis::ConnectionInfo> {
         match &self.0 {
             Address::Redis(address) => Some(address.with_protocol(redis::ProtocolVersion::RESP2)),

@@ -1,4 +1,4 @@
-//! Building a client: its nodes, its settings, and the checks of both.
+//! The client's builder, which collects and validates nodes and settings.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::panic::catch_unwind;
@@ -42,12 +42,12 @@ use crate::protocol::validity::Drift;
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct RedlockBuilder {
     pub(super) nodes: Vec<Result<NodeAddress, BuildError>>,
-    /// The list that is to replace them.
+    /// The next node list, during a reconfiguration.
     next: Vec<Result<NodeAddress, BuildError>>,
     pub(super) config: Config,
     client_name: Option<String>,
     lazy: bool,
-    /// `None`: the system's.
+    /// `None` for the system clock.
     clock: Option<Clock>,
 }
 
@@ -105,13 +105,14 @@ impl RedlockBuilder {
     /// - `host:port`,
     /// - a `Client` or `ConnectionInfo` of the `redis` crate.
     ///
-    /// [`RedlockBuilder::build`] reports a wrong address.
+    /// An invalid address is reported by [`build`](Self::build).
     pub fn node(mut self, node: impl IntoNode) -> Self {
         self.nodes.push(node.into_node());
         self
     }
 
-    /// Adds nodes. All clients of a lock must use the same set. To change it, see [`next_nodes`](Self::next_nodes).
+    /// Adds several [nodes](Self::node). All clients of a lock must use the same set; [`next_nodes`](Self::next_nodes)
+    /// explains how to change it.
     ///
     /// ```
     /// # use redquorum::Redlock;
@@ -124,16 +125,15 @@ impl RedlockBuilder {
         self
     }
 
-    /// Adds nodes to the list that replaces the present one ([`nodes`](Self::nodes)) in a change of nodes. Default:
-    /// none.
+    /// Adds nodes to the list that will replace [`nodes`](Self::nodes) in a
+    /// [reconfiguration](crate::docs::operations#change-the-nodes). Default: none.
     ///
-    /// A client with both lists needs a majority of each for a lock. So it never holds a lock together with a client
-    /// that has only one of them. But a client with only the old list and a client with only the new one may hold the
-    /// same lock. So change all clients to both lists first, and then to the new list alone.
-    /// [`docs::operations`](crate::docs::operations) has the steps.
+    /// A client with both lists needs a majority of each, so it excludes clients that have either list alone. A client
+    /// with only the old list and one with only the new list do not exclude each other. Therefore give every client
+    /// both lists first, and only then the new list alone.
     ///
-    /// If a node is in both lists, write its address in the same way in both. The client asks it once, and counts its
-    /// vote in each.
+    /// Spell the address of a node that is in both lists identically. It gets each request once, and its vote counts in
+    /// both.
     ///
     /// ```
     /// # use redquorum::Redlock;
@@ -147,7 +147,8 @@ impl RedlockBuilder {
         self
     }
 
-    /// Text before every name on the servers. Default: none, as with other clients.
+    /// A prefix for every key that this client uses on the servers. Clients with different prefixes share no locks.
+    /// Default: none.
     ///
     /// ```
     /// # use redquorum::Redlock;
@@ -159,11 +160,14 @@ impl RedlockBuilder {
         self
     }
 
-    /// The life of a lock's key, if the request sets none. Rounded down to milliseconds. Default: 10 s.
+    /// The TTL of a lock whose request sets none, rounded down to milliseconds. Default: 10 s.
     ///
-    /// By default, it is also the longest TTL of a request ([`max_ttl`](Self::max_ttl)) and the restart delay. If other
-    /// clients use longer TTLs on the same nodes, set [`restart_delay`](Self::restart_delay) to the longest of all. The
-    /// command line tool, for example, uses 10 s.
+    /// A shorter TTL frees a crashed holder's lock sooner. A longer one survives longer pauses and outages, and needs
+    /// fewer renewals.
+    ///
+    /// Unless set separately, this is also [`max_ttl`](Self::max_ttl) and the restart delay. If other clients lock the
+    /// same names with longer TTLs, set [`restart_delay`](Self::restart_delay) to the longest of them. The CLI uses 10
+    /// s by default.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.config.ttl = ttl;
         self
@@ -171,21 +175,26 @@ impl RedlockBuilder {
 
     /// The longest TTL that a request or an extension may ask for. Default: the client's TTL.
     ///
-    /// It also sets the restart delay for all locks of the client: a node that restarts does not vote for this time.
+    /// This is also the default restart delay, so a larger value keeps a restarted node from voting for longer, on all
+    /// of this client's locks. For long work, prefer a short TTL with [`keep_alive`](Self::keep_alive).
     pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.config.max_ttl = Some(max_ttl);
         self
     }
 
-    /// The drift allowance: what the client subtracts from each TTL, because clocks run at different speeds. In parts
-    /// per million of the TTL; the client always adds 2 ms. Default: 10 000 (1 %), which is 102 ms of a TTL of 10 s.
-    /// All clients of a lock should use the same value.
+    /// The clock drift to allow for, in parts per million. The client subtracts this share of each TTL, plus 2 ms, from
+    /// the validity. Default: 10,000 (1 %), which makes 102 ms for a TTL of 10 s.
+    ///
+    /// A larger value tolerates worse clocks and leaves less validity. All clients of a lock should use the same value.
     pub fn drift_ppm(mut self, parts_per_million: u32) -> Self {
         self.config.drift = Drift::parts_per_million(parts_per_million);
         self
     }
 
-    /// The least validity that an acquired lock must have. Default: a tenth of the TTL.
+    /// The validity that a new lock must have left for the acquire to succeed. Default: a tenth of the TTL.
+    ///
+    /// A larger value guarantees the work more time, but turns more slow rounds into
+    /// [`AcquireError::TooSlow`](crate::AcquireError::TooSlow).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -198,54 +207,61 @@ impl RedlockBuilder {
         self
     }
 
-    /// A fixed limit on how long one round waits for replies. By default the limit follows the measured round trips.
+    /// A fixed limit on how long a round waits for replies. By default the limit adapts to the measured round trips.
     ///
-    /// A node that does not reply in time counts as unknown. A quorum that replies earlier ends the round at once.
+    /// A shorter timeout detects an outage sooner; a longer one tolerates slower nodes. It does not delay a successful
+    /// round, which ends as soon as a quorum has granted the lock.
     pub fn reply_timeout(mut self, reply_timeout: Duration) -> Self {
         self.config.reply_timeout = Some(reply_timeout);
         self
     }
 
-    /// A fixed limit on one attempt to connect, handshake included. By default an attempt may take 10 s as long as it makes
-    /// progress.
+    /// A fixed limit on one connection attempt, including the handshake. By default an attempt may take 10 s as long as
+    /// it makes progress.
+    ///
+    /// A shorter timeout makes [`build`](Self::build) fail sooner when nodes are down; a longer one allows for slow
+    /// networks and TLS handshakes.
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
         self.config.connect_timeout = Some(connect_timeout);
         self
     }
 
-    /// How long [`Redlock::acquire`] waits for a lock. Default: 30 s.
+    /// How long an acquire waits for a lock, unless its request sets a limit. Default: 30 s.
+    ///
+    /// A wait longer than the TTL and the restart delay outlasts a crashed holder or a restart of the nodes. A shorter
+    /// one reports contention and outages sooner.
     pub fn wait(mut self, limit: Duration) -> Self {
         self.config.wait = Wait::AtMost(limit);
         self
     }
 
-    /// Lets [`Redlock::acquire`] wait without limit.
+    /// Makes acquires wait without limit, unless their request sets one.
     pub fn wait_forever(mut self) -> Self {
         self.config.wait = Wait::Unlimited;
         self
     }
 
-    /// The pauses between two attempts of an acquire that waits without a queue. They are random, up to `least` at
-    /// first, doubling up to `most`. Default: 20 ms and 250 ms.
+    /// The backoff between attempts when waiting without a queue. Each pause is random, with an upper bound that starts
+    /// at `least` and doubles up to `most`. Default: 20 ms and 250 ms.
     ///
-    /// They are shorter if several clients asked at once and none got a majority. They are never longer than the
-    /// remaining life of the holder's key.
+    /// Shorter pauses notice a free lock sooner and put more load on the nodes. The client shortens a pause after a
+    /// split vote, and never sleeps past the expiry of the holder's key.
     pub fn retry_delay(mut self, least: Duration, most: Duration) -> Self {
         self.config.retry = (least, most);
         self
     }
 
-    /// Lets waiters ask again at random moments ([`retry_delay`](Self::retry_delay)) instead of waiting in a queue.
+    /// Makes waiters retry with a random [backoff](Self::retry_delay) instead of joining the
+    /// [queue](crate::docs::guide#waiting).
     ///
-    /// Use it if the client may create no keys except those of its locks. All clients of a lock should use the same
-    /// setting. If they do not, locks are still correct, but slower and less fair. See
-    /// [the guide](crate::docs::guide#waiting).
+    /// Use it if the client may not create the queue's keys, or shares locks with a library that polls. Mixing clients
+    /// with and without the queue is safe, but slower and less fair.
     pub fn without_wait_queue(mut self) -> Self {
         self.config.in_queue = false;
         self
     }
 
-    /// Keeps every lock of this client alive, as [`LockRequest::keep_alive`] does for one. Default: off.
+    /// Renews every lock of this client automatically, as [`LockRequest::keep_alive`] does for one. Default: off.
     ///
     /// Set [`max_hold`](Self::max_hold) as well: without it, work that hangs holds its lock until the process ends.
     ///
@@ -255,22 +271,25 @@ impl RedlockBuilder {
         self
     }
 
-    /// The longest time for which a lock is kept alive, unless its request sets another. Default: no limit, until the
-    /// guard is released or dropped. This does not keep locks alive by itself: add [`keep_alive`](Self::keep_alive), here or on
-    /// the request. `with_lock` always keeps its lock alive.
+    /// The longest time for which a lock is renewed, unless its request sets another limit. Default: no limit.
+    ///
+    /// It frees the lock of work that hangs, but also ends healthy work that runs longer. It does not turn renewal on:
+    /// it applies to locks with [`keep_alive`](Self::keep_alive), and to those of [`Redlock::run`] and
+    /// [`Redlock::with_lock`].
     pub fn max_hold(mut self, longest: Duration) -> Self {
         self.config.keeping.longest = Some(longest);
         self
     }
 
-    /// The time for which a node does not vote after it may have forgotten a lock. It must cover the longest TTL
-    /// that *anyone* uses for the names that this client locks; services with disjoint names need no agreement. This
-    /// client refuses longer TTLs. Default: the client's longest TTL.
+    /// The time for which a node does not vote after it may have lost data. Default: [`max_ttl`](Self::max_ttl).
     ///
-    /// A node may have forgotten a lock after a restart without durable writes, a flush, a promotion, or a change of
-    /// its clock. During the delay, plus drift and 2 ms, its grants do not count when a client acquires a lock. It
-    /// still confirms extensions of locks that it never lost.
-    /// See [`docs::operations`](crate::docs::operations#restarts).
+    /// It must cover the longest TTL that *any* client uses for the names that this client locks; services with
+    /// disjoint names need no agreement. Too short a delay can produce two holders. A longer one prolongs the outage
+    /// when a majority restarts. A delay below this client's `max_ttl` is rejected.
+    ///
+    /// The delay starts after a restart without durable writes, a flush, a promotion or a step of the node's clock, and
+    /// the drift allowance is added to it. Meanwhile the node's grants do not count, but it still confirms extensions
+    /// of locks that it never lost. See [restarts](crate::docs::operations#restarts).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -283,28 +302,27 @@ impl RedlockBuilder {
         self
     }
 
-    /// Lets every node vote at once, even if it may have forgotten a lock.
+    /// Lets every node vote immediately, even if it may have lost data.
     ///
-    /// Use it only in tests, on nodes that were just started or flushed, and hold no locks. In production, one node that
-    /// restarts empty could then give a lock to a second holder.
+    /// Use it only in tests on freshly started or flushed nodes. In production, one node that restarts empty could then
+    /// give a lock to a second holder.
     pub fn without_restart_delay(mut self) -> Self {
         self.config.delay = Delay::Off;
         self
     }
 
-    /// How long a node keeps the counter of a fenced lock after its last use ([`LockRequest::fenced`]). At least the
-    /// longest TTL, at most a hundred years. Default: 7 days. All clients of a lock should use the same value.
+    /// How long a node keeps the counter of a [fenced](crate::LockRequest::fenced) lock after its last use, from the
+    /// longest TTL to 100 years. Default: 7 days. All clients of a lock should use the same value.
     ///
-    /// Tokens rise even after that, because they follow the clients' clocks.
-    ///
-    /// [`LockRequest::fenced`]: crate::LockRequest::fenced
+    /// Each fenced name occupies a key on every node for this time, so shorten it if you fence many distinct names.
+    /// Tokens keep rising after a counter has expired, but then [depend on the clients'
+    /// clocks](crate::docs::fencing#the-guarantee).
     pub fn fencing_retention(mut self, retention: Duration) -> Self {
         self.config.fencing_retention = retention;
         self
     }
 
-    /// Sets this client's wall clock off by these microseconds, for tests of fencing tokens. No part of the stable
-    /// interface.
+    /// Offsets this client's wall clock, for tests of fencing tokens. Not part of the stable API.
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn wall_clock_off(mut self, micros: i64) -> Self {
@@ -312,9 +330,9 @@ impl RedlockBuilder {
         self
     }
 
-    /// The client's name in `CLIENT LIST` on the servers. Default: `redquorum-` and a random uuid. An `@` follows, and
-    /// a short name for each list of nodes and for the prefix ([`Redlock::client_name`]). Servers take letters, digits and
-    /// signs of ASCII, and no spaces.
+    /// The name under which the client appears in the servers' `CLIENT LIST`, in printable ASCII without spaces.
+    /// Default: `redquorum-` and a random UUID. The client [appends digests](Redlock::client_name) of its node lists
+    /// and prefix.
     pub fn client_name(mut self, name: impl Into<String>) -> Self {
         self.client_name = Some(name.into());
         self
@@ -323,22 +341,24 @@ impl RedlockBuilder {
     /// Lets [`build`](Self::build) return without waiting for any node. The client connects in the background. Until a
     /// quorum is connected, acquires wait or fail.
     ///
-    /// Use it if your service has to start even while the nodes are down.
+    /// Use it if your service must start while the nodes are down. The price is that wrong addresses, wrong passwords
+    /// and a stale node list do not fail at start-up.
     pub fn lazy(mut self) -> Self {
         self.lazy = true;
         self
     }
 
-    /// Starts the client even if other clients take locks with other lists of nodes.
+    /// Starts the client even if its node list conflicts with that of the running clients.
     ///
-    /// Without it, [`build`](Self::build) fails with [`BuildError::OtherLists`] if this client could hold a lock together
-    /// with all clients that run. Use it only if you know that they take other locks, or that they are about to stop.
+    /// By default [`build`](Self::build) fails with [`BuildError::OtherLists`] in that case, because this client and
+    /// the others could hold the same lock at the same time. Override it only if the others lock different names or are
+    /// about to stop.
     pub fn allow_other_lists(mut self) -> Self {
         self.config.allow_other_lists = true;
         self
     }
 
-    /// Builds the client: checks all settings, connects, and waits until a quorum is connected.
+    /// Validates the settings, connects to the nodes, and returns the client once a quorum is connected.
     ///
     /// ```no_run
     /// # async fn example() {
@@ -354,11 +374,12 @@ impl RedlockBuilder {
     ///
     /// # Errors
     ///
-    /// [`BuildError::NotConnected`] if too few nodes answer. [`BuildError::OtherLists`] if a change of nodes has gone on
-    /// without this client. [`BuildError::NoRuntime`] outside a tokio runtime, and in
-    /// a runtime without timers or I/O. All other errors say which setting is wrong.
+    /// [`BuildError::NotConnected`] if too few nodes are reachable. [`BuildError::OtherLists`] if this client has
+    /// missed a reconfiguration. [`BuildError::NoRuntime`] outside a Tokio runtime, or in one without timers or I/O.
+    /// The other errors name an invalid setting.
     ///
-    /// If timers or I/O are missing, tokio prints the message of a panic first. With `panic = "abort"`, the process ends there.
+    /// Detecting missing timers or I/O involves a panic inside Tokio, which is caught but printed. With `panic =
+    /// "abort"` it ends the process.
     ///
     /// # Cancellation safety
     ///
@@ -387,12 +408,12 @@ impl RedlockBuilder {
     }
 }
 
-/// Whether the runtime around this has timers, and I/O if that is needed. Tokio has no call that tells it: whatever needs a
-/// missing driver panics. Without this, the tasks of the client would panic instead, one for each node.
+/// Whether the current runtime has timers and, if needed, I/O. Tokio offers no query for this; using a missing driver
+/// panics. Catching that panic here spares each node task its own.
 fn has_drivers(needs_io: bool) -> bool {
     let timers = || drop(tokio::time::sleep(Duration::ZERO));
     let sockets = || {
-        // Without a socket there is no telling: then connecting says why.
+        // If no socket can be created, assume that I/O works. Connecting will report the real error.
         let Ok(socket) = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)) else { return };
         if socket.set_nonblocking(true).is_ok() {
             drop(tokio::net::UdpSocket::from_std(socket));
@@ -410,7 +431,7 @@ mod tests {
     };
     use crate::protocol::renewal;
 
-    /// The table of defaults has each as it is here.
+    /// `docs/defaults.md` agrees with the constants in the code.
     #[test]
     fn the_table_names_every_default() {
         let seconds = |duration: Duration| format!("{} s", duration.as_secs());

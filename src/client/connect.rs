@@ -10,18 +10,17 @@ use crate::protocol::lists_in_use::{Compatibility, LIVES};
 use crate::protocol::quorum::NodeId;
 use crate::runtime::shared::Shared;
 
-/// Once a quorum is connected, `build` waits this long for the other nodes. A healthy node needs no longer, and a client
-/// should start with all nodes that it can have.
+/// Once a quorum is connected, `build` waits this long for the other nodes, so that the client starts with all healthy
+/// ones.
 const GRACE_FOR_THE_REST: Duration = Duration::from_millis(100);
 
-/// While a client waits for the records of lists to tell more, it reads them this often.
+/// Poll interval for the nodes' records of which lists are in use.
 const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
 
-/// The time for the last reading of them.
+/// Extra time for the last of those polls.
 const GRACE_FOR_RECORDS: Duration = Duration::from_secs(1);
 
-/// Waits until a quorum is connected, and a little longer for the rest. If two addresses lead to one server, which its
-/// run or its marker shows, it counts once.
+/// Waits until a quorum is connected, and briefly for the rest. Addresses with the same run ID or marker count once.
 pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
     let (began, limit) = (shared.clock.now(), shared.config.connect_timeout());
     let mut states: Vec<_> = shared.nodes.iter().map(Node::state).collect();
@@ -38,7 +37,8 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
         if is_rejected || now.iter().all(|state| *state == State::Up) {
             break false;
         }
-        // By default, first attempts that could still make a quorum may finish. They end by themselves if they stall.
+        // With the default timeout, let first attempts finish if they could still make a quorum. They time out if they
+        // stall.
         let may_finish = shared.config.connect_timeout.is_none()
             && is_quorum(shared, now.iter().map(|state| matches!(state, State::Up | State::Connecting)));
         let changes = states.iter_mut().map(|state| Box::pin(state.changed()));
@@ -50,8 +50,8 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
     };
     let waited = Duration::from_secs(shared.clock.now().since(began).as_secs());
     let limit = shared.config.connect_timeout.unwrap_or(limit.max(waited));
-    // Attempts that take the whole of the connect timeout end at this same moment: then each can say why.
-    // What `wait_for` returns holds a lock, with which this future could not be spawned: it ends inside.
+    // Attempts that used the whole connect timeout fail at this same moment; wait for their reasons. The result of
+    // `wait_for` holds a lock and is not `Send`, so it is dropped inside the block.
     let first_attempts = states.iter_mut().map(|state| async {
         let _ = state.wait_for(|state| *state != State::Connecting).await;
     });
@@ -61,16 +61,16 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
         _ = futures::future::join_all(first_attempts) => {}
         () = shared.clock.sleep_until(grace) => {}
     }
-    // The last one of a quorum may have come in the grace.
+    // The grace period may have completed the quorum.
     let up = shared.nodes.iter().map(|node| *node.state().borrow() == State::Up);
     if reached || is_quorum(shared, up) { Ok(()) } else { Err(not_connected(shared, limit)) }
 }
 
-/// Refuses a client that a change of nodes has left behind. All clients that take locks now have other lists then, and one of
-/// them and this client could hold the same lock.
+/// Rejects a client that has missed a reconfiguration, and so could hold a lock at the same time as the running
+/// clients.
 ///
-/// A client that has just ended leaves its entry on the nodes. So before it refuses, this waits until entries are renewed,
-/// or too old: some seconds, and only if there are such entries.
+/// A client that has just exited leaves its entry on the nodes. So if there are conflicting entries, this waits a few
+/// seconds to see whether they are renewed.
 pub(super) async fn refuse_if_behind(shared: &Shared) -> Result<(), BuildError> {
     let (lists, clock) = (&shared.lists_in_use, &shared.clock);
     let first = lists.records();

@@ -1,8 +1,8 @@
-//! The nodes of a client over time. An epoch lies between two changes of the nodes. It has its own lists, connections,
-//! tasks and locks.
+//! A client's epochs. An epoch is the time between two changes of the node lists, and has its own connections, tasks
+//! and locks.
 //!
-//! A lock stays in its epoch until it ends, so its own lists decide on it. Epochs that have a list in common exclude
-//! each other. So before a new epoch begins, all locks of epochs that have no list in common with it have to end.
+//! A lock stays in the epoch in which it was acquired. Only epochs that share a list exclude each other, so a new epoch
+//! may start only after all locks of epochs that share no list with it have ended.
 
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
@@ -25,8 +25,8 @@ use crate::runtime::renewal::Renewal;
 use crate::runtime::shared::Shared;
 use crate::runtime::start::start;
 
-/// Pauses between looks at whether locks and cleanups have ended: 1 ms, and then each twice the one before, up to 50 ms. This costs
-/// only a client that closes or changes its nodes. A notification would cost every release.
+/// Backoff, from 1 ms to 50 ms, for polling whether locks and cleanups have ended. Polling costs only a client that
+/// closes or changes its nodes, whereas a notification would cost every release.
 struct Pauses(Duration);
 
 impl Pauses {
@@ -40,8 +40,8 @@ impl Pauses {
     }
 }
 
-/// After this time, the log says that a change of nodes waits for locks.
-const LONG: Duration = Duration::from_secs(10);
+/// A change of nodes logs a message after waiting this long for locks.
+const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 
 /// The settings of a client that stay the same in all its epochs.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ pub(super) struct Settings {
 /// The time between two changes of the nodes.
 pub(crate) struct Epoch {
     pub(crate) shared: Arc<Shared>,
-    /// What extends the locks that are kept alive. Beside what is shared, since drivers of kept leases share that.
+    /// The renewal task. It is not part of `Shared`, because the drivers that it owns refer to `Shared`.
     pub(crate) renewal: Arc<Renewal>,
     lists: Lists,
 }
@@ -65,13 +65,13 @@ pub(crate) struct Epoch {
 pub(crate) struct Epochs {
     settings: Settings,
     in_use: RwLock<InUse>,
-    /// One change at a time.
+    /// Serializes changes.
     changing: tokio::sync::Mutex<()>,
 }
 
 struct InUse {
     present: Arc<Epoch>,
-    /// They take no new locks, and end with their last lock and cleanup.
+    /// Replaced epochs. They take no new locks, and end with their last lock and cleanup.
     earlier: Vec<Arc<Epoch>>,
 }
 
@@ -92,19 +92,19 @@ impl Epoch {
         Self { shared, renewal, lists }
     }
 
-    /// Waits until nothing of this epoch is open, or until the deadline. Then closes its connections. Returns whether
-    /// nothing was left open.
+    /// Waits until the epoch has no locks or cleanups left, or until the deadline, and then closes its connections.
+    /// Returns whether nothing was left.
     async fn end(&self, until: Instant) -> bool {
         let shared = &self.shared;
         let mut idle = shared.is_idle();
         let mut pauses = Pauses::new();
-        // Once the client's tasks have ended with its runtime, waiting settles nothing.
+        // Waiting is pointless once the client's tasks have ended with their runtime.
         while !idle && !shared.has_ended() && !shared.waits_in_vain() && shared.clock.now() < until {
             pauses.next(&shared.clock).await;
             idle = shared.is_idle();
         }
-        // The renewal's releases reach the nodes before their connections close. A node takes some thousands at once, and the
-        // janitor repeats the others. Do not wait for a runtime that stands still.
+        // Let the releases of auto-renewed locks reach the nodes before the connections close. A node admits a few
+        // thousand at once, and the janitor retries the rest. The wait is bounded in case the runtime is stalled.
         let released = async {
             let mut pauses = Pauses::new();
             let any = self.renewal.close().await;
@@ -122,7 +122,7 @@ impl Epoch {
     }
 }
 
-/// The name of a client's connections. It tells which lists and prefix the client has.
+/// The connection name, with digests of the lists and the prefix.
 fn name(client_name: &str, lists: &Lists, prefix: &[u8]) -> String {
     format!("{client_name}@{}", lists.short_names(prefix))
 }
@@ -158,7 +158,7 @@ impl Epochs {
         self.in_use().present.clone()
     }
 
-    /// Whether a later epoch takes the requests that this one no longer takes.
+    /// Whether `epoch` has been replaced, so that a request it rejected can be repeated in the current one.
     pub(super) fn is_after(&self, epoch: &Arc<Epoch>) -> bool {
         !Arc::ptr_eq(&self.in_use().present, epoch)
     }
@@ -173,7 +173,7 @@ impl Epochs {
     pub(super) async fn close(&self, deadline: Duration) -> bool {
         let until = self.settings.clock.now().after(deadline);
         let epochs = {
-            // Under the lock: a change that is under way either comes before this, or sees it.
+            // Cancel under the lock, so that a concurrent change either precedes this or sees it.
             let in_use = self.in_use();
             in_use.present.shared.closing.cancel();
             in_use.earlier.iter().chain([&in_use.present]).cloned().collect::<Vec<_>>()
@@ -182,7 +182,7 @@ impl Epochs {
         futures::future::join_all(ends).await.into_iter().all(|idle| idle)
     }
 
-    /// Goes over to other lists. Returns when no lock depends on the earlier ones.
+    /// Switches to `lists`, and returns once no lock depends on earlier lists.
     pub(super) async fn change(self: &Arc<Self>, lists: &Lists) -> Result<(), ChangeError> {
         self.settings.config.check(lists.quorum)?;
         while !self.begin(lists).await? {
@@ -190,17 +190,17 @@ impl Epochs {
         }
         self.until_free(|epoch| !epoch.lists.is_same_as(lists)).await?;
         let present = self.present();
-        // The caller must not take this step for done, and go on to the next one.
+        // A concurrent change has replaced these lists, so the caller must not proceed to the next step.
         if !present.lists.is_same_as(lists) {
             return Err(ChangeError::ChangedAgain { present: present.lists.to_string() });
         }
         Ok(())
     }
 
-    /// Begins an epoch with these lists, unless the present one has them. Returns false if an earlier lock is in the
-    /// way: one that locks of the new epoch would not exclude.
+    /// Starts an epoch with these lists, unless the current one has them. Returns false if an earlier epoch still holds
+    /// a lock that the new epoch would not exclude.
     async fn begin(self: &Arc<Self>, lists: &Lists) -> Result<bool, ChangeError> {
-        // Not held while locks are waited for. So a change can be taken back meanwhile.
+        // This mutex is not held while waiting for locks, so that a change can be rolled back in that time.
         let _alone = self.changing.lock().await;
         let present = self.present();
         if present.lists.is_same_as(lists) {
@@ -213,7 +213,7 @@ impl Epochs {
         if self.has_earlier_locks(|epoch| !epoch.lists.has_a_list_of(lists))? {
             return Ok(false);
         }
-        // If this fails or is dropped, so is the new epoch, which ends it.
+        // On failure or cancellation the new epoch is dropped, which shuts it down.
         let next = Epoch::start(&self.settings, lists.clone(), Some(&present));
         connected(&next.shared).await?;
         self.until_it_votes(&present, &next.shared).await?;
@@ -221,18 +221,18 @@ impl Epochs {
         Ok(true)
     }
 
-    /// Whether earlier epochs of this kind have locks.
+    /// Whether any earlier epoch that matches `kind` still has locks.
     fn has_earlier_locks(&self, kind: impl Fn(&Epoch) -> bool) -> Result<bool, ChangeError> {
         let in_use = self.in_use();
         still_serves(&in_use.present)?;
         Ok(in_use.earlier.iter().any(|epoch| kind(epoch) && epoch.shared.has_locks()))
     }
 
-    /// Waits until no earlier epoch of this kind has locks.
+    /// Waits until no earlier epoch that matches `kind` has locks.
     async fn until_free(&self, kind: impl Fn(&Epoch) -> bool) -> Result<(), ChangeError> {
         let clock = &self.settings.clock;
         let mut pauses = Pauses::new();
-        let mut tell_at = Some(clock.now().after(LONG));
+        let mut tell_at = Some(clock.now().after(LOG_WAIT_AFTER));
         while self.has_earlier_locks(&kind)? {
             if tell_at.take_if(|at| *at <= clock.now()).is_some() {
                 tracing::info!(
@@ -244,9 +244,9 @@ impl Epochs {
         Ok(())
     }
 
-    /// Waits until the next epoch can do what the present one does. So no lock has to wait for it, and no vote is missing
-    /// that the client had. A node that meets its first clients votes after one restart delay. After the longest time for
-    /// that, a quorum is enough.
+    /// Waits until every node of the next epoch votes, except those that do not vote now either, so that the switch
+    /// neither delays locks nor reduces fault tolerance. A new node needs one restart delay; after that, a quorum
+    /// suffices.
     async fn until_it_votes(&self, present: &Epoch, next: &Shared) -> Result<(), ChangeError> {
         let Settings { delay, clock, config, .. } = &self.settings;
         let delay = delay.map_or(Duration::ZERO, |delay| delay.least());
@@ -272,7 +272,7 @@ impl Epochs {
         }
     }
 
-    /// From now on new locks are acquired in the next epoch. The present one ends with its last lock.
+    /// Makes `next` the epoch for new locks. The replaced one ends with its last lock.
     fn replace(self: &Arc<Self>, next: Epoch) -> Result<(), ChangeError> {
         tracing::info!(nodes = %next.lists, "the client has other nodes for new locks");
         let before = {
@@ -282,7 +282,7 @@ impl Epochs {
             in_use.earlier.push(before.clone());
             before
         };
-        // After the exchange: a request that is turned away finds the next epoch.
+        // Only after the swap, so that a rejected request finds the new epoch.
         before.shared.replace();
         self.settings.runtime.spawn(Self::see_off(Arc::downgrade(self), before));
         Ok(())
@@ -291,7 +291,7 @@ impl Epochs {
     /// Ends an epoch after its last lock.
     async fn see_off(epochs: Weak<Self>, epoch: Arc<Epoch>) {
         epoch.end(Instant::FAR_FUTURE).await;
-        // Until then it may be in the way of a change.
+        // Locks that were turned into parts may be valid until then, and must block an incompatible change.
         epoch.shared.clock.sleep_until(epoch.shared.handed_on_until()).await;
         if let Some(epochs) = epochs.upgrade() {
             epochs.in_use_mut().earlier.retain(|earlier| !Arc::ptr_eq(earlier, &epoch));
@@ -307,7 +307,7 @@ impl Epochs {
     }
 }
 
-/// Whether the client can still change: it was not closed, and its runtime is there.
+/// Fails if the client was closed or its runtime has ended.
 fn still_serves(present: &Epoch) -> Result<(), ChangeError> {
     if present.shared.closing.is_cancelled() {
         return Err(ChangeError::Closed);

@@ -24,8 +24,8 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// [`Error::Acquire`] if the work was not begun. [`Error::Lost`] if the lock ended before the work did, whatever the work
-    /// returned. Otherwise the work's own error, after the lock was released.
+    /// [`Error::Acquire`] if the work did not start. [`Error::Lost`] if the lock ended before the work did, whatever
+    /// the work returned. Otherwise the work's own error, after the lock was released.
     ///
     /// # Cancellation safety
     ///
@@ -40,7 +40,7 @@ impl Redlock {
 }
 
 impl<G: Guard> LockRequest<G> {
-    /// Runs fallible `work` under the lock of this request, which is kept alive meanwhile.
+    /// Acquires the lock, renews it while the fallible `work` runs, and releases it. See [`Redlock::run`].
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The user's handle on a held lock.
+//! The caller's handle on a held lock.
 
 use std::fmt;
 use std::future::Future;
@@ -25,11 +25,11 @@ use crate::runtime::shared::{Counted, Shared};
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock.
 ///
 /// The guard cannot stop your code when the lock ends. Check [`LockGuard::is_valid`] before each step that matters, or
-/// wait for [`LockGuard::lost`] beside the work.
+/// race the work against [`LockGuard::lost`].
 ///
-/// Dropping the guard releases the lock in the background. You may drop it anywhere: inside a runtime, on a plain
-/// thread, while unwinding. [`LockGuard::release`] does the same and returns the outcome. If you [`std::mem::forget`] a
-/// guard, its lock ends with its TTL. With `keep_alive` it lasts until the process ends.
+/// Dropping the guard releases the lock in the background, from any thread and also while unwinding.
+/// [`LockGuard::release`] does the same and reports the outcome. After [`std::mem::forget`], the lock expires with its
+/// TTL or, if it is auto-renewed, lasts until `max_hold` or the end of the client.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -48,7 +48,7 @@ use crate::runtime::shared::{Counted, Shared};
 #[must_use = "dropping the guard releases the lock at once"]
 pub struct LockGuard {
     hold: Hold,
-    /// Only the writer of a read-write lock has one.
+    /// The gate lock of a read-write lock's writer.
     pub(super) gate: Option<Gate>,
     key: Key,
     token: Option<FencingToken>,
@@ -57,15 +57,15 @@ pub struct LockGuard {
 
 /// Who drives the lease.
 enum Hold {
-    /// The guard itself. The driver is dropped first, so that its releases are with the nodes before the client counts
-    /// one lease less.
+    /// The guard. Field order matters: the driver is dropped first, so that its releases are queued before the client's
+    /// lease count falls.
     Own { driver: Driver, lease: Counted },
-    /// The client's renewal.
+    /// The client's renewal task.
     Renewed(RenewalHandle),
 }
 
 impl LockGuard {
-    /// The guard of a held lease. If it is kept alive, the renewal extends it by this TTL.
+    /// Wraps a held lease. With `kept`, the renewal task extends it by the given TTL.
     pub(super) fn new(
         shared: Arc<Shared>,
         driver: Driver,
@@ -81,8 +81,9 @@ impl LockGuard {
         Self { hold, gate: None, key, token, shared }
     }
 
-    /// The driver of the lease; for a kept lock, the client's renewal gives it back. `None` never happens: a guard has
-    /// its lease until it is dissolved. The order of the parts makes the caller drop the driver first.
+    /// Extracts the lease's driver, taking it back from the renewal task if necessary. `None` cannot happen, since a
+    /// guard owns its lease until this call. The driver comes last in the tuple so that the caller's bindings drop it
+    /// first.
     pub(crate) async fn dissolve(self) -> Option<(Option<Counted>, Arc<Shared>, Driver)> {
         let (driver, lease) = match self.hold {
             Hold::Own { driver, lease } => (driver, Some(lease)),
@@ -105,12 +106,12 @@ impl LockGuard {
         }
     }
 
-    /// Why the holder may no longer act; `None` if it still may.
+    /// Why the lock is lost, or `None` while it is valid.
     pub(crate) fn lost_now(&self) -> Option<Lost> {
         self.watched().lost_by(self.shared.clock.now())
     }
 
-    /// The nodes and the clock of this lock.
+    /// The shared state of the epoch in which this lock was acquired.
     pub(crate) fn shared(&self) -> &Shared {
         &self.shared
     }
@@ -139,8 +140,8 @@ impl LockGuard {
         self.token
     }
 
-    /// The value under the key on the nodes: 32 digits that no other holder has. [`NodeState::value`](crate::NodeState::value)
-    /// shows the same.
+    /// The random value that identifies this holder on the nodes, as 32 hex digits. It equals
+    /// [`NodeState::value`](crate::NodeState::value) on the nodes that have the lock.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -157,9 +158,9 @@ impl LockGuard {
         self.owner().map(Owner::whole)
     }
 
-    /// How long the holder may still act; zero once the lock is lost. It sends nothing.
+    /// The lock's remaining validity, or zero once it is lost. Reads the clock and sends nothing.
     ///
-    /// Computed at each call: TTL − time since the request was sent − (TTL × drift + 2 ms).
+    /// The validity is TTL − time since the request was sent − (TTL × drift + 2 ms).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -174,13 +175,13 @@ impl LockGuard {
         validity.map_or(Duration::ZERO, |validity| validity.remaining(self.shared.clock.now()))
     }
 
-    /// Whether the holder may still act. It sends nothing.
+    /// Whether the lock is still held: [`remaining`](Self::remaining) is above zero. Sends nothing.
     pub fn is_valid(&self) -> bool {
         !self.remaining().is_zero()
     }
 
-    /// What each node answered when the lock was acquired or last extended. The client does not wait for all answers,
-    /// so the last ones may be missing at first.
+    /// Each node's reply to the acquire or to the last extension. A round ends at a quorum, so slower nodes may still
+    /// show as [`Outcome::Pending`](crate::Outcome::Pending).
     pub fn report(&self) -> Report {
         Report::new(&self.round(), &self.shared.nodes)
     }
@@ -193,14 +194,14 @@ impl LockGuard {
         round.unwrap_or_else(|| Round::new(self.shared.quorum, self.shared.clock.now()))
     }
 
-    /// Resolves when the holder may no longer act:
+    /// Resolves when the holder must stop working, which is:
     ///
     /// - 4 ms before the validity ends, because timers may fire late;
     /// - when an extension finds that the lock is lost;
     /// - before the first byte of a release is sent.
     ///
-    /// It needs no answer from a node. The future does not borrow the guard, so you can move it into another task.
-    /// Dropping it has no effect.
+    /// It does not depend on a reply from any node. The future does not borrow the guard, so it can move to another
+    /// task. Dropping it has no effect.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -214,10 +215,10 @@ impl LockGuard {
         self.watched().lost(self.shared.alarm.clone())
     }
 
-    /// Gives the key another `ttl` of life on the nodes, counted from now. The validity never becomes shorter.
+    /// Extends the lock to `ttl` from now. The validity never becomes shorter.
     ///
-    /// Only nodes that still hold this lock's key count. When a quorum has confirmed, the client sets the key again on
-    /// nodes that had lost it. If the lock is kept alive, the next automatic extension uses the lock's own TTL again.
+    /// A quorum of nodes must still have this holder's key. After they have confirmed, the client rewrites the key on
+    /// nodes that lost it. On an auto-renewed lock, the next renewal uses the original TTL again.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -236,17 +237,17 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// - [`ExtendError::Unconfirmed`]: the lock is still held until its old validity ends. Extend it again. This error
-    ///   comes after 50 ms at the earliest, so that a loop of retries does not keep a processor busy.
+    /// - [`ExtendError::Unconfirmed`]: the lock keeps its old validity; try again. This error takes at least 50 ms, so
+    ///   a retry loop does not spin.
     /// - [`ExtendError::Lost`] and [`ExtendError::Expired`]: stop the work. The lock cannot be revived.
-    /// - [`ExtendError::Closed`]: nothing was sent, and the lock ends with its validity.
+    /// - [`ExtendError::Closed`] and [`ExtendError::Invalid`]: nothing was sent, and the lock keeps its old validity.
     ///
     /// # Cancellation safety
     ///
     /// If you drop the future, the lock keeps its old validity. Nodes may still keep the key for the longer time.
     pub async fn extend(&mut self, ttl: Duration) -> Result<(), ExtendError> {
         let ttl = self.shared.config.ttl(ttl)?;
-        // The nodes' tasks may not have noticed yet that the client was closed.
+        // Checked here because the node tasks may not have noticed the shutdown yet.
         if self.shared.serves_no_more() && self.lost_now().is_none() {
             return Err(ExtendError::Closed { key: self.key.clone(), remaining: self.remaining() });
         }
@@ -257,18 +258,18 @@ impl LockGuard {
         {
             event = self.extension_round(ttl).await;
         }
-        // There is no renewal if the client was closed, which ended its locks. There is none either if the client's runtime has
-        // ended: then no node can be asked, and the validity stays as it was.
+        // No event means that the renewal task is gone: either `close` has ended the lock, or the runtime has ended and
+        // the validity is unchanged.
         let event = event.unwrap_or_else(|| match self.lost_now() {
             Some(_) => Event::NotExtended(NotExtended::Expired),
             None => Event::NotExtended(NotExtended::Unconfirmed),
         });
-        // The holder was told of the loss shortly before the validity ended. It does not get the lock back.
+        // A reported loss is final (rule 8), even if the extension was confirmed afterwards.
         let event = match event {
             Event::Extended(_) | Event::NotExtended(NotExtended::Unconfirmed) if self.watched().ran_out() => {
                 Event::NotExtended(NotExtended::Expired)
             }
-            // The renewal has given the lock up since.
+            // The renewal task has ended the lease in the meantime.
             Event::Held(_) | Event::Failed(_) | Event::Released(_) => {
                 Event::NotExtended(NotExtended::Expired)
             }
@@ -313,8 +314,8 @@ impl LockGuard {
         }
     }
 
-    /// Releases the lock: deletes its key, if it is still this holder's, on every node that may have set it. Returns as
-    /// soon as a quorum has confirmed. The rest goes on in the background.
+    /// Releases the lock by deleting this holder's key on every node that may have it. Returns once a quorum has
+    /// confirmed; the other deletions finish in the background.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -328,7 +329,8 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// Each error says whether the lock was still held. You need not release it again.
+    /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely unconfirmed. Neither
+    /// needs a retry.
     ///
     /// # Cancellation safety
     ///

@@ -16,17 +16,17 @@ pub trait Guard: Sealed + std::fmt::Debug + Send + Sync + Sized + 'static {
     /// The lock of each key, sorted by key. There is at least one.
     fn locks(&self) -> &[LockGuard];
 
-    /// How long the holder may still act: the least of [`LockGuard::remaining`].
+    /// The remaining validity: the smallest [`LockGuard::remaining`] of all keys.
     fn remaining(&self) -> Duration {
         self.locks().iter().map(LockGuard::remaining).min().unwrap_or_default()
     }
 
-    /// Whether the holder may still act.
+    /// Whether every key is still held. Sends nothing.
     fn is_valid(&self) -> bool {
         !self.remaining().is_zero()
     }
 
-    /// Resolves when the holder may no longer act: the first of [`LockGuard::lost`].
+    /// Resolves as soon as any key is lost. See [`LockGuard::lost`].
     fn lost(&self) -> impl Future<Output = Lost> + Send + Sync + 'static + use<Self> {
         match self.locks() {
             [lock] => Either::Left(lock.lost()),
@@ -95,27 +95,27 @@ pub(super) async fn release_all(locks: Vec<LockGuard>) -> Result<(), ReleaseErro
 macro_rules! impl_guard {
     ($name:ident) => {
         impl $name {
-            /// How long the holder may still act; zero after a loss. See [`LockGuard::remaining`].
+            /// The remaining validity, or zero once the lock is lost. See [`LockGuard::remaining`].
             pub fn remaining(&self) -> std::time::Duration {
                 $crate::Guard::remaining(self)
             }
 
-            /// Whether the holder may still act. It sends nothing.
+            /// Whether the lock is still held. Sends nothing.
             pub fn is_valid(&self) -> bool {
                 $crate::Guard::is_valid(self)
             }
 
-            /// Resolves when the holder may no longer act. See [`LockGuard::lost`].
+            /// Resolves when the holder must stop working. See [`LockGuard::lost`].
             pub fn lost(&self) -> impl Future<Output = $crate::Lost> + Send + Sync + use<> {
                 $crate::Guard::lost(self)
             }
 
-            /// Extends the hold to `ttl` from now. Errors and cancellation are those of [`LockGuard::extend`].
+            /// Extends the lock to `ttl` from now. Errors and cancellation are those of [`LockGuard::extend`].
             pub async fn extend(&mut self, ttl: std::time::Duration) -> Result<(), $crate::ExtendError> {
                 $crate::client::guards::extend_all(&mut self.locks, ttl).await
             }
 
-            /// Ends the hold. Errors and cancellation are those of [`LockGuard::release`].
+            /// Releases the lock. Errors and cancellation are those of [`LockGuard::release`].
             pub async fn release(self) -> Result<(), $crate::ReleaseError> {
                 $crate::client::guards::release_all(self.locks).await
             }

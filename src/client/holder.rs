@@ -1,4 +1,4 @@
-//! What a holder says about itself.
+//! The metadata that a holder publishes.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -22,7 +22,7 @@ pub struct HolderInfo {
 }
 
 impl HolderInfo {
-    /// Reads a stored record, if it describes this holder or the one whose tombstone it is.
+    /// Decodes a stored record if it belongs to `holder`. For a revoked lock, that is the owner named in the tombstone.
     pub(super) fn decode(stored: &[u8], holder: &HolderValue) -> Option<Self> {
         let HolderValue::Owner(owner) = holder.revoked().unwrap_or_else(|| holder.clone()) else {
             return None;

@@ -33,7 +33,7 @@ pub(super) async fn inspection(shared: &Shared, key: &Key) -> Inspection {
     inspection
 }
 
-/// The record of the holder with this value, from the nodes whose `replies` show the value.
+/// Reads the metadata record of the holder `value` from the nodes whose `replies` show that holder.
 pub(super) async fn holder_info(
     shared: &Shared,
     key: &Key,

@@ -22,23 +22,25 @@ use crate::runtime::shared::Shared;
 
 const DEFAULT_LIMIT: usize = 10_000;
 
-/// The most bytes of a pattern. Matching takes a server time in proportion to it, for every key.
+/// The longest pattern, in bytes. The server's cost of matching each key grows with it.
 const MAX_PATTERN: usize = 1_024;
 
 /// The most keys that one step examines. The server does nothing else meanwhile, for a few milliseconds.
 const MAX_STEP: u32 = 1_000;
 
-/// A step that finds fewer locks could have been twice as large.
+/// After a step that finds fewer locks than this, the step size doubles.
 const FEW_LOCKS: usize = 64;
 
-/// The most locks that are inspected at a time.
-const BATCH: usize = 32;
+/// The most locks that are inspected concurrently.
+const INSPECT_BATCH: usize = 32;
 
 impl Redlock {
-    /// A request for the held locks whose names match `pattern`, in which `*` stands for any bytes and `?` for one.
+    /// Starts a request to list the held locks whose names match `pattern`, in which `*` matches any bytes and `?` one
+    /// byte.
     ///
     /// It runs `SCAN` in a script on every node, so it needs that permission, and its cost grows with the database. It
-    /// changes nothing and is no snapshot. Locks of other libraries look like any cached string, and are left out.
+    /// changes nothing, and the result is not an atomic snapshot. Locks of other libraries cannot be told from ordinary
+    /// strings and are omitted.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -58,7 +60,7 @@ impl Redlock {
     }
 }
 
-/// A request to list locks: set what it needs, then `.await` it. See [`Redlock::list`].
+/// A request to list locks. Set its options, then `.await` it. See [`Redlock::list`].
 #[derive(Clone)]
 #[must_use = "a request does nothing until it is awaited"]
 pub struct ListRequest {
@@ -72,7 +74,7 @@ pub struct ListRequest {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Listing {
-    /// The locks, sorted by key. One that only a minority of the nodes has shows no [`Inspection::holder`].
+    /// The locks, sorted by key. A key that exists on only a minority of the nodes has no [`Inspection::holder`].
     pub locks: Vec<Inspection>,
     /// Whether more locks matched than the limit allows.
     pub truncated: bool,
@@ -151,7 +153,7 @@ impl ListRequest {
                 unsettled.push(key);
             }
         }
-        for keys in unsettled.chunks(BATCH) {
+        for keys in unsettled.chunks(INSPECT_BATCH) {
             let inspected = join_all(keys.iter().map(|key| inspection(shared, key))).await;
             locks.extend(inspected.into_iter().filter(|lock| !lock.is_gone()));
         }

@@ -1,4 +1,4 @@
-//! The nodes that a client is given: one list; or two while the nodes are being changed, the present one and the next.
+//! A client's node list or, during a reconfiguration, its current and next lists.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use crate::node::Address;
 use crate::protocol::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
 use crate::protocol::wait_queue::rank::NodeName;
 
-/// The nodes of a client, each once, and which of them decide.
+/// The distinct nodes of all lists, and the quorum over them.
 #[derive(Clone, Debug)]
 pub(super) struct Lists {
     pub(super) addresses: Vec<Address>,
@@ -16,10 +16,10 @@ pub(super) struct Lists {
 }
 
 impl Lists {
-    /// A short name for each list, and for the prefix if there is one. By these names, people compare clients. They are the same
-    /// for all clients that write the addresses in the same way.
+    /// Digests of each list and of the prefix, by which operators compare clients. They ignore the order of the
+    /// addresses, but depend on their spelling.
     pub(super) fn short_names(&self, prefix: &[u8]) -> String {
-        // Half of a hash is enough for one fleet.
+        // 32 bits suffice to tell the configurations of one fleet apart.
         let short = |text: &[u8]| format!("{:08x}", NodeName::of(text).to_bits() as u32);
         let name = |list: NodeSet| {
             let mut names: Vec<_> = list
@@ -33,7 +33,7 @@ impl Lists {
         if prefix.is_empty() { lists } else { format!("{lists}/{}", short(prefix)) }
     }
 
-    /// Whether a client with these lists has nothing to change if it is given the other ones.
+    /// Whether switching to `other` would change nothing.
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         let mut nodes = self.addresses.iter().zip(&other.addresses);
         self.quorum == other.quorum
@@ -41,14 +41,13 @@ impl Lists {
             && nodes.all(|(mine, theirs)| mine.is_same(theirs))
     }
 
-    /// For each node its number in the other lists, if it is there.
+    /// Each node's index in `other`, if it is there.
     pub(super) fn places_in(&self, other: &Self) -> Vec<Option<NodeId>> {
         let place = |address: &Address| other.addresses.iter().position(|known| known.has_same_keys(address));
         self.addresses.iter().map(|address| place(address).map(NodeId::new)).collect()
     }
 
-    /// Whether one of the lists is one of the other ones. Then clients with these and with the other ones exclude each
-    /// other.
+    /// Whether both configurations share a list, so that their clients exclude each other.
     pub(super) fn has_a_list_of(&self, other: &Self) -> bool {
         let is_in = |address: &Address, mut list: NodeSet| {
             list.any(|node| {
@@ -64,7 +63,7 @@ impl Lists {
         self.quorum.lists().any(|mine| other.quorum.lists().any(|theirs| is_same(mine, theirs)))
     }
 
-    /// The nodes of the present list, and then those that are in the next one only. There is one list if `next` is empty.
+    /// Numbers the nodes of `present` first, then those that are only in `next`. An empty `next` means a single list.
     pub(super) fn new(present: Vec<NodeAddress>, next: Vec<NodeAddress>) -> Result<Self, BuildError> {
         if present.is_empty() {
             return Err(BuildError::NoNodes);
@@ -157,7 +156,7 @@ mod tests {
         assert!(lists(&["redis://a/1"], &["redis://user:secret@a/1"]).is_ok(), "the user does not matter");
     }
 
-    /// Lists are neighbours if one list is the same, in any order and with any credentials.
+    /// Configurations are compatible if they share a list, in any order and with any credentials.
     #[test]
     fn neighbours_have_a_list_in_common() {
         let [one, other] = [["redis://a", "redis://b"], ["redis://b", "redis://c"]];
@@ -186,7 +185,7 @@ mod tests {
         assert!(!database.has_a_list_of(&old), "other keys");
     }
 
-    /// A list is refused as it would be alone.
+    /// Both lists get the validation of a single list.
     #[test]
     fn each_list_is_checked() {
         assert!(matches!(lists(&[], &["redis://a"]), Err(BuildError::NoNodes)));

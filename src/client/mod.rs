@@ -1,4 +1,4 @@
-//! The client: a set of nodes, and the locks on them.
+//! The public API: the client, its requests, guards, reports and errors.
 
 pub(crate) mod address;
 pub(crate) mod builder;
@@ -61,21 +61,20 @@ pub use status::{Health, NodeList, NodeStatus, NodeVote, Persistence, Role, Scri
 
 /// A client that takes locks on a majority of independent nodes.
 ///
-/// After a `fork`, build a new client in the new process: both processes would use the same connections.
+/// Build one client per process and clone it: clones are cheap and share one connection per node. After a `fork`, build
+/// a new client in the child, or both processes would use the same connections.
 ///
-/// Cheap to clone: all clones share one connection per node. When you drop the last clone and guard, the client sends
-/// the remaining releases, for 500 ms at most, and closes its connections. To wait for all of them, call
-/// [`Redlock::close`].
+/// When the last clone and guard are dropped, the client spends up to 500 ms sending outstanding releases and then
+/// closes its connections. Call [`Redlock::close`] to wait for the releases.
 ///
-/// | to | use |
+/// | To | Use |
 /// | --- | --- |
-/// | take a lock with the client's settings | [`acquire`](Redlock::acquire) |
-/// | try once, without waiting | [`try_acquire`](Redlock::try_acquire) |
-/// | set the TTL, the wait, a fencing token or renewal for one lock | [`lock`](Redlock::lock), then `.await` |
-/// | run a piece of work under a lock, and stop it if the lock is lost | [`with_lock`](Redlock::with_lock) |
-/// | take several keys, one of N permits, or shared access | [`lock_all`](Redlock::lock_all), [`semaphore`](Redlock::semaphore), [`rw_lock`](Redlock::rw_lock) |
-/// | elect a leader, or run a job once per period | [`election`](Redlock::election), [`LockRequest::once`] |
-/// | see or end other clients' locks | [`inspect`](Redlock::inspect), [`list`](Redlock::list), [`revoke`](Redlock::revoke) |
+/// | Run work under a lock, and stop it if the lock is lost | [`run`](Redlock::run), [`with_lock`](Redlock::with_lock) |
+/// | Get a guard, with the client's settings | [`acquire`](Redlock::acquire), [`try_acquire`](Redlock::try_acquire) |
+/// | Set the TTL, wait, fencing or renewal of one lock | [`lock`](Redlock::lock), then `.await` |
+/// | Examine or end other clients' locks | [`inspect`](Redlock::inspect), [`list`](Redlock::list), [`revoke`](Redlock::revoke) |
+///
+/// The [crate's front page](crate#primitives) lists the other primitives.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -100,8 +99,7 @@ pub struct Redlock {
 }
 
 impl Redlock {
-    /// Looks at the lock named `key` on every node, without changing anything: the holder, the remaining life and the
-    /// number of waiters.
+    /// Reads the holder, remaining TTL and number of waiters of the lock `key` from every node. Changes nothing.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -113,7 +111,7 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest`] if a lock cannot have this name. If a node did not answer, the result says so.
+    /// [`InvalidRequest`] if `key` is not a valid lock name. A node that does not reply is reported in the result.
     ///
     /// # Cancellation safety
     ///
@@ -124,11 +122,10 @@ impl Redlock {
         Ok(inspect::inspection(&shared, &key).await)
     }
 
-    /// Whether a majority of the nodes is connected and may vote now. `false` once the client closes. Use it for a readiness
-    /// probe: it sends nothing.
+    /// Whether a majority of the nodes is connected and eligible to vote. Always `false` after [`close`](Self::close).
+    /// Sends nothing, so it suits a readiness probe.
     ///
-    /// `true` does not mean that a lock is free. `false` becomes `true` when enough nodes are back, and their restart
-    /// delay is over.
+    /// After an outage it becomes `true` again once enough nodes have reconnected and their restart delay has passed.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) {
@@ -139,10 +136,11 @@ impl Redlock {
         status::has_quorum(&self.shared())
     }
 
-    /// The state of each node, in the configured order: its connection, whether its vote counts, and what the server
-    /// reports, such as its version.
+    /// The status of each node, in configured order: its connection, whether its vote counts, and server info such as
+    /// the version.
     ///
-    /// This call sends nothing. The values are up to 5 s old, or from the time of connecting.
+    /// Sends nothing. Server info dates from connecting or from the last probe, which runs every 5 s or, on an idle
+    /// client, every [`probe_interval`](RedlockBuilder::probe_interval).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -160,9 +158,10 @@ impl Redlock {
         status::of(&self.shared())
     }
 
-    /// The name of this client in `CLIENT LIST` on the servers. It ends with an `@` and 8 digits for its list of nodes.
-    /// If it has two lists, a `+` and 8 digits for the next one follow. If it has a prefix, a `/` and 8 digits for that follow.
-    /// Clients with the same digits have the same lists and prefix.
+    /// The name under which this client appears in the servers' `CLIENT LIST`: `NAME@LIST[+NEXT][/PREFIX]`.
+    ///
+    /// `LIST`, `NEXT` and `PREFIX` are digests, of 8 hex digits each, of the node list, the next node list and the key
+    /// prefix. Compare them to see whether two clients are configured alike.
     ///
     /// ```no_run
     /// # fn example(redlock: redquorum::Redlock) {
@@ -173,25 +172,25 @@ impl Redlock {
         self.epochs.client_name()
     }
 
-    /// Goes over to other lists of nodes while the client is in use, for all its clones. Give it what a new client
-    /// would get as [`nodes`](RedlockBuilder::nodes) and [`next_nodes`](RedlockBuilder::next_nodes). If there is one
-    /// list, `next` is empty.
+    /// Switches this client and all its clones to new node lists while it is in use. The arguments are what a new
+    /// client would get as [`nodes`](RedlockBuilder::nodes) and [`next_nodes`](RedlockBuilder::next_nodes); pass an
+    /// empty `next` for a single list.
     ///
-    /// A change of nodes has steps that all clients have to take, one after the other, see
-    /// [`docs::operations`](crate::docs::operations#change-the-nodes). This call takes one step:
+    /// A [reconfiguration](crate::docs::operations#change-the-nodes) has several steps, and every client must finish
+    /// one before any client starts the next. This call performs one step:
     ///
-    /// 1. It connects to the new lists, and waits until all their nodes vote, except those that did not vote before. After
-    ///    the restart delay and 6 s a majority of each list is enough. Until then nothing changes.
-    /// 2. From then on new locks are acquired on the new lists. Waiting acquires enter the queue there, at its end.
-    /// 3. Held locks stay on the earlier lists. They are extended and released as before. The call returns when the
-    ///    last of them has ended, by its release or with its validity. Then this client has completed the step.
+    /// 1. It connects to the new lists and waits until their nodes vote, except for nodes that were already not voting.
+    ///    After the restart delay plus about 6 s, a majority of each list suffices. Until then the old lists stay in
+    ///    use.
+    /// 2. New locks now use the new lists. Waiting requests move to the back of the queue there.
+    /// 3. Held locks stay on the old lists, where they are extended and released as before. The call returns once all
+    ///    of them have been released or have expired.
     ///
-    /// Do not hold a lock in the task that waits for this call. The call would wait for the end of its validity, and without
-    /// end if the lock is kept alive. If you hold a lock for days, release it and acquire it again. A client with other
-    /// lists cannot resume a lock from its [parts](crate::LockParts), so the call also waits until the validity of such
-    /// locks has ended.
+    /// Do not call it from a task that holds a lock: it would wait for that lock to expire, and forever if the lock is
+    /// renewed. Release and reacquire long-lived locks. The call also waits out the validity of locks that were turned
+    /// into [`LockParts`], because only a client with the old lists can resume them.
     ///
-    /// The same nodes with another user or password are a change, too: so a running client gets a new password.
+    /// To change the password of a running client, pass the same nodes with the new credentials.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::ChangeError> {
@@ -206,15 +205,15 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// [`ChangeError::StepSkipped`] if no list stays the same. [`ChangeError::Unusable`] and [`ChangeError::NoVotes`]
-    /// if the new nodes are not ready. In these cases the client goes on with the nodes that it has.
-    /// [`ChangeError::ChangedAgain`] if another call took the step back, or went further, before this one returned.
-    /// [`ChangeError::Closed`], [`ChangeError::RuntimeEnded`].
+    /// After [`ChangeError::StepSkipped`] (the old and new configuration share no list), [`ChangeError::Unusable`] and
+    /// [`ChangeError::NoVotes`] (the new nodes are not ready), the client keeps its old lists.
+    /// [`ChangeError::ChangedAgain`] means that a concurrent call changed the lists before this one returned.
+    /// [`ChangeError::Closed`] and [`ChangeError::RuntimeEnded`] are final.
     ///
     /// # Cancellation safety
     ///
-    /// Dropping the future before new locks are on the new lists changes nothing. Later it only ends the waiting. To
-    /// wait again, call it again with the same lists.
+    /// Dropping the future during the first phase changes nothing. Later, the switch has happened and only the wait
+    /// ends; call it again with the same lists to resume waiting.
     pub async fn change_nodes<N: IntoNode>(
         &self,
         nodes: impl IntoIterator<Item = N>,
@@ -226,24 +225,24 @@ impl Redlock {
         self.epochs.change(&lists).await
     }
 
-    /// What the locks that are acquired now share.
+    /// The shared state of the current epoch, in which new locks are acquired.
     pub(crate) fn shared(&self) -> Arc<Shared> {
         self.epochs.present().shared.clone()
     }
 
     /// Closes the client and all its clones.
     ///
-    /// 1. Waiting acquires end with [`AcquireError::Closed`], and no new ones begin.
-    /// 2. The client waits until all held locks are released and all keys deleted, for `deadline` at most. It waits for
-    ///    a silent node no longer than a key lives there.
-    /// 3. The connections close, within another 500 ms.
+    /// 1. Waiting and future acquires fail with [`AcquireError::Closed`].
+    /// 2. The client waits up to `deadline` for all guards to be released and their keys deleted. It stops waiting for
+    ///    an unresponsive node once the keys there must have expired.
+    /// 3. The connections close, which takes up to another 500 ms.
     ///
-    /// Locks that are kept alive are extended until the deadline. Then their guards resolve [`LockGuard::lost`], and they
-    /// are released, for another 500 ms at most. Other guards stay valid until their validity ends, but can no longer be
-    /// extended or released: the TTL frees them.
+    /// Auto-renewed locks are extended until the deadline. Then [`LockGuard::lost`] resolves and they are released,
+    /// which takes up to another 500 ms. Other guards stay valid for their remaining time but can no longer be extended
+    /// or released; their keys expire.
     ///
-    /// Returns `true` if all this was done in time. If the client's runtime has ended, it returns at once, with `false`
-    /// if a lock was left to its TTL.
+    /// Returns `true` if every lock was released and cleaned up in time. If the client's runtime has ended, it returns
+    /// immediately, with `false` if a lock was left to expire.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -257,17 +256,17 @@ impl Redlock {
     ///
     /// # Cancellation safety
     ///
-    /// If you drop the future, the client takes no new locks. Its connections stay open until you drop the last guard
-    /// and clone.
+    /// If the future is dropped, the client still rejects new acquires. Its connections stay open until the last guard
+    /// and clone are dropped.
     pub async fn close(&self, deadline: Duration) -> bool {
         self.epochs.close(deadline).await
     }
 
-    /// The number of deletions without an answer. The client repeats them in the background until the node answers or
-    /// the key expires.
+    /// The number of deletions that a node has not confirmed. The client retries them in the background until the node
+    /// replies or the key expires.
     ///
-    /// If a node is silent, its deletions count after the client has closed the connection: after 1 s with the default
-    /// timeouts.
+    /// Deletions sent to an unresponsive node are counted once the client has given up the connection, which takes
+    /// about 2 s with the default settings.
     pub fn pending_cleanups(&self) -> usize {
         self.epochs.all().iter().map(|epoch| epoch.shared.balance.borrow().open).sum()
     }

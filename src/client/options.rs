@@ -1,4 +1,4 @@
-//! The settings of one request beside its key, for every kind of request.
+//! The options that all kinds of request share.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use crate::protocol::acquire::Wait;
 use crate::protocol::lease::Terms;
 use crate::protocol::quorum::Quorum;
 
-/// The settings of one request. What is not set, the client decides.
+/// The options of one request. `None` means the client's setting.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Options {
     pub(super) ttl: Option<Duration>,
-    /// Only for a lock that is to be acquired.
+    /// Unused by `resume`, which does not wait.
     pub(super) wait: Option<Wait>,
     pub(super) fenced: bool,
     pub(super) min_hold: Duration,
@@ -20,7 +20,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// The client's settings.
+    /// Options that follow the client's settings.
     pub(super) fn of(config: &Config) -> Self {
         Self {
             ttl: None,
@@ -32,27 +32,27 @@ impl Options {
         }
     }
 
-    /// Keeps the lock alive, up to the client's maximum if it has one.
+    /// Turns renewal on, subject to the client's `max_hold`.
     pub(super) fn keep_alive(&mut self) {
         self.keeping.alive = true;
     }
 
-    /// Keeps the lock alive, even beyond the client's maximum.
+    /// Turns renewal on, ignoring the client's `max_hold`.
     pub(super) fn keep_forever(&mut self) {
         self.keeping = KeepAlive { alive: true, longest: None };
     }
 
-    /// Keeps the lock alive up to this time.
+    /// Turns renewal on, with this `max_hold`.
     pub(super) fn keep_at_most(&mut self, longest: Duration) {
         self.keeping = KeepAlive { alive: true, longest: Some(longest) };
     }
 
-    /// Does not keep the lock alive. A maximum stays, because work under a lock keeps it alive nevertheless.
+    /// Turns renewal off. `max_hold` stays set, because `with` and `run` turn renewal on again.
     pub(super) fn do_not_keep(&mut self) {
         self.keeping.alive = false;
     }
 
-    /// The terms of the lease, and whether it is kept alive.
+    /// Validates the options, and returns the lease's terms and renewal policy.
     pub(super) fn terms(
         &self,
         config: &Config,

@@ -1,7 +1,7 @@
-//! A held lock on its way to another process.
+//! A held lock as plain data, for transfer to another process.
 //!
-//! Knows which data of a lock must travel, and what the receiver may trust. A deadline helps only a process on the same
-//! clock. A duration helps no process.
+//! The receiver can use the deadline only if it has the same clock. It can never use the remaining duration, because it
+//! does not know when that was measured.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,19 +14,16 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 use crate::runtime::shared::Shared;
 
-/// A held lock without its guard, as plain data for another process.
-/// [`LockGuard::into_parts`](crate::LockGuard::into_parts) makes it, and [`Redlock::resume`](crate::Redlock::resume)
-/// turns it into a guard again.
+/// A held lock as plain data, for transfer to another process. [`LockGuard::into_parts`](crate::LockGuard::into_parts)
+/// creates it, and [`Redlock::resume`](crate::Redlock::resume) turns it back into a guard.
 ///
-/// - Give the parts to one process only, and resume them once. If two processes resume them, both have the lock. The
-///   client cannot check this.
-/// - Until you resume the lock, the client does not extend it. If you drop the parts, the lock ends with its TTL.
-/// - On the same machine, until its next restart, the client knows exactly when the validity ends. After that it
-///   refuses the parts.
-/// - On another machine, a quorum of the nodes must still hold the lock's key. This is enough only if every node had
-///   answered when the parts were made. Otherwise another machine refuses the parts ([`LockParts::is_portable`]).
+/// - Resume the parts exactly once. If two processes resume them, both hold the lock, and the client cannot detect it.
+/// - The lock is not renewed until it is resumed. If the parts are dropped, it expires with its TTL.
+/// - On the same machine and boot, the client knows the original deadline and rejects the parts after it.
+/// - Another machine relies on a quorum still having the key, and accepts only [portable](LockParts::is_portable)
+///   parts.
 ///
-/// With the feature `serde` the parts can be serialised. They contain no password, but a process that has them can
+/// With the `serde` feature the parts are serializable. They contain no password, but whoever has them can hold or
 /// release the lock.
 ///
 /// ```no_run
@@ -42,14 +39,14 @@ use crate::runtime::shared::Shared;
 pub struct LockParts {
     #[cfg_attr(feature = "serde", serde(with = "bytes"))]
     key: Key,
-    /// The beginning of the key. The names of the queue and the counter begin with it, too.
+    /// The client's key prefix, which the names of the queue and the counter also need.
     prefix: Vec<u8>,
     /// 32 upper-case hex digits.
     owner: String,
     remaining: Duration,
-    /// The longest life that was ever given to the key.
+    /// The longest TTL ever requested for the key.
     longest: Duration,
-    /// Every set was answered.
+    /// Whether every write of the owner has had its reply.
     settled: bool,
     /// The fencing token, if the lock has one.
     #[cfg_attr(feature = "serde", serde(default))]
@@ -77,13 +74,13 @@ mod bytes {
 #[derive(Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 struct Until {
-    /// Which machine, and which start of it.
+    /// Identifies the machine and its boot.
     clock: String,
     nanos: u64,
 }
 
 impl LockParts {
-    /// The parts of a held lease, which leaves its guard; `None` if it is no longer valid.
+    /// Captures a held lease; `None` if it is no longer valid.
     pub(crate) fn of(lease: &Lease, shared: &Shared) -> Option<Self> {
         let now = shared.clock.now();
         let validity = lease.validity().filter(|validity| validity.holds_at(now))?;
@@ -107,8 +104,8 @@ impl LockParts {
         &self.key
     }
 
-    /// How long the lock was still valid when the parts were made. Use it only for logs: the receiver does not know
-    /// when that was.
+    /// The validity that was left when the parts were made. Use it only for logs, since the receiver does not know how
+    /// long ago that was.
     pub fn remaining(&self) -> Duration {
         self.remaining
     }
@@ -118,14 +115,14 @@ impl LockParts {
         self.token.map(FencingToken::new)
     }
 
-    /// Whether another machine can resume the lock. If not, a node had not answered yet when the parts were made, and
-    /// only this machine can resume it.
+    /// Whether another machine can resume the lock. It cannot if a node's reply was still outstanding when the parts
+    /// were made.
     pub fn is_portable(&self) -> bool {
         self.settled
     }
 
-    /// What the parts say of the lease, on this clock. It must be confirmed before its old validity ends. It may be
-    /// confirmed at any time if the nodes themselves can prove it. `None` if neither is possible.
+    /// The conditions for resuming on this client's clock: before the original deadline if the clock is the same, or at
+    /// any time if the parts are portable. `None` if neither holds.
     pub(crate) fn resumed(&self, shared: &Shared) -> Option<Resumed> {
         let here = shared.clock.identity();
         let before = match &self.until {
@@ -138,7 +135,7 @@ impl LockParts {
         Some(Resumed { longest: self.longest(), before, owed: !self.settled })
     }
 
-    /// The longest life that was ever given to the key.
+    /// The longest TTL ever requested for the key.
     pub(crate) fn longest(&self) -> Ttl {
         Ttl::unchecked(self.longest)
     }

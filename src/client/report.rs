@@ -1,4 +1,4 @@
-//! What each node answered in a round, and when.
+//! Reports of a round or an inspection: what each node replied, and when.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::round::{Round, Vote};
 use crate::protocol::time::Instant;
 
-/// What a node did that did what an acquire asked for.
+/// The verb for a successful reply to an acquire.
 const GRANTED: &str = "granted";
 
-/// The votes of one round. `Display` is one line:
+/// Each node's reply in one round of an acquire, extension or release. `Display` prints one line:
 ///
 /// ```text
 /// 1 granted, 1 unknown, 1 pending of 3 nodes, 2 needed (n1 127.0.0.1:7101 granted after 0.4ms; n2 127.0.0.1:7102 no answer
@@ -28,29 +28,30 @@ const GRANTED: &str = "granted";
 pub struct Report {
     quorum: Quorum,
     nodes: Arc<[NodeReport]>,
-    /// What a node did that did what was asked.
+    /// The verb for a successful reply: granted, extended or deleted.
     done: &'static str,
     /// Whether a guard of this client is the holder.
     is_own: bool,
     /// Whether the key is the last slot that a request for a permit tried.
     pub(super) is_slot: bool,
-    /// The cause of a failure and its cure, if known.
+    /// The likely cause of a failure and its fix.
     hint: Option<Arc<str>>,
 }
 
-/// One node's part in a round.
+/// One node's result in a [`Report`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeReport {
     /// The node's address, without credentials.
     pub address: Arc<str>,
-    /// What it answered.
+    /// The node's reply, or why there was none.
     pub outcome: Outcome,
-    /// The time from the start of the round until the client read the answer, or noted that there is none.
+    /// The time from the start of the round until the client read the reply or gave up on it.
     pub elapsed: Duration,
 }
 
-/// What the nodes know of one lock. It may have changed since they answered. `Display` shows one line per node.
+/// The state of one lock on all nodes, from [`Redlock::inspect`](crate::Redlock::inspect). It may have changed since
+/// the nodes replied. `Display` prints one line per node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
     key: Key,
@@ -63,32 +64,32 @@ pub struct Inspection {
     pub(super) readers: Option<u32>,
 }
 
-/// What one node knows of a lock.
+/// One node's result in an [`Inspection`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeInspection {
     /// The node's address, without credentials.
     pub address: Arc<str>,
-    /// What it answered, or why it did not answer.
+    /// The lock's state on this node, or why it could not be read.
     pub state: Result<NodeState, String>,
 }
 
-/// A lock on one node.
+/// The state of a lock on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeState {
-    /// The value under the key, as in [`Outcome::Held`]; `None` if the lock is free.
+    /// The key's value, abbreviated as in [`Outcome::Held`]; `None` if the lock is free.
     pub holder: Option<String>,
-    /// The same value with all 32 digits, to compare it with [`LockGuard::value`](crate::LockGuard::value).
+    /// The key's value with all 32 hex digits, for comparison with [`LockGuard::value`](crate::LockGuard::value).
     pub value: Option<String>,
-    /// The remaining life of the key; `None` if the lock is free or never expires.
+    /// The key's remaining TTL; `None` if the lock is free or never expires.
     pub remaining: Option<Duration>,
-    /// The number of waiters in the queue. Usually one node keeps the queue.
+    /// The number of waiters queued on this node. Usually a single node keeps the whole queue.
     pub waiting: u32,
 }
 
 impl Inspection {
-    /// What each node told of a key.
+    /// Builds an inspection from each node's reply.
     pub(crate) fn new(key: &Key, told: Vec<Reply>, nodes: &[Node], quorum: Quorum) -> Self {
         let (value, is_revoked) = match Occupancy::of(quorum, &told) {
             Occupancy::Held(value) => (Some(value.whole()), value.revoked().is_some()),
@@ -118,22 +119,22 @@ impl Inspection {
         }
     }
 
-    /// The result of a closed client, which can ask no node.
+    /// An inspection in which no node was asked, because the client is closed.
     #[cfg(feature = "blocking")]
     pub(crate) fn of_a_closed_client(key: &Key, nodes: &[Node], quorum: Quorum) -> Self {
         let unasked = nodes.iter().map(|_| Reply::NotSent(NotSent::Closed));
         Self::new(key, unasked.collect(), nodes, quorum)
     }
 
-    /// Each node's part, in the configured order.
+    /// The per-node results, in configured order.
     pub fn nodes(&self) -> &[NodeInspection] {
         &self.nodes
     }
 
-    /// The value that a majority of all nodes has: that of the holder, or of the last holder if the lock has just
-    /// ended. `None` if no value has a majority.
+    /// The holder's abbreviated value, if a majority of the nodes has it. It may belong to a holder whose validity has
+    /// just ended.
     ///
-    /// In a change of nodes, a majority of one of the two lists is enough: the holder may know only that list.
+    /// During a reconfiguration a majority of either list suffices, because the holder may know only that list.
     pub fn holder(&self) -> Option<&str> {
         let carries = |name: &str| {
             let nodes = self.nodes.iter().enumerate();
@@ -150,7 +151,8 @@ impl Inspection {
         &self.key
     }
 
-    /// As [`holder`](Self::holder), but not abbreviated. [`Redlock::revoke`](crate::Redlock::revoke) takes it.
+    /// The holder's full value, if a majority of the nodes has it. Pass it to
+    /// [`Redlock::revoke`](crate::Redlock::revoke).
     pub fn value(&self) -> Option<&str> {
         self.value.as_deref()
     }
@@ -177,8 +179,8 @@ impl Inspection {
             && self.nodes.iter().all(|node| node.holder().is_none())
     }
 
-    /// The number of waiters in the queue, over all nodes. The first one is not counted while the queue's node has reserved
-    /// the key for it: during a hand-over, or if the holder's quorum lacks that node.
+    /// The number of queued waiters, summed over all nodes. It omits the first waiter while the queue's node has
+    /// reserved the key for it, which happens during a hand-over and when the holder has no key on that node.
     pub fn waiting(&self) -> u32 {
         self.nodes.iter().filter_map(|node| Some(node.state.as_ref().ok()?.waiting)).sum()
     }
@@ -214,36 +216,36 @@ impl fmt::Display for Inspection {
     }
 }
 
-/// How a request ended on one node.
+/// The outcome of a request on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// The node did what was asked: set, extended or deleted.
+    /// The node set, extended or deleted the key as requested.
     Granted,
-    /// The key has another value: the holder's, if the server told it.
+    /// The key belongs to another holder.
     Held {
-        /// The value found. Of an owner of this library, it shows the first 16 of 32 hex digits; of any other value,
-        /// the first 64 bytes.
+        /// The holder's value, if the server reported it: the first 16 of 32 hex digits for a redquorum lock, and the
+        /// first 64 bytes of any other value.
         holder: Option<String>,
-        /// The remaining life of the key, if the server told it.
+        /// The key's remaining TTL, if the server reported it.
         remaining: Option<Duration>,
     },
-    /// The node granted, but its grant does not count yet: it may have forgotten a lock (restart delay).
+    /// The node granted the lock, but the grant does not count because the node is in its restart delay.
     TooYoung {
-        /// The time from its answer until its grants count; `None` if the client does not know it yet.
+        /// The time from this reply until the node votes again, if known.
         remaining: Option<Duration>,
     },
-    /// The node granted, but it does not vote, for this reason.
+    /// The node granted the lock, but does not vote; the string gives the reason.
     NonVoting(String),
-    /// The key does not exist, or is another holder's (release and extend).
+    /// An extension or release found the key missing, or with another holder's value.
     NotOurs,
-    /// The server refused before it executed anything, with this error.
+    /// The server refused the command with this error, and executed nothing.
     Refused(String),
-    /// Nothing was sent, for this reason.
+    /// The request was not sent; the string gives the reason.
     NotSent(String),
-    /// Sent, but it is not known whether it was executed, for this reason.
+    /// The request was sent and may or may not have been executed; the string gives the reason.
     Unknown(String),
-    /// Not answered yet when the round was decided. The client did not wait for it.
+    /// The node had not replied when the other nodes decided the round.
     Pending,
 }
 
@@ -252,8 +254,8 @@ impl Report {
         Self { hint: hint.map(Into::into), ..self }
     }
 
-    /// The likely cause of a failed acquire and the setting that cures it, if the client can tell. The error's message ends
-    /// with it.
+    /// The likely cause of a failed acquire and the setting that fixes it, if the client can tell. The error message
+    /// includes it.
     pub fn hint(&self) -> Option<&str> {
         self.hint.as_deref()
     }
@@ -271,17 +273,17 @@ impl Report {
         }
     }
 
-    /// The same of an extension, for people.
+    /// Words the report for an extension.
     pub(crate) fn of_an_extension(self) -> Self {
         Self { done: "extended", ..self }
     }
 
-    /// The same of a release, for people.
+    /// Words the report for a release.
     pub(crate) fn of_a_release(self) -> Self {
         Self { done: "deleted", ..self }
     }
 
-    /// The same, and whether a guard of this client is the holder.
+    /// Records whether a guard of this client is the holder.
     pub(crate) fn of_own_lock(self, is_own: bool) -> Self {
         Self { is_own, ..self }
     }
@@ -291,7 +293,7 @@ impl Report {
         self.is_own
     }
 
-    /// The same with what one node said last of the holder.
+    /// Replaces one node's outcome with the holder that it reported most recently.
     pub(crate) fn with_holder(&self, node: NodeId, holder: Holder, elapsed: Duration) -> Self {
         let mut nodes = self.nodes.to_vec();
         if let Some(report) = nodes.get_mut(node.index()) {
@@ -301,7 +303,7 @@ impl Report {
         Self { nodes: nodes.into(), ..self.clone() }
     }
 
-    /// The holder's value: the one that most nodes named.
+    /// The holder's abbreviated value: the one that most nodes reported.
     pub fn holder(&self) -> Option<&str> {
         let names = || {
             self.nodes.iter().filter_map(|node| match &node.outcome {
@@ -312,19 +314,19 @@ impl Report {
         names().max_by_key(|name| names().filter(|other| other == name).count())
     }
 
-    /// The number of nodes that did what was asked: granted the lock, extended it, or deleted it.
+    /// The number of nodes that granted, extended or deleted the lock as requested.
     pub fn granted(&self) -> usize {
         self.nodes.iter().filter(|node| node.outcome == Outcome::Granted).count()
     }
 
-    /// The number of grants that decide: the majority of all configured nodes.
+    /// The number of grants that make a quorum: a majority of the configured nodes.
     ///
-    /// In a change of nodes, it is the least number of nodes that can be a majority of both lists.
+    /// During a reconfiguration, it is the size of the smallest set that is a majority of both lists.
     pub fn needed(&self) -> usize {
         self.quorum.fewest()
     }
 
-    /// Each node's part, in the configured order.
+    /// The per-node results, in configured order.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -367,7 +369,7 @@ impl NodeReport {
         Self { address: node.address().clone(), outcome, elapsed: vote.elapsed }
     }
 
-    /// The same for people, with the word for what was `done`.
+    /// Formats the result, with `done` as the verb for success.
     fn tell(&self, f: &mut fmt::Formatter<'_>, done: &str) -> fmt::Result {
         let Self { address, outcome, elapsed } = self;
         match outcome {
@@ -435,7 +437,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// The source of each error that has one. So libraries that print an error with its sources show what each node answered.
+/// A report is the `source` of its error, so that libraries which print error chains show each node's reply.
 impl std::error::Error for Report {}
 
 impl fmt::Display for NodeReport {
@@ -472,7 +474,7 @@ impl fmt::Display for Outcome {
 mod tests {
     use super::*;
 
-    /// Votes are split only if no client can have a majority, whatever the other nodes would answer.
+    /// Votes are split only if no client can have a majority, whatever the remaining nodes reply.
     #[test]
     fn votes_are_split_if_no_client_can_have_a_majority() {
         let held =
@@ -504,7 +506,7 @@ mod tests {
         Report { quorum, nodes: nodes.into(), done: "granted", is_own: false, is_slot: false, hint: None }
     }
 
-    /// A report says what the nodes did in the words of what they were asked.
+    /// A report uses the verb of its operation.
     #[test]
     fn a_report_names_what_was_done() {
         let node = NodeReport {
@@ -525,7 +527,7 @@ mod tests {
         }
     }
 
-    /// It says what a time is about: the rest of the holder's life, and the node's answer.
+    /// A report distinguishes the holder's remaining TTL from the node's reply time.
     #[test]
     fn a_report_says_what_took_how_long() {
         let held = Outcome::Held { holder: None, remaining: Some(Duration::from_secs(9)) };

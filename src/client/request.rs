@@ -1,4 +1,4 @@
-//! A request for a lock, and its settings.
+//! A request for a lock, and its options.
 
 use std::fmt;
 use std::future::IntoFuture;
@@ -14,10 +14,10 @@ use crate::client::target::{Acquired, Kind, Target};
 use crate::protocol::acquire::Wait;
 
 impl Redlock {
-    /// Acquires the lock named `key`, with the client's settings. Waits for it, for 30 s by default.
+    /// Acquires the lock `key` with the client's settings, waiting for up to 30 s by default.
     ///
-    /// Prefer this call if the client's settings fit. It is the same as `redlock.lock(key).await`. Use
-    /// [`Redlock::lock`] if one lock needs other settings: `redlock.lock(key).ttl(…).await`.
+    /// This is short for `redlock.lock(key).await`. Use [`Redlock::lock`] to set options for one lock, or
+    /// [`Redlock::run`] to have the lock renewed and released around your work.
     ///
     /// # Errors
     ///
@@ -28,10 +28,10 @@ impl Redlock {
     ///
     /// # Cancellation safety
     ///
-    /// If you drop the future, the client deletes its keys in the background, on every node that may have set one. You
-    /// also lose your place in the queue: the next acquire of that key joins at the end.
+    /// If the future is dropped, the client deletes in the background whatever keys it may have set. Its queue position
+    /// is lost, so the next acquire joins at the back.
     ///
-    /// To wait and do other work in a loop, make the future once and poll it again. It keeps its place:
+    /// To keep the position in a `select!` loop, create the future once:
     ///
     /// ```no_run
     /// # async fn tick() {}
@@ -47,21 +47,21 @@ impl Redlock {
     /// # }
     /// ```
     ///
-    /// Always poll a future that you keep. If you do not, it may hold the lock until the TTL ends, and you do not know
-    /// it.
+    /// Keep polling a future that you have not dropped. Otherwise it may hold the lock for a TTL without your
+    /// knowledge.
     ///
     /// # Fairness
     ///
-    /// Waiters in the queue of one node get the lock in the order of their arrival, across processes. A new client may
-    /// get it between a release and the next waiter's claim. If the queue's node fails, the waiters move to the next
-    /// node. Without the queue ([`RedlockBuilder::without_wait_queue`]) there is no order.
+    /// Waiters get the lock in order of arrival, across processes, with [a few exceptions](crate::docs::guide#waiting):
+    /// for example, a newcomer can win between a release and the next waiter's claim. With
+    /// [`RedlockBuilder::without_wait_queue`] there is no order.
     ///
     /// [`RedlockBuilder::without_wait_queue`]: crate::RedlockBuilder::without_wait_queue
     pub async fn acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
         self.lock(key).await
     }
 
-    /// Asks for the lock named `key` once, without waiting: one round to all nodes.
+    /// Makes one attempt to acquire the lock `key`, without waiting for its holder.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -77,7 +77,7 @@ impl Redlock {
     /// # Errors
     ///
     /// [`AcquireError::Held`], [`AcquireError::NoQuorum`], [`AcquireError::NodesTooYoung`] or
-    /// [`AcquireError::TooSlow`], each with every node's answer; [`AcquireError::Closed`];
+    /// [`AcquireError::TooSlow`], each with every node's reply; [`AcquireError::Closed`];
     /// [`AcquireError::RuntimeEnded`]; [`AcquireError::Invalid`]; [`AcquireError::NoRandomness`].
     ///
     /// # Cancellation safety
@@ -91,7 +91,8 @@ impl Redlock {
         self.lock(key).without_waiting().await
     }
 
-    /// A request for the lock named `key`, with its own settings. The client sends it when you `.await` it.
+    /// Starts a request for the lock `key`. Set its options, then `.await` it for a guard, or end it with
+    /// [`run`](LockRequest::run) or [`with`](LockRequest::with).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -105,7 +106,7 @@ impl Redlock {
     }
 }
 
-/// A request for a lock: set what it needs, then `.await` it.
+/// A request for a lock. Set its options, then `.await` it, or end it with [`run`](Self::run) or [`with`](Self::with).
 ///
 /// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the guard that it yields.
 ///
@@ -124,7 +125,7 @@ impl Redlock {
 ///
 /// # Cancellation safety
 ///
-/// As with [`Redlock::acquire`]: if you drop the future, the client gives up the lock.
+/// As with [`Redlock::acquire`]: dropping the future abandons the request and deletes its keys.
 ///
 /// # Fairness
 ///
@@ -143,21 +144,24 @@ impl<G> LockRequest<G> {
         Self { redlock, target: Target { name, kind, options, metadata: None }, into_guard }
     }
 
-    /// The life of the key on each node, instead of the client's TTL. Rounded down to milliseconds, more than the drift allowance,
-    /// at most the client's `max_ttl`.
+    /// The TTL of this lock, rounded down to milliseconds. Default: the client's [`ttl`](crate::RedlockBuilder::ttl).
+    ///
+    /// It must exceed the drift allowance and may not exceed the client's [`max_ttl`](crate::RedlockBuilder::max_ttl).
+    /// A shorter TTL frees the lock sooner after a crash; a longer one survives longer pauses.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.target.options.ttl = Some(ttl);
         self
     }
 
-    /// Waits for the lock for this time at most. The last attempt begins within it. Zero means one attempt.
+    /// How long to wait for the lock. Zero means one attempt. The last attempt starts within the limit and may end
+    /// after it.
     pub fn wait(mut self, limit: Duration) -> Self {
         self.target.options.wait = Some(Wait::AtMost(limit));
         self
     }
 
-    /// Adds the label `kind` to the metrics of this lock, for example `"invoice"` for all invoice locks. The text is static
-    /// because each value creates new time series. Has no effect without the feature `metrics`.
+    /// Adds the label `kind` to this lock's metrics, such as `"invoice"` for all invoice locks. The string is `'static`
+    /// because each value creates new time series. Has no effect without the `metrics` feature.
     pub fn metrics_kind(mut self, kind: &'static str) -> Self {
         self.target.options.metrics_kind = Some(kind);
         self
@@ -169,18 +173,18 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Asks once. If that fails, the error is the cause itself, not [`AcquireError::TimedOut`].
+    /// Makes one attempt. A failure is reported directly, such as [`AcquireError::Held`], not as
+    /// [`AcquireError::TimedOut`].
     pub fn without_waiting(mut self) -> Self {
         self.target.options.wait = Some(Wait::No);
         self
     }
 
-    /// Keeps the lock alive: the client extends it in the background, after each third of its TTL. It stops when the
-    /// guard is released or dropped, the lock is lost, or the client is closed. It repeats a failed extension as long
-    /// as the lock is valid.
+    /// Renews the lock in the background, about every third of its TTL, until the guard is released or dropped, the
+    /// lock is lost, or the client is closed. A failed renewal is retried while the lock is valid.
     ///
     /// Work that hangs keeps its lock until the process ends, unless you set [`max_hold`](Self::max_hold) here or on
-    /// the client. One task extends all locks of a client, up to a hundred in one request.
+    /// the client.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -198,15 +202,16 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Keeps the lock alive for this time at most, counted from before it was acquired. Then it is lost
-    /// ([`Lost::MaxHoldReached`](crate::Lost::MaxHoldReached)) and released. Must be more than the least validity of an
-    /// acquired lock.
+    /// Renews the lock as [`keep_alive`](Self::keep_alive) does, but for at most this long, counted from the start of
+    /// the successful attempt. Then the lock is released, and the guard reports
+    /// [`Lost::MaxHoldReached`](crate::Lost::MaxHoldReached). The limit must exceed the client's
+    /// [`min_validity`](crate::RedlockBuilder::min_validity).
     pub fn max_hold(mut self, longest: Duration) -> Self {
         self.target.options.keep_at_most(longest);
         self
     }
 
-    /// Does not keep this lock alive, although the client keeps all others alive.
+    /// Turns renewal off for this lock, on a client built with [`keep_alive`](crate::RedlockBuilder::keep_alive).
     pub fn without_keep_alive(mut self) -> Self {
         self.target.options.do_not_keep();
         self
@@ -218,9 +223,9 @@ impl<G> LockRequest<G> {
     /// A paused holder may write after its lock has ended. If your database stores the greatest token that it has seen,
     /// it can refuse such a late write by its smaller token. See [`docs::fencing`](crate::docs::fencing).
     ///
-    /// A fenced acquire sends a script instead of a plain command. If the nodes return different numbers, mostly
-    /// because one of them was away, it needs a second round trip. Each node keeps a counter for the key, for
-    /// [`RedlockBuilder::fencing_retention`](crate::RedlockBuilder::fencing_retention).
+    /// A fenced acquire pipelines a counter update with its `SET`, so it usually still takes one round trip. It takes a
+    /// second one if the nodes' counters disagree, as after a node was down. Each node keeps the counter for
+    /// [`fencing_retention`](crate::RedlockBuilder::fencing_retention).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -234,11 +239,11 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Keeps others out for this time after the lock was acquired, even if the guard ends earlier. It must fit within
-    /// the TTL less the drift allowance, and within `max_hold`. This is ShedLock's `lockAtLeastFor`.
+    /// Keeps the lock for at least this long after it was acquired, even if the guard ends earlier. The duration may
+    /// not exceed the TTL minus the drift allowance, or `max_hold`.
     ///
-    /// An earlier release returns `Ok` without asking the nodes, and the client deletes the keys when the time is over.
-    /// If the client is closed or dropped first, they expire with their TTL. An earlier `into_parts` fails.
+    /// An earlier release returns `Ok` immediately, and the client deletes the keys when the time is up. If the client
+    /// is closed or dropped first, they expire with their TTL. An earlier `into_parts` fails.
     ///
     /// Waiters get the lock afterwards, so a scheduled job also needs [`without_waiting`](Self::without_waiting). For
     /// longer times, use [`once`](LockRequest::once).
@@ -247,10 +252,11 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Describes the holder in at most 512 bytes, which [`Inspection::holder_info`](crate::Inspection::holder_info) shows.
+    /// Publishes a description of the holder, of at most 512 bytes, for
+    /// [`Inspection::holder_info`](crate::Inspection::holder_info).
     ///
-    /// It costs one more command per node after the acquire and after each extension, which nothing waits for. It never
-    /// decides who holds the lock, and does not travel with [`LockParts`](crate::LockParts).
+    /// It costs one more background command per node after the acquire and after each extension. It has no effect on
+    /// who holds the lock, and is not included in [`LockParts`](crate::LockParts).
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.target.metadata = Some(metadata.into().into());
         self

@@ -1,4 +1,4 @@
-//! Taking a held lock out of its guard for another process, and resuming it there.
+//! Transferring a held lock to another process, and resuming it there.
 
 use std::future::IntoFuture;
 use std::pin::Pin;
@@ -16,11 +16,11 @@ use crate::runtime::loss::Lost;
 use crate::runtime::resume::{self, NotResumed};
 
 impl LockGuard {
-    /// Takes the lock out of its guard without releasing it, so that another process can resume it. Until then it is
-    /// not extended.
+    /// Converts the guard into [`LockParts`] without releasing the lock, so that another process can resume it. Renewal
+    /// stops.
     ///
-    /// Waits for nodes that have not answered the acquire yet, for one reply timeout at most. Without their answers
-    /// only this machine can resume the lock ([`LockParts::is_portable`]).
+    /// Waits up to one reply timeout for outstanding replies. If some are still missing, only this machine can resume
+    /// the lock ([`LockParts::is_portable`]).
     ///
     /// To keep a lock until its TTL ends, take the parts and drop them.
     ///
@@ -56,7 +56,7 @@ impl LockGuard {
 }
 
 impl Redlock {
-    /// A request to resume a lock from its parts. The client extends the lock, and holds it when a quorum of the nodes
+    /// Starts a request to resume a lock from its parts. Awaiting it extends the lock, and yields a guard once a quorum
     /// has confirmed.
     ///
     /// The client must have the same nodes and the same prefix as the one that made the parts.
@@ -75,7 +75,7 @@ impl Redlock {
     }
 }
 
-/// A request to resume a lock from its parts: set what it needs, then `.await` it.
+/// A request to resume a lock from its parts. Set its options, then `.await` it.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -108,26 +108,26 @@ pub struct ResumeRequest {
 }
 
 impl ResumeRequest {
-    /// The life of the key from now on, instead of the client's TTL. Whole milliseconds, more than the drift allowance,
-    /// at most the client's `max_ttl`.
+    /// The TTL to which the lock is extended, with the limits of [`LockRequest::ttl`](crate::LockRequest::ttl).
+    /// Default: the client's TTL.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl = Some(ttl);
         self
     }
 
-    /// Keeps the lock alive, as [`LockRequest::keep_alive`](crate::LockRequest::keep_alive) does.
+    /// Renews the lock in the background, as [`LockRequest::keep_alive`](crate::LockRequest::keep_alive) does.
     pub fn keep_alive(mut self) -> Self {
         self.options.keep_alive();
         self
     }
 
-    /// Keeps the lock alive for this time from now at most.
+    /// Renews the lock in the background for at most this long, counted from the resumption.
     pub fn max_hold(mut self, longest: Duration) -> Self {
         self.options.keep_at_most(longest);
         self
     }
 
-    /// Does not keep this lock alive, although the client keeps all others alive.
+    /// Turns renewal off for this lock, on a client built with [`keep_alive`](crate::RedlockBuilder::keep_alive).
     pub fn without_keep_alive(mut self) -> Self {
         self.options.do_not_keep();
         self
@@ -142,7 +142,7 @@ impl ResumeRequest {
             let (key, owner) = parts.read(&shared.config)?;
             let retention = shared.config.retention();
             let token = parts.fencing_token().map(FencingToken::as_u64);
-            // It may be forged, and would use up the tokens of the key on all nodes.
+            // A forged token would exhaust the key's counters on all nodes.
             if shared.most_expected().is_some_and(|most| token.is_some_and(|token| token > most)) {
                 return Err(InvalidRequest::TokenTooHigh.into());
             }
@@ -150,7 +150,7 @@ impl ResumeRequest {
             let (name, resumed) = (key.clone(), parts.resumed(shared));
             let request = resume::Request { key, owner, terms, keeping, carry, resumed };
             let resumed = resume::resume(shared, request).await;
-            // The nodes have just changed, and nothing was sent.
+            // The epoch was replaced before anything was sent, so try again in the new one.
             let moves_on = matches!(resumed, Err(NotResumed::Closed)) && redlock.epochs.is_after(&epoch);
             if !moves_on {
                 break (epoch, terms, keeping, name, resumed);

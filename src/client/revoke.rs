@@ -10,11 +10,10 @@ use crate::protocol::primitives::revocation::{self, Obstacle};
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::inspect;
 
-/// How often the nodes are asked before a revocation counts as unconfirmed.
-const ATTEMPTS: u32 = 3;
+/// After this many attempts a revocation is reported as unconfirmed.
+const MAX_ATTEMPTS: u32 = 3;
 
-/// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A confirmed revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +44,7 @@ impl Redlock {
     ///
     /// # Cancellation safety
     ///
-    /// Dropping the future is like `Unconfirmed`. Repeating the call is safe.
+    /// If the future is dropped, the revocation may or may not take effect. Repeating the call is safe.
     pub async fn revoke(&self, key: impl AsRef<[u8]>, value: &str) -> Result<Revoked, RevokeError> {
         let shared = self.shared();
         let (key, quorum) = (shared.config.key(key.as_ref())?, shared.quorum);
@@ -74,9 +73,9 @@ impl Redlock {
             Err(Obstacle::NotRevocable(reason)) => return Err(RevokeError::NotRevocable { key, reason }),
             Err(Obstacle::NoQuorum) => return Err(failure(&replies)),
         };
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
-                shared.clock.pause(PAUSE).await;
+                shared.clock.pause(RETRY_PAUSE).await;
             }
             replies =
                 Broadcast::send(&shared, quorum.all(), &key, Auxiliary::Revoke(target.clone())).all().await;

@@ -75,7 +75,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// A builder with these settings, on which you can set the others.
+    /// Returns a builder with these settings, on which you can set further options.
     pub fn builder(&self) -> RedlockBuilder {
         type Setter = fn(RedlockBuilder, Duration) -> RedlockBuilder;
         let durations: &[(_, Setter)] = &[
@@ -108,7 +108,7 @@ impl Settings {
     /// Parses a duration as the settings and the CLI write it: `30` (seconds), `500ms`, `1.5m` or `1m30s`. `None` for other
     /// text, and for more than a hundred years.
     pub fn parse_duration(text: &str) -> Option<Duration> {
-        const LONGEST: Duration = Duration::from_secs(3_155_760_000);
+        const MAX_DURATION: Duration = Duration::from_secs(3_155_760_000);
         // To humantime, `10M` is ten months.
         let text = text.trim().to_ascii_lowercase();
         let number = text.trim_end_matches(char::is_alphabetic);
@@ -123,7 +123,7 @@ impl Settings {
             Err(_) if has_split_number(&text) => return None,
             Err(_) => humantime::parse_duration(&text).ok()?,
         };
-        (duration <= LONGEST).then_some(duration)
+        (duration <= MAX_DURATION).then_some(duration)
     }
 }
 

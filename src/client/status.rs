@@ -1,4 +1,4 @@
-//! The state of a client's nodes, as far as they report it.
+//! The public view of each node's connection, vote eligibility and server info.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use crate::protocol::time::Instant;
 use crate::registry::{ScriptUse, ServerInfo};
 use crate::runtime::shared::Shared;
 
-/// The state of one node. A field is `None` if the node did not tell it: it was never connected, or the user lacks the
-/// right. `Display` is one line.
+/// The status of one node, from [`Redlock::nodes`](crate::Redlock::nodes). A field is `None` if the node was never
+/// connected or the ACL hides the value. `Display` prints one line.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -28,58 +28,58 @@ use crate::runtime::shared::Shared;
 pub struct NodeStatus {
     /// The node's address, without credentials.
     pub address: Arc<str>,
-    /// Whether it is connected and used.
+    /// The state of the connection to the node.
     pub health: Health,
-    /// Whether its grants count when the client acquires a lock.
+    /// Whether the node's grants count towards a quorum.
     pub vote: NodeVote,
-    /// The client's list that it is in. There is one list, except in a change of nodes.
+    /// Which of the client's node lists contains the node.
     pub list: NodeList,
-    /// The server and its version, as in `Redis 8.2.1` or `Valkey 9.0.0`.
+    /// The server's product and version, such as `Redis 8.2.1` or `Valkey 9.0.0`.
     pub version: Option<Arc<str>>,
-    /// Whether it is a primary or a replica.
+    /// The server's replication role.
     pub role: Option<Role>,
-    /// The random name of this run of the server.
+    /// The server's `run_id`, which changes with each restart.
     pub run_id: Option<Arc<str>>,
-    /// For how long the server has been running.
+    /// The time since the server started.
     pub uptime: Option<Duration>,
-    /// Which keys a restart keeps.
+    /// The server's persistence mode.
     pub persistence: Option<Persistence>,
-    /// What the server does when its memory is full. Anything but `noeviction` may free a held lock.
+    /// The server's `maxmemory-policy`. Anything but `noeviction` may evict a held lock.
     pub eviction_policy: Option<Arc<str>>,
-    /// Whether this client may use scripts there.
+    /// Whether this client may run Lua scripts on the node.
     pub scripts: Option<Scripts>,
-    /// The time from sending a command to reading its answer: an average of about the last ten.
+    /// The smoothed round-trip time, roughly an average of the last ten commands.
     pub round_trip: Option<Duration>,
 }
 
-/// Whether a node is connected and used.
+/// The state of the connection to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Health {
-    /// The first attempt to connect is under way.
+    /// The first connection attempt is in progress.
     Connecting,
-    /// Connected and used.
+    /// The node is connected and in use.
     Up,
-    /// Connected, but silent for some time. The client sends it no new requests until it answers.
+    /// The node is connected but has stopped replying. It gets no new requests until it replies.
     Suspect,
-    /// Not connected, for this reason.
+    /// The node is not connected; the string gives the reason.
     Down(String),
 }
 
-/// The list that a node is in. There are two in a change of nodes, see
-/// [`next_nodes`](crate::RedlockBuilder::next_nodes). Then a majority of each decides.
+/// Which node list a node belongs to. A client has two lists only during a reconfiguration
+/// ([`next_nodes`](crate::RedlockBuilder::next_nodes)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeList {
-    /// The present list.
+    /// The node is only in the current list.
     Present,
-    /// The list that replaces it.
+    /// The node is only in the list that will replace the current one.
     Next,
-    /// Both lists: it counts in each.
+    /// The node is in both lists, and its vote counts in each.
     Both,
 }
 
-/// Whether a node's grants count when a client acquires a lock.
+/// Whether a node's grants count towards a quorum, and if not, why.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -96,23 +96,22 @@ pub enum NodeList {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeVote {
-    /// They count.
+    /// The node's grants count.
     Counts,
-    /// They do not count yet: the node may have forgotten a lock (restart delay).
+    /// The node is in its restart delay, because it may have lost data.
     TooYoung {
-        /// The time until they count; `None` if that is not known yet.
+        /// The time until the node votes again, if known.
         remaining: Option<Duration>,
     },
-    /// They do not count: the node is a replica.
+    /// The node does not vote because it is a replica.
     Replica,
-    /// They do not count: the node is the same server as another one. The same holds for a promoted replica, until it
-    /// has a marker of its own.
+    /// The node does not vote because it is the same server as another node. A promoted replica also appears this way
+    /// until it has a marker of its own.
     SameServer {
-        /// The number of the other node, counted from 1. It comes earlier in the list, except if this node is a
-        /// promoted replica.
+        /// The other node's position in the list, from 1. It precedes this node, unless this one is a promoted replica.
         earlier: usize,
     },
-    /// They do not count: several servers answer in turn at the node's address, as behind a proxy.
+    /// The node does not vote because several servers alternate behind its address, as with a load balancer.
     SeveralServers,
 }
 
@@ -120,27 +119,27 @@ pub enum NodeVote {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
-    /// It takes writes of its own.
+    /// The server accepts writes.
     Primary,
-    /// It follows another server.
+    /// The server replicates another one.
     Replica,
 }
 
-/// Whether a client may use scripts on a server: by its rights, and by what the server or a proxy allows.
+/// Whether the client may run Lua scripts on a node, given its ACL permissions and what the server or a proxy supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Scripts {
     /// Scripts may be used.
     Allowed,
-    /// Scripts are refused. The client extends locks by `SET … IFEQ`, and releases them by `DELIFEQ` or `DELEX`. Waiters
-    /// have no order, and the node takes no part in fenced locks.
+    /// Scripts are refused, so the client extends with `SET … IFEQ` and releases with `DELIFEQ` or `DELEX`. The node
+    /// keeps no queue and takes no part in fenced locks.
     Replaced,
-    /// Scripts are refused, and the server has no such commands. The client sets no locks there, because it could not
-    /// extend or release them.
+    /// Scripts are refused, and the server has no commands to replace them. The client sets no locks on this node,
+    /// because it could not extend or release them.
     Missing,
 }
 
-/// Which keys a restart of the server keeps.
+/// A server's persistence mode, which decides whether locks survive its restart.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -158,12 +157,12 @@ pub enum Scripts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Persistence {
-    /// It keeps an append-only file.
+    /// The server writes an append-only file.
     AppendOnly {
-        /// When it writes the file to disk, if it told. Only with `always` a restart keeps everything.
+        /// The server's `appendfsync` setting, if readable. Only `always` guarantees that a restart loses no lock.
         fsync: Option<Arc<str>>,
     },
-    /// It keeps no append-only file. A restart loses all keys, or those set after the last snapshot.
+    /// The server has no append-only file. A restart loses all keys written since the last snapshot, if there is one.
     Snapshots,
 }
 
@@ -181,7 +180,7 @@ pub(crate) fn has_quorum(shared: &Shared) -> bool {
     !shared.closing.is_cancelled() && !shared.serves_no_more() && shared.quorum.is_reached_by(voting)
 }
 
-/// Every node of a client, in the configured order.
+/// The status of every node, in configured order.
 pub(crate) fn of(shared: &Shared) -> Vec<NodeStatus> {
     let now = shared.clock.now();
     let nodes = shared.nodes.iter().enumerate();
@@ -266,7 +265,9 @@ impl fmt::Display for NodeVote {
         match self {
             Self::Counts => f.write_str("votes"),
             Self::TooYoung { remaining: Some(left) } => write!(f, "too young for another {}", rounded(*left)),
-            Self::TooYoung { remaining: None } => f.write_str("too young until it was looked at and marked"),
+            Self::TooYoung { remaining: None } => {
+                f.write_str("too young until it has been probed and has a marker")
+            }
             Self::Replica => f.write_str("does not vote as a replica"),
             Self::SameServer { earlier } => write!(f, "does not vote as the same server as n{earlier}"),
             Self::SeveralServers => f.write_str("does not vote as several servers answer in turn"),

@@ -32,9 +32,9 @@ pub(super) struct Target {
 #[derive(Clone, Debug)]
 pub(super) enum Kind {
     Plain,
-    /// A plain lock for which others usually wait.
+    /// A plain lock that is expected to be contended.
     Campaign,
-    /// These names, sorted and distinct, in place of the target's own.
+    /// A multi-key lock on these names, sorted and distinct. `Target::name` is unused.
     All(Box<[Box<[u8]>]>),
     /// One of this many slots.
     Slots(usize),
@@ -85,7 +85,7 @@ impl Target {
                         .await
                 }
             };
-            // The nodes have changed while it waited: it starts again on the next ones.
+            // The node lists changed during the wait, so start again in the new epoch.
             let moves_on = matches!(acquired, Err(NotAcquired::Closed)) && epochs.is_after(&epoch);
             if !moves_on {
                 break (request, epoch, acquired);
@@ -151,7 +151,8 @@ impl Target {
         })
     }
 
-    /// The request for the first key. For a multi-key lock or a semaphore, also those for all keys.
+    /// Validates the target. Returns the request for its first key and, for a multi-key lock or semaphore, those for
+    /// all keys.
     fn check(&self, shared: &Shared) -> Result<(Request, Vec<Request>), InvalidRequest> {
         let (config, options) = (&shared.config, &self.options);
         let name = match &self.kind {

@@ -1,4 +1,4 @@
-//! Work under a lock: acquired before it, kept alive during it, released after it.
+//! Running work under a lock that is acquired before it, renewed during it and released after it.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -11,11 +11,12 @@ use crate::client::{LockRequest, Redlock};
 use crate::runtime::loss::Lost;
 
 impl Redlock {
-    /// Runs `work` under the lock named `key`. Acquires the lock as [`Redlock::acquire`] does, keeps it alive while the
-    /// work runs, and releases it. Returns what the work returns, a `Result` included.
+    /// Acquires the lock `key`, renews it while `work` runs, releases it, and returns the work's output. For work that
+    /// returns a `Result`, [`run`](Self::run) is more convenient.
     ///
-    /// The work runs in the caller's task. If the lock is lost, the work is dropped at its next `await`. A step without
-    /// an `await` runs to its end. If the work ends after its lock, you get an error that contains the output.
+    /// The work runs in the caller's task. If the lock is lost, the work is dropped at its next `await`; code between
+    /// two `await`s cannot be interrupted. If the work finishes after the lock has ended, the error contains its
+    /// output.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -55,9 +56,8 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// [`WithLockError::Acquire`]: the work was not begun. [`WithLockError::Lost`]: the work was dropped, or the lock ended
-    /// before it. If too few nodes answer the release after the work, the client logs a warning and repeats the release in
-    /// the background.
+    /// [`WithLockError::Acquire`] if the work did not start. [`WithLockError::Lost`] if the lock ended before the work
+    /// did. An unconfirmed release is not an error: the client logs a warning and retries in the background.
     ///
     /// # Panics
     ///
@@ -86,7 +86,7 @@ impl Redlock {
 }
 
 impl<G: Guard> LockRequest<G> {
-    /// Runs `work` under the lock of this request, which is kept alive meanwhile. See [`Redlock::with_lock`].
+    /// Acquires the lock, renews it while `work` runs, and releases it. See [`Redlock::with_lock`].
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -117,8 +117,8 @@ impl<G: Guard> LockRequest<G> {
 }
 
 impl<G: Guard> LockRequest<G> {
-    /// As [`LockRequest::with`], for work whose future is boxed. For generic functions and trait objects that need a
-    /// [`Send`] future.
+    /// Like [`LockRequest::with`], for work that returns a boxed future. Use it in generic functions and trait objects
+    /// that need a [`Send`] future.
     ///
     /// ```no_run
     /// # use redquorum::{LockGuard, Redlock, WithLockError};
@@ -166,7 +166,7 @@ pub(super) async fn watched<T>(
     let mut work = pin!(work);
     let mut lost = pin!(guard.lost());
     poll_fn(|cx| {
-        // The clock is asked as well: after a suspend, this task may be polled before any timer has fired.
+        // Also check the clock: after a suspend, this task may be polled before any timer has fired.
         let reason = match lost.as_mut().poll(cx) {
             Poll::Ready(reason) => Some(reason),
             Poll::Pending => first_loss(guard).map(|(_, reason)| reason),
@@ -179,8 +179,8 @@ pub(super) async fn watched<T>(
     .await
 }
 
-/// Checks the lock once more when the work has ended. The last step may have taken longer than the lock lasted, and may
-/// have kept the renewal and all timers from running.
+/// Checks the lock once more after the work has finished. Its last step may have outlasted the lock while blocking the
+/// renewal and all timers.
 pub(crate) fn judge<T>(guard: &impl Guard, output: T) -> Result<T, WithLockError<T>> {
     match first_loss(guard) {
         Some((_, reason)) => Err(lost_to(guard, reason, Some(output))),
@@ -193,7 +193,7 @@ fn lost_to<T>(guard: &impl Guard, reason: Lost, output: Option<T>) -> WithLockEr
     WithLockError::Lost { key, reason, output }
 }
 
-/// Releases the lock of work that has ended under it.
+/// Releases the lock after the work, and combines both results.
 pub(super) async fn finish<T>(
     guard: impl Guard,
     ended: Result<T, WithLockError<T>>,
@@ -202,8 +202,8 @@ pub(super) async fn finish<T>(
     released(guard.release().await, output)
 }
 
-/// The end of work whose lock was released like this. The nodes may have lost the lock since the last extension, and only the
-/// release shows it. Any other failure does not hold back the output.
+/// Combines the work's output with the result of the release. The release may be the first to reveal that the nodes
+/// lost the lock after its last extension, which is an error. Other failures are only logged.
 pub(crate) fn released<T>(release: Result<(), ReleaseError>, output: T) -> Result<T, WithLockError<T>> {
     let Err(error) = release else { return Ok(output) };
     let (key, reason) = match error {

@@ -1,4 +1,4 @@
-//! Settings and requests that cannot work. An error about a contradiction quotes both numbers.
+//! Invalid settings and requests. An error about a contradiction quotes both values.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::protocol::validity::TtlError;
 
-/// A setting or a request that cannot work. Nothing was sent.
+/// An invalid setting or request. Nothing was sent to the nodes.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -27,9 +27,9 @@ pub enum InvalidRequest {
     /// The key, prefix included, is too long.
     #[error("the key has {length} bytes with its prefix, at most {maximum} are allowed")]
     KeyTooLong {
-        /// Its length with the prefix, in bytes.
+        /// The key's length in bytes, including the prefix.
         length: usize,
-        /// What is allowed.
+        /// The upper limit.
         maximum: usize,
     },
     /// The key ends in a suffix that is reserved for the client's own keys.
@@ -38,8 +38,8 @@ pub enum InvalidRequest {
         /// The suffix.
         suffix: &'static str,
     },
-    /// The client's name has a space, a line break, or a letter that is not ASCII. Servers refuse such names.
-    #[error("the client's name {name:?} can have only letters, digits and signs of ASCII, without spaces")]
+    /// The client name contains a space or a character outside printable ASCII, which servers reject.
+    #[error("the client's name {name:?} must consist of printable ASCII characters, without spaces")]
     MalformedClientName {
         /// The name given.
         name: String,
@@ -60,7 +60,7 @@ pub enum InvalidRequest {
     TtlWithinDrift {
         /// The TTL given.
         ttl: Duration,
-        /// What drift takes from it.
+        /// The drift allowance for this TTL.
         allowance: Duration,
     },
     /// The TTL is longer than the client allows.
@@ -71,10 +71,11 @@ pub enum InvalidRequest {
     TtlTooLong {
         /// The TTL given.
         ttl: Duration,
-        /// What is allowed.
+        /// The upper limit.
         maximum: Duration,
     },
-    /// The restart delay is shorter than the longest TTL. A node could forget a lock, and vote again while it is still held.
+    /// The restart delay is shorter than the longest TTL, so a node could lose a lock and vote again while it is still
+    /// held.
     #[error(
         "the restart delay {delay:?} is shorter than the longest TTL {max_ttl:?}: a node could forget a lock, and vote \
          while it is still held"
@@ -95,22 +96,22 @@ pub enum InvalidRequest {
         reply_timeout: Duration,
         /// The TTL given.
         ttl: Duration,
-        /// What drift takes from the TTL.
+        /// The drift allowance for this TTL.
         allowance: Duration,
-        /// What must be left after an acquire.
+        /// The minimum validity of a new lock.
         min_validity: Duration,
-        /// What is left for replies.
+        /// The time that remains for replies.
         left: Duration,
     },
     /// A timeout, interval or pause is zero.
     #[error("the {name} is zero: it must be a positive duration")]
     ZeroTimeout {
-        /// Which one.
+        /// The name of the setting.
         name: &'static str,
     },
-    /// The reply timeout leaves no time for a second try to extend a kept lock.
+    /// The reply timeout is so long that a failed renewal could not be retried before the lock expires.
     #[error(
-        "with a TTL of {ttl:?} the reply timeout of a kept lock may be {most:?} at most, not {reply_timeout:?}: a failed \
+        "with a TTL of {ttl:?} the reply timeout of a renewed lock may be {most:?} at most, not {reply_timeout:?}: a failed \
          extension could not be repeated"
     )]
     NoRoomToExtend {
@@ -126,7 +127,7 @@ pub enum InvalidRequest {
     MaxHoldTooShort {
         /// The maximum hold given.
         max_hold: Duration,
-        /// What must be left after an acquire.
+        /// The minimum validity of a new lock.
         min_validity: Duration,
     },
     /// The fencing retention is shorter than the longest TTL, or too long for the servers' arithmetic.
@@ -134,15 +135,16 @@ pub enum InvalidRequest {
     FencingRetention {
         /// The retention given.
         retention: Duration,
-        /// The least: the longest TTL of a request.
+        /// The lower limit, which is the client's longest TTL.
         least: Duration,
-        /// The most.
+        /// The upper limit.
         most: Duration,
     },
-    /// The parts are not those of a lock of this library.
+    /// The [`LockParts`](crate::LockParts) are corrupt.
     #[error("these are not the parts of a lock")]
     MalformedParts,
-    /// The fencing token of the parts is higher than the clocks of nodes explain. It would use up the tokens of the key.
+    /// The fencing token in the parts is implausibly far ahead of the nodes' clocks, and would exhaust the key's
+    /// tokens.
     #[error(
         "the fencing token of these parts is too high for the clocks of the nodes: either it is forged, or the clock of a node \
          was set back. The lock ends with its TTL; acquire it again"
@@ -151,21 +153,21 @@ pub enum InvalidRequest {
     /// The parts are from a client with another prefix.
     #[error("these parts are from a client with the prefix \"{theirs}\", but this client has \"{ours}\"")]
     OtherPrefix {
-        /// The prefix of the client that took the lock apart.
+        /// The prefix of the client that made the parts.
         theirs: String,
-        /// The prefix of this one.
+        /// The prefix of this client.
         ours: String,
     },
-    /// The minimum validity can never be reached.
+    /// The minimum validity exceeds the TTL minus the drift allowance, so no acquire could succeed.
     #[error(
-        "the minimum validity {min_validity:?} is more than a TTL of {ttl:?} leaves after drift: {most:?}"
+        "the minimum validity {min_validity:?} must be below {most:?}, which is the TTL {ttl:?} minus its drift allowance"
     )]
     MinValidityTooLong {
         /// The minimum validity given.
         min_validity: Duration,
         /// The TTL given.
         ttl: Duration,
-        /// The most validity that it can leave.
+        /// The TTL minus the drift allowance.
         most: Duration,
     },
     /// A multi-key request has no keys.
@@ -175,7 +177,7 @@ pub enum InvalidRequest {
     #[error("too many keys: one request can lock at most {maximum}")]
     #[non_exhaustive]
     TooManyKeys {
-        /// What is allowed.
+        /// The upper limit.
         maximum: usize,
     },
     /// A semaphore has no permits, or too many.
@@ -184,7 +186,7 @@ pub enum InvalidRequest {
     Permits {
         /// The number given.
         permits: usize,
-        /// What is allowed.
+        /// The upper limit.
         maximum: usize,
     },
     /// A read request has an option that needs a single holder.
@@ -198,9 +200,9 @@ pub enum InvalidRequest {
     #[error("the metadata has {length} bytes, at most {maximum} are allowed")]
     #[non_exhaustive]
     MetadataTooLong {
-        /// Its length in bytes.
+        /// The length given, in bytes.
         length: usize,
-        /// What is allowed.
+        /// The upper limit.
         maximum: usize,
     },
     /// The minimum hold does not fit within the TTL or the maximum hold.
@@ -209,16 +211,16 @@ pub enum InvalidRequest {
     MinHoldTooLong {
         /// The minimum hold given.
         min_hold: Duration,
-        /// What is allowed.
+        /// The upper limit.
         maximum: Duration,
     },
     /// The id of a period is empty or too long.
     #[error("the id of a period needs 1 to {maximum} bytes, not {length}")]
     #[non_exhaustive]
     PeriodLength {
-        /// Its length in bytes.
+        /// The length given, in bytes.
         length: usize,
-        /// What is allowed.
+        /// The upper limit.
         maximum: usize,
     },
     /// The retention of a period is zero or too long.
@@ -227,16 +229,16 @@ pub enum InvalidRequest {
     PeriodRetention {
         /// The retention given.
         retention: Duration,
-        /// What is allowed.
+        /// The upper limit.
         maximum: Duration,
     },
     /// The pattern of a listing is too long.
     #[error("the pattern has {length} bytes, at most {maximum} are allowed")]
     #[non_exhaustive]
     PatternTooLong {
-        /// Its length in bytes.
+        /// The length given, in bytes.
         length: usize,
-        /// What is allowed.
+        /// The upper limit.
         maximum: usize,
     },
 }

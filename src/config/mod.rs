@@ -1,4 +1,4 @@
-//! The settings of a client: defaults with their reasons, and the checks that a request has to pass.
+//! A client's settings: the defaults with their reasons, and the validation of requests.
 
 mod connection;
 mod credentials;
@@ -38,23 +38,24 @@ pub(crate) const LONGEST_CONNECT: Duration = Duration::from_secs(10);
 /// Enough for servers that start together with the client.
 pub(crate) const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// First upper bound of a pause between attempts: some round trips within a data centre.
+/// Initial upper bound of the backoff: a few round trips within a data centre.
 pub(crate) const DEFAULT_RETRY_LEAST: Duration = Duration::from_millis(20);
 
-/// Longest pause between attempts: a lock that becomes free is noticed within it.
+/// Final upper bound of the backoff, and so the longest time for which a free lock goes unnoticed.
 pub(crate) const DEFAULT_RETRY_MOST: Duration = Duration::from_millis(250);
 
-/// A lock that is taken once a day, but not during a holiday, keeps its counter. Counters of unused names do not pile up.
+/// Long enough for a daily lock to keep its counter over a holiday, and short enough that unused counters do not pile
+/// up.
 pub(crate) const DEFAULT_FENCING_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 
 /// Longest key, prefix included. Servers take 512 MB, but a name of more than 64 KiB is a mistake, and would make every
 /// command expensive.
 pub(crate) const MAX_KEY_LENGTH: usize = 64 * 1024;
 
-/// Most calls that wait for one node. 500 tasks with a set and a release each fit twice.
+/// The most calls in flight per node: twice what 500 tasks with a set and a release each need.
 pub(crate) const BACKLOG: usize = 2_048;
 
-/// Endings of the client's own keys. A lock with such a name could be another lock's queue or counter.
+/// Suffixes of auxiliary keys. A lock with such a name could collide with another lock's queue or counter.
 pub(crate) const RESERVED_SUFFIXES: [&str; 6] = [
     ":redquorum:line",
     ":redquorum:lives",
@@ -77,18 +78,18 @@ pub(crate) struct Config {
     pub(crate) connection: ConnectionOptions,
     pub(crate) wait: Wait,
     pub(crate) retry: (Duration, Duration),
-    /// Whether waiters use the queue, instead of asking again at random moments.
+    /// Whether waiters use the queue rather than random backoff.
     pub(crate) in_queue: bool,
     pub(crate) keeping: KeepAlive,
     pub(crate) delay: Delay,
-    /// Whether the client starts even if clients with other lists of nodes take locks.
+    /// Whether the client starts even if running clients have incompatible node lists.
     pub(crate) allow_other_lists: bool,
     pub(crate) fencing_retention: Duration,
-    /// How far this client's wall clock is off, in microseconds: for tests.
+    /// Offset of this client's wall clock in microseconds, for tests.
     pub(crate) wall_clock_off: i64,
 }
 
-/// Whether a lock is kept alive, and for how long at most.
+/// A lock's renewal policy: whether it is auto-renewed, and its `max_hold`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeepAlive {
     pub(crate) alive: bool,
@@ -96,7 +97,7 @@ pub(crate) struct KeepAlive {
 }
 
 impl KeepAlive {
-    /// What is in force. A limit alone does not keep a lock alive: a client may have one for all its kept locks.
+    /// Drops `max_hold` if renewal is off, since a client-wide limit applies only to renewed locks.
     pub(crate) fn in_force(self) -> Self {
         if self.alive { self } else { Self::default() }
     }
@@ -107,7 +108,7 @@ impl KeepAlive {
 pub(crate) enum Delay {
     /// The client's own longest TTL.
     MaxTtl,
-    /// This long.
+    /// An explicit duration.
     Of(Duration),
     /// Every node votes at once.
     Off,
@@ -142,7 +143,7 @@ impl Config {
         self.max_ttl.unwrap_or(self.ttl)
     }
 
-    /// How old a node's memory must be.
+    /// The validated restart delay; `None` if it is off.
     pub(crate) fn delay(&self) -> Result<Option<RestartDelay>, InvalidRequest> {
         let (delay, max_ttl) = match (self.delay, self.max_ttl()) {
             (Delay::Off, _) => return Ok(None),
@@ -157,7 +158,7 @@ impl Config {
         Ok(Some(RestartDelay::new(checked, self.drift)))
     }
 
-    /// How long requests with this TTL wait for replies, before they adapt to the network.
+    /// The initial reply timeouts for this TTL, before they adapt to measured round trips.
     pub(crate) fn timeouts(&self, ttl: Duration) -> Timeouts {
         self.reply_timeout.map_or_else(|| Timeouts::for_ttl(ttl), Timeouts::fixed)
     }
@@ -167,8 +168,8 @@ impl Config {
         self.connect_timeout.unwrap_or(DEFAULT_CONNECT_TIMEOUT)
     }
 
-    /// The least validity of a new lock: a tenth of the TTL. With less the holder can hardly work, so it gets an error
-    /// instead.
+    /// The minimum validity of a new lock. With less than a tenth of the TTL a holder could hardly work, so it gets an
+    /// error instead.
     fn min_validity(&self, ttl: Duration) -> Duration {
         self.min_validity.unwrap_or(ttl / 10)
     }
@@ -194,7 +195,7 @@ impl Config {
         self.terms(quorum, self.ttl, self.keeping).map(|_| ())
     }
 
-    /// The terms of a lease with this TTL, kept alive or not.
+    /// Validates a TTL against the settings and the renewal policy, and returns the lease's terms.
     pub(crate) fn terms(
         &self,
         quorum: Quorum,
@@ -209,7 +210,7 @@ impl Config {
         if let Some(max_hold) = keeping.longest.filter(|longest| *longest <= min_validity) {
             return Err(InvalidRequest::MaxHoldTooShort { max_hold, min_validity });
         }
-        // After an extension without replies there is time for another one.
+        // A renewal that times out must leave time for a second one.
         let left =
             ttl.saturating_sub(self.drift.allowance(terms.ttl)).saturating_sub(renewal::interval(terms.ttl));
         let most = left / 2;
@@ -255,7 +256,7 @@ impl Config {
         Retention::new(self.fencing_retention)
     }
 
-    /// A TTL that was checked.
+    /// Validates a TTL.
     pub(crate) fn ttl(&self, ttl: Duration) -> Result<Ttl, InvalidRequest> {
         Ttl::new(ttl, self.drift, self.max_ttl()).map_err(|error| InvalidRequest::from_ttl(ttl, error))
     }
@@ -288,7 +289,7 @@ mod tests {
         Quorum::of(3).unwrap()
     }
 
-    /// The table of defaults.
+    /// The defaults match `docs/defaults.md`.
     #[test]
     fn defaults_are_what_the_documents_say() {
         let config = Config::default();
@@ -320,9 +321,9 @@ mod tests {
         assert_eq!(config.check(three()), Err(InvalidRequest::ZeroTimeout { name: "reply timeout" }));
     }
 
-    /// The restart delay is for the longest TTL, on by default; one that is shorter is refused, quoting both.
+    /// The restart delay defaults to the longest TTL; a shorter one is rejected, with both values in the error.
     #[test]
-    fn the_guard_covers_the_longest_ttl() {
+    fn the_restart_delay_covers_the_longest_ttl() {
         let config = Config { ttl: ms(1_000), max_ttl: Some(ms(5_000)), ..Config::default() };
         assert_eq!(config.delay().unwrap().unwrap().least(), ms(5_052));
         let longer = Config { delay: Delay::Of(ms(20_000)), ..config.clone() };
@@ -353,7 +354,7 @@ mod tests {
         ));
     }
 
-    /// Keys are any bytes but none, too many, or the client's own.
+    /// A key is any bytes, unless it is empty, too long or reserved.
     #[test]
     fn key_policy() {
         let config = Config { prefix: b"app:".to_vec(), ..Config::default() };

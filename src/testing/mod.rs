@@ -1,4 +1,4 @@
-//! Nodes in memory for tests of code that uses locks. They need no server, and can fail on command.
+//! In-memory nodes with fault injection, for testing code that uses locks without a server.
 //!
 //! Only the servers and the network are simulated. Client, guards, timeouts and cleanup are the real ones. If your code
 //! takes its [`Redlock`](crate::Redlock) as an argument, a test can pass a client of such nodes:
@@ -56,8 +56,8 @@ pub struct MemoryCluster {
     clock: Clock,
 }
 
-/// One node in memory, and its faults. Pass keys as they are on the server: the client's prefix, if any, and the
-/// name.
+/// One in-memory node, with methods to inject faults and examine its data. Keys passed to these methods must include
+/// the client's prefix.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -77,12 +77,12 @@ pub struct MemoryNode {
 }
 
 impl MemoryCluster {
-    /// `count` nodes on tokio's clock.
+    /// Creates `count` nodes that use Tokio's clock, and so follow `tokio::time::pause`.
     pub fn new(count: usize) -> Self {
         Self::on(count, Clock::Tokio(tokio::time::Instant::now()))
     }
 
-    /// `count` nodes on a clock that the test moves by hand. Nodes, clients and timeouts all use it.
+    /// Creates `count` nodes on a clock that the test advances. Clients from [`builder`](Self::builder) use it too.
     pub fn with_clock(count: usize, clock: ManualClock) -> Self {
         Self::on(count, Clock::Manual(clock))
     }
@@ -126,7 +126,7 @@ impl MemoryCluster {
         &self.nodes
     }
 
-    /// The largest number of nodes that can fail without harm: two of five. They are the first nodes.
+    /// The largest set of nodes that can fail while locking still works, such as the first two of five.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -144,7 +144,7 @@ impl MemoryCluster {
         &self.nodes[..self.spare()]
     }
 
-    /// The smallest number of nodes whose failure stops locking: three of five. They are the last nodes.
+    /// The smallest set of nodes whose failure stops locking, such as the last three of five.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -167,13 +167,13 @@ impl MemoryCluster {
         self.nodes.len().saturating_sub(1) / 2
     }
 
-    /// Ends all faults of all nodes ([`MemoryNode::heal`]). What they have forgotten stays forgotten.
+    /// Calls [`MemoryNode::heal`] on every node.
     pub fn heal(&self) {
         self.nodes.iter().for_each(MemoryNode::heal);
     }
 }
 
-/// For [`Redlock::change_nodes`](crate::Redlock::change_nodes), and for a client with a part of the nodes.
+/// Lets in-memory nodes be passed to [`Redlock::change_nodes`](crate::Redlock::change_nodes) and to the builder.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -194,8 +194,8 @@ impl IntoNode for &MemoryNode {
 }
 
 impl MemoryNode {
-    /// Lets the node execute nothing, like a stopped process. Its connections stay open. After [`MemoryNode::heal`] it
-    /// executes everything that was sent meanwhile, even if the sender has given up.
+    /// Pauses the node, like a stopped process whose connections stay open. After [`MemoryNode::heal`] it executes
+    /// everything that was sent in the meantime, even if the sender has given up.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -219,7 +219,7 @@ impl MemoryNode {
         self.server.switch(|faults| faults.hung = true);
     }
 
-    /// Lets the node execute everything and answer nothing.
+    /// Makes the node execute every request but drop its reply.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -253,7 +253,7 @@ impl MemoryNode {
         self.server.switch(|faults| faults.crashed = true);
     }
 
-    /// Lets the node take this long for each call.
+    /// Delays each request to the node by this duration.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -274,7 +274,8 @@ impl MemoryNode {
         self.server.switch(|faults| faults.delay = delay);
     }
 
-    /// Forbids publishing, as an ACL can. The node cannot wake waiters of clients that connect from now on.
+    /// Forbids `PUBLISH`, as an ACL can, so that the node cannot wake waiters. Affects clients that connect after this
+    /// call.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -318,12 +319,13 @@ impl MemoryNode {
         self.server.with_store(|store, now| store.waiting(&Key::new(key.as_ref()), now))
     }
 
-    /// Ends hanging, lost replies, the crash and the delay. Connected clients reconnect. Forgotten keys stay forgotten.
+    /// Ends the faults of [`hang`](Self::hang), [`lose_replies`](Self::lose_replies), [`crash`](Self::crash) and
+    /// [`delay`](Self::delay), after which clients reconnect. Lost keys are not restored.
     pub fn heal(&self) {
         self.server.switch(|faults| *faults = Default::default());
     }
 
-    /// Forgets all keys, as a restart without persistence does. The node's memory begins now.
+    /// Deletes all keys, as a restart without persistence does, and resets the node's [age](Self::set_age) to zero.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -342,8 +344,8 @@ impl MemoryNode {
         self.server.wipe();
     }
 
-    /// Sets for how long the node has forgotten nothing. If that is longer than the restart delay, the node votes at
-    /// once. A new node has no age.
+    /// Sets the time since the node last lost data. A node older than the restart delay votes immediately. New nodes
+    /// have age zero.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -365,7 +367,7 @@ impl MemoryNode {
         self.server.set_age(age);
     }
 
-    /// Forgets one key, as an eviction does. Returns whether it was there.
+    /// Deletes one key, as an eviction does. Returns whether it existed.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -437,7 +439,7 @@ impl MemoryNode {
         counter.map(|counter| counter.number)
     }
 
-    /// The remaining life of a key; `None` if there is no such key, or if it never expires.
+    /// The remaining TTL of a key; `None` if there is no such key, or if it never expires.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -503,8 +505,8 @@ impl fmt::Debug for MemoryNode {
     }
 }
 
-/// A connection to one real server, one operation at a time. It compares the server with the node in memory. No part of
-/// the stable interface.
+/// A connection to one real server that executes single operations, for comparing it with the in-memory store. Not part
+/// of the stable API.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct RawNode {
@@ -581,14 +583,14 @@ impl RawNode {
     }
 }
 
-/// An operation as the words of the command that runs its script, the script's text being the second: for running other
-/// texts. No part of the stable interface.
+/// The arguments of the `EVAL` command for an operation. The second is the script, which mutation tests replace. Not
+/// part of the stable API.
 #[doc(hidden)]
 pub fn script_command(operation: &crate::protocol::message::Operation) -> Vec<Vec<u8>> {
     crate::node::redis::script_command(operation)
 }
 
-/// What the answer to such a command means. No part of the stable interface.
+/// Decodes the reply to a [`script_command`]. Not part of the stable API.
 #[doc(hidden)]
 pub fn script_reply(
     operation: &crate::protocol::message::Operation,

@@ -15,9 +15,10 @@ use crate::protocol::time::Instant;
 use crate::runtime::attempt::{NotAcquired, Request};
 use crate::runtime::shared::Shared;
 
-/// Why a lock was not acquired. The keys that the attempt had set are deleted in the background.
+/// Why a lock was not acquired. The attempt's keys are deleted before the error is returned; nodes that do not reply in
+/// time are cleaned up in the background.
 ///
-/// `{error}` is one sentence without addresses, for a log line or a web answer. `{error:#}` adds what each node answered.
+/// `{error}` is one sentence without addresses, safe to show to callers. `{error:#}` adds each node's reply.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -35,47 +36,47 @@ use crate::runtime::shared::Shared;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// Another client holds the lock, or several asked at once and none got a majority. Try again later.
+    /// Another client holds the lock, or simultaneous attempts split the vote. Try again later.
     Held {
         /// The key on the servers. For a semaphore, that of the last slot tried.
         key: Key,
-        /// What each node answered.
+        /// Each node's reply.
         report: Report,
     },
-    /// Too few nodes answered. This is an outage, not contention: check the nodes.
+    /// Too few nodes replied. This is an outage, not contention: check the nodes.
     NoQuorum {
         /// The key on the servers.
         key: Key,
-        /// What each node answered.
+        /// Each node's reply.
         report: Report,
     },
-    /// Enough nodes answered, but some of them may have forgotten a lock, for instance after a restart. They do not
-    /// vote until their restart delay is over. Wait for them, or find out why they lost their data.
+    /// Enough nodes replied, but too many are in their restart delay because they are new or may have lost data. Retry
+    /// after `remaining`.
     NodesTooYoung {
         /// The key on the servers.
         key: Key,
         /// The time until enough nodes vote; `None` if that is not known yet.
         remaining: Option<Duration>,
-        /// What each node answered.
+        /// Each node's reply.
         report: Report,
     },
-    /// Enough nodes granted the lock, but too late. Use a longer TTL, or nearer nodes.
+    /// A quorum granted the lock, but too little validity was left by then. Use a longer TTL or closer nodes.
     TooSlow {
         /// The key on the servers.
         key: Key,
-        /// What was left of the validity.
+        /// The validity that was left.
         remaining: Duration,
-        /// The least validity that an acquired lock must have.
+        /// The minimum validity of a new lock.
         needed: Duration,
-        /// What each node answered.
+        /// Each node's reply.
         report: Report,
     },
-    /// The key's counter on too many nodes is close to 2^53, or is not a number. Waiting does not help. The lock can still be
-    /// acquired without `fenced`. See [`docs::fencing`](crate::docs::fencing).
+    /// On too many nodes, the key's fencing counter is near 2^53 or is not a number. Retrying does not help, but the
+    /// lock can still be acquired without `fenced`. See [how to recover](crate::docs::fencing#retention).
     TokensExhausted {
         /// The key on the servers.
         key: Key,
-        /// What each node answered.
+        /// Each node's reply.
         report: Report,
     },
     /// The wait ended before the lock could be acquired.
@@ -87,19 +88,20 @@ pub enum AcquireError {
     },
     /// The client was closed.
     Closed,
-    /// The request cannot work. Nothing was sent.
+    /// The request is invalid. Nothing was sent.
     Invalid(InvalidRequest),
-    /// The tokio runtime that the client was built in has ended, and with it the client's connections. Build a client in each
-    /// runtime that uses one: each `#[tokio::test]` has a runtime of its own.
+    /// The Tokio runtime in which the client was built has shut down, and its connections with it. Build a client per
+    /// runtime; each `#[tokio::test]` has its own.
     RuntimeEnded,
-    /// The operating system gave no random bytes, so the client could not make an owner. Nothing was sent.
+    /// The operating system provided no random bytes for the lock's value. Nothing was sent.
     NoRandomness(String),
-    /// Too few nodes told [`once`](crate::LockRequest::once) whether the period is done. The job did not run.
+    /// Too few nodes replied for [`once`](crate::LockRequest::once) to know whether the period is done. The job did not
+    /// run.
     #[non_exhaustive]
     PeriodUnknown {
         /// The key on the servers.
         key: Key,
-        /// What each node replied.
+        /// Each node's reply.
         nodes: NodeTroubles,
     },
 }
@@ -175,7 +177,7 @@ impl fmt::Display for AcquireError {
 }
 
 impl Error for AcquireError {
-    /// What each node answered, if nodes were asked.
+    /// Each node's reply, if anything was sent.
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::PeriodUnknown { nodes, .. } => Some(nodes),
@@ -185,8 +187,8 @@ impl Error for AcquireError {
 }
 
 impl AcquireError {
-    /// Whether another client holds the lock, or several asked at once and none got a majority. After a wait, this
-    /// describes the last attempt.
+    /// Whether the acquire failed because of other clients, rather than an outage or an invalid request. For
+    /// [`TimedOut`](Self::TimedOut), this describes the last attempt.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -207,8 +209,9 @@ impl AcquireError {
         }
     }
 
-    /// Whether another guard of this client holds the lock. A lock cannot be acquired twice, so a task that already has
-    /// the guard waits for itself. Redis 6.2 and Kvrocks name no holder in a refusal, so it may be `false` there.
+    /// Whether another guard of this client holds the lock. Locks are not reentrant, so a task that already has the
+    /// guard waits for itself. May be wrongly `false` on Redis 6.2 and Kvrocks, which do not name the holder when they
+    /// refuse an attempt.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -222,13 +225,13 @@ impl AcquireError {
         self.report().is_some_and(Report::is_own)
     }
 
-    /// The holder's value, if the nodes told it at the last attempt. The log of the holder's client shows the same
-    /// value, if it uses this library.
+    /// The holder's abbreviated value, if the nodes reported it in the last attempt. A redquorum holder logs the same
+    /// value.
     pub fn holder(&self) -> Option<&str> {
         self.report()?.holder()
     }
 
-    /// What each node answered at the last attempt. `None` if nothing was sent.
+    /// Each node's reply in the last attempt, or `None` if nothing was sent.
     pub fn report(&self) -> Option<&Report> {
         match self {
             Self::Held { report, .. }
@@ -297,7 +300,7 @@ impl AcquireError {
         }
     }
 
-    /// The cause at the last attempt, as metrics name it.
+    /// The `outcome` label for metrics, which describes the last attempt.
     pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Held { .. } => "contended",
@@ -309,7 +312,7 @@ impl AcquireError {
             Self::Closed => "closed",
             Self::RuntimeEnded => "runtime_ended",
             Self::NoRandomness(_) => "no_randomness",
-            // Refused before it is counted.
+            // Never reported: invalid requests are not counted.
             Self::Invalid(_) => "invalid",
         }
     }

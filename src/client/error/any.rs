@@ -41,7 +41,7 @@ pub enum Error {
     /// The lock was not resumed from its parts.
     #[error(transparent)]
     Resume(#[from] ResumeError),
-    /// The client did not change its nodes.
+    /// The client's node lists were not changed.
     #[error(transparent)]
     Change(#[from] ChangeError),
     /// The leader is not known.
@@ -53,7 +53,7 @@ pub enum Error {
     /// The lock was not revoked.
     #[error(transparent)]
     Revoke(#[from] RevokeError),
-    /// A setting or request cannot work.
+    /// A setting or request is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
     /// The lock was lost while it was in use.

@@ -28,30 +28,32 @@ pub enum BuildError {
     /// No node was given.
     #[error("no node given: a lock needs at least one, and three or five to survive the loss of nodes")]
     NoNodes,
-    /// More nodes than a lock can have.
+    /// The client was given too many nodes.
     #[error("{given} nodes given, at most {maximum} are possible")]
     TooManyNodes {
-        /// How many were given.
+        /// The number of nodes given.
         given: usize,
-        /// How many are possible.
+        /// The largest number allowed.
         maximum: usize,
     },
-    /// Two addresses lead to one server, which would vote twice. You get this error if the addresses are equal. If they
-    /// differ, you get it only if all nodes are connected, and too few of them are different servers. Otherwise the
-    /// client is built, and the later address has no vote ([`NodeVote::SameServer`](crate::NodeVote::SameServer)).
+    /// Two addresses lead to the same server, which would vote twice.
+    ///
+    /// Equal addresses always cause this error. Different addresses of one server cause it only if the distinct servers
+    /// are too few for a quorum. Otherwise the client is built, and the later address has no vote
+    /// ([`NodeVote::SameServer`](crate::NodeVote::SameServer)).
     #[error(
         "nodes {first} and {second} are the same server ({address}): it would vote twice. Name each independent server \
          once; databases of one server are not independent"
     )]
     DuplicateNode {
-        /// The earlier one, counted from 1.
+        /// The position of the first address, from 1.
         first: usize,
-        /// The later one, counted from 1.
+        /// The position of the second address, from 1.
         second: usize,
         /// The address of the server.
         address: String,
     },
-    /// The present and the next list name one server with two databases. A lock in one of them does not exist in the other.
+    /// The current and the next node list name different databases of one server, which do not share locks.
     #[error(
         "{present} and {next} are two databases of one server: a lock in one does not exist in the other. Name the same \
          database in both lists, or another server"
@@ -62,12 +64,12 @@ pub enum BuildError {
         /// The address in the next list.
         next: String,
     },
-    /// An address that is not the URL of a server.
+    /// An address could not be parsed.
     #[error("malformed address: {reason}")]
     MalformedUrl {
-        /// A mask in place of the address, if any part of it could be a password.
+        /// The address, or a placeholder if any part of it could be a password.
         url: String,
-        /// Its position in the list, and what is wrong with it.
+        /// The address's position in the list, and what is wrong with it.
         reason: String,
     },
     /// A `rediss://` address, but the crate was compiled without the feature `tls`.
@@ -76,51 +78,51 @@ pub enum BuildError {
         /// The address, without its password.
         url: String,
     },
-    /// A setting that cannot work.
+    /// A setting is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
-    /// The client could not connect to a quorum of the nodes within the connect timeout. With
-    /// [`RedlockBuilder::lazy`](crate::RedlockBuilder::lazy) it does not wait for them.
+    /// Too few nodes connected within the connect timeout. To start regardless, use
+    /// [`RedlockBuilder::lazy`](crate::RedlockBuilder::lazy).
     #[error(fmt = not_connected)]
     NotConnected {
-        /// How many nodes are connected.
+        /// The number of connected nodes.
         connected: usize,
-        /// How many nodes were given.
+        /// The number of configured nodes.
         nodes: usize,
-        /// How many are needed.
+        /// The number of nodes that make a quorum.
         needed: usize,
-        /// How long was waited.
+        /// How long the client waited.
         within: Duration,
         /// The nodes that are not connected, and why.
         #[source]
         trouble: NodeTroubles,
     },
-    /// A change of nodes has gone on without this client. All clients that take locks now have other lists of nodes, and
-    /// one of them and this client could hold the same lock. Give this client their lists.
+    /// The running clients use different node lists, usually because this client missed a reconfiguration. It could
+    /// hold a lock at the same time as one of them, so configure it with their lists.
     ///
-    /// If you know that this is right, start it with
+    /// If the difference is intended, use
     /// [`RedlockBuilder::allow_other_lists`](crate::RedlockBuilder::allow_other_lists).
     #[error(fmt = other_lists)]
     OtherLists {
         /// The lists that this client was given.
         given: String,
-        /// The lists that other clients use, as one of them writes the addresses.
+        /// The lists that the other clients use, as one of them spells the addresses.
         in_use: String,
     },
-    /// Built outside a tokio runtime, or in one without timers or I/O.
+    /// The client was built outside a Tokio runtime, or in one without timers or I/O.
     #[error(
         "no tokio runtime with timers and I/O here: build the client inside one (`#[tokio::main]` has them, and so has \
          `runtime::Builder` with `enable_all()`)"
     )]
     NoRuntime,
-    /// A client for code without async (feature `blocking`) could not start its thread.
+    /// The background thread of a blocking client could not be started.
     #[error("the operating system gave the client no thread: {0}")]
     NoThread(String),
     /// A root certificate, the client certificate or its key cannot be used.
     #[error("{reason}")]
     #[non_exhaustive]
     MalformedCertificate {
-        /// Which of them, and why.
+        /// Which input is unusable, and why.
         reason: String,
     },
 }

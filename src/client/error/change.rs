@@ -1,4 +1,4 @@
-//! Why a client did not go over to other nodes.
+//! The error of `change_nodes`.
 
 use std::error::Error;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{BuildError, NodeTroubles, RUNTIME_ENDED};
 use crate::config::InvalidRequest;
 
-/// Why a client did not go over to other nodes, or did not stay there. It goes on with the nodes that it has.
+/// Why [`Redlock::change_nodes`](crate::Redlock::change_nodes) failed. The client remains usable.
 ///
 /// `{error}` is one sentence; `{error:#}` adds what is wrong with each node.
 ///
@@ -17,7 +17,7 @@ use crate::config::InvalidRequest;
 ///
 /// match redlock.change_nodes(["redis://10.0.0.1"], ["redis://10.0.0.2"]).await {
 ///     Ok(()) => println!("all locks of this client depend on both lists"),
-///     Err(error @ ChangeError::StepSkipped { .. }) => eprintln!("mend the configuration: {error}"),
+///     Err(error @ ChangeError::StepSkipped { .. }) => eprintln!("fix the configuration: {error}"),
 ///     Err(error) => eprintln!("check the new nodes, and try again: {error:#}"),
 /// }
 /// # }
@@ -25,32 +25,33 @@ use crate::config::InvalidRequest;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// The client's lists and the given ones have no list in common. So two clients could hold the same lock. Give the
-    /// client both lists first.
+    /// The new configuration shares no node list with the current one, so two clients could hold the same lock. Switch
+    /// to both lists first.
     StepSkipped {
-        /// The client's lists.
+        /// The client's current lists.
         present: String,
-        /// The lists that it was given.
+        /// The requested lists.
         given: String,
     },
-    /// A client of these nodes cannot be built.
+    /// The new lists are invalid, or too few of their nodes are reachable.
     Unusable(BuildError),
-    /// The nodes are connected, but too few of them vote. A node votes one restart delay after it met its first client.
+    /// The new nodes are connected, but too few of them vote. A new node votes one restart delay after its first client
+    /// connected.
     NoVotes {
         /// How long the client waited.
         waited: Duration,
         /// The state of each node.
         nodes: NodeTroubles,
     },
-    /// While this call waited for locks on the earlier nodes, another call gave the client other lists. Before you go on to
-    /// the next step, find out which lists the client should have.
+    /// A concurrent call changed the lists again while this one was waiting for locks on the old nodes. Check which
+    /// lists the client should have before taking the next step.
     ChangedAgain {
-        /// The client's lists.
+        /// The client's current lists.
         present: String,
     },
     /// The client was closed.
     Closed,
-    /// The tokio runtime that the client was built in has ended.
+    /// The Tokio runtime in which the client was built has shut down.
     RuntimeEnded,
 }
 

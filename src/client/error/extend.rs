@@ -12,17 +12,17 @@ use crate::protocol::message::Key;
 
 /// Why a lock was not extended. [`LockGuard::extend`](crate::LockGuard::extend) has an example.
 ///
-/// `{error}` is one sentence without addresses; `{error:#}` adds what each node answered.
+/// `{error}` is one sentence without addresses; `{error:#}` adds each node's reply.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ExtendError {
-    /// Too few nodes confirmed. The lock is still held until its old validity ends. Extend it again before that.
+    /// Too few nodes confirmed the extension. The lock keeps its old validity; try again before that ends.
     Unconfirmed {
         /// The key on the servers.
         key: Key,
         /// What is left of the old validity.
         remaining: Duration,
-        /// What each node answered.
+        /// Each node's reply.
         #[source]
         report: Report,
     },
@@ -30,7 +30,7 @@ pub enum ExtendError {
     Lost {
         /// The key on the servers.
         key: Key,
-        /// What each node answered.
+        /// Each node's reply.
         #[source]
         report: Report,
     },
@@ -39,15 +39,15 @@ pub enum ExtendError {
         /// The key on the servers.
         key: Key,
     },
-    /// The client was closed, or its runtime has ended. Nothing was sent. The lock is still held until its old validity
-    /// ends. Then the TTL frees it.
+    /// The client was closed, or its runtime has shut down. Nothing was sent; the lock keeps its old validity and then
+    /// expires.
     Closed {
         /// The key on the servers.
         key: Key,
         /// What is left of the old validity.
         remaining: Duration,
     },
-    /// The request cannot work. Nothing was sent, and the lock is held as before.
+    /// The TTL is invalid. Nothing was sent, and the lock keeps its old validity.
     Invalid(InvalidRequest),
 }
 

@@ -1,4 +1,4 @@
-//! The cause of a failed acquire and the setting that cures it, where the client can tell.
+//! Guesses the cause of a failed acquire and the setting that fixes it.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! What can go wrong, and what the caller can do next.
+//! The error types, one per operation.
 //!
-//! If nodes were asked, the error contains the [`Report`](crate::Report): what each node answered, and when. `{}` shows
-//! one sentence without addresses, `{:#}` also the report. No error shows a password.
+//! An error that involved the nodes contains a [`Report`](crate::Report) of their replies. `{}` prints one sentence
+//! without addresses, and `{:#}` adds the report. No error shows a password.
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub use crate::config::InvalidRequest;
 const RUNTIME_ENDED: &str =
     "the tokio runtime that the client was built in has ended: build a client in each runtime that uses one";
 
-/// What is wrong with each node, as text.
+/// A human-readable description of what went wrong on each node. It includes addresses but no passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeTroubles(Arc<str>);
 
@@ -46,12 +46,12 @@ impl NodeTroubles {
         Self(text.into())
     }
 
-    /// Each node's reply to a request outside a lease.
+    /// Describes each node's reply to a broadcast.
     pub(crate) fn of(replies: &[Reply], nodes: &[Node]) -> Self {
         Self::except(NodeSet::default(), replies, nodes)
     }
 
-    /// The same without the nodes that `succeeded`.
+    /// Describes the replies of the nodes that are not in `succeeded`.
     pub(crate) fn except(succeeded: NodeSet, replies: &[Reply], nodes: &[Node]) -> Self {
         let failed = nodes
             .iter()
@@ -65,7 +65,7 @@ impl NodeTroubles {
         Self::new(lines.collect::<Vec<_>>().join("; "))
     }
 
-    /// The text.
+    /// The description, on one line.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -79,7 +79,7 @@ impl fmt::Display for NodeTroubles {
 
 impl std::error::Error for NodeTroubles {}
 
-/// A request that cannot work is an error of each call. Its text has the reason, which is no source then.
+/// Adds the conversion by hand: `#[from]` would make the cause a `source`, although the message already includes it.
 macro_rules! from_invalid_request {
     ($($error:ident)*) => { $(
         impl From<InvalidRequest> for $error {
@@ -92,7 +92,7 @@ macro_rules! from_invalid_request {
 
 from_invalid_request!(AcquireError ExtendError LeaderError ListError ResumeError RevokeError);
 
-/// Ends the text of an error: `{:#}` adds what each node answered.
+/// Appends the report to an error message if the format is `{:#}`.
 fn with_answers(f: &mut fmt::Formatter<'_>, report: Option<&Report>) -> fmt::Result {
     match report {
         Some(report) if f.alternate() => write!(f, ": {report}"),
@@ -104,7 +104,7 @@ fn with_answers(f: &mut fmt::Formatter<'_>, report: Option<&Report>) -> fmt::Res
 mod tests {
     use super::*;
 
-    /// Libraries for errors print each error with its sources, and use `{}`. So each detail is in one of them, once.
+    /// Error libraries print the whole chain with `{}`, so each detail must appear in exactly one link of it.
     #[test]
     fn sources_tell_what_the_sentence_leaves_out() {
         let printed = |error: &dyn std::error::Error| {

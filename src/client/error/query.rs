@@ -1,4 +1,4 @@
-//! Errors of the calls that are about other clients' locks: `leader`, `list` and `revoke`.
+//! The errors of `leader`, `list` and `revoke`.
 
 use thiserror::Error;
 
@@ -10,12 +10,12 @@ use crate::protocol::message::Key;
 #[non_exhaustive]
 pub enum LeaderError {
     /// Too few nodes replied.
-    #[error("too few nodes replied to tell the leader of \"{key}\"")]
+    #[error("cannot determine the leader of \"{key}\": too few nodes replied")]
     #[non_exhaustive]
     NoQuorum {
         /// The key on the servers.
         key: Key,
-        /// What each node replied.
+        /// Each node's reply.
         #[source]
         nodes: NodeTroubles,
     },
@@ -29,7 +29,7 @@ pub enum LeaderError {
     /// The client was closed, or its runtime has ended.
     #[error("the client is closed")]
     Closed,
-    /// An election cannot have this name.
+    /// The election's name is invalid.
     #[error("invalid request: {0}")]
     Invalid(InvalidRequest),
 }
@@ -42,15 +42,15 @@ pub enum ListError {
     #[error("too few nodes could be scanned to list the locks")]
     #[non_exhaustive]
     NoQuorum {
-        /// What each node replied.
+        /// Each node's reply.
         #[source]
         nodes: NodeTroubles,
     },
-    /// The user lacks a permission.
+    /// The client's ACL user lacks a permission that listing needs.
     #[error("this user may not list locks: allow SCAN, GETRANGE and scripts")]
     #[non_exhaustive]
     Forbidden {
-        /// What each node replied.
+        /// Each node's reply.
         #[source]
         nodes: NodeTroubles,
     },
@@ -86,16 +86,16 @@ pub enum RevokeError {
     NotRevocable {
         /// The key on the servers.
         key: Key,
-        /// Why not, for people.
+        /// A human-readable reason.
         reason: &'static str,
     },
-    /// The user lacks a permission.
+    /// The client's ACL user lacks a permission that revoking needs.
     #[error("this user may not revoke lock \"{key}\": allow the key, SET, PTTL and scripts")]
     #[non_exhaustive]
     Forbidden {
         /// The key on the servers.
         key: Key,
-        /// What each node replied.
+        /// Each node's reply.
         #[source]
         nodes: NodeTroubles,
     },
@@ -105,14 +105,14 @@ pub enum RevokeError {
     Unconfirmed {
         /// The key on the servers.
         key: Key,
-        /// What each node replied.
+        /// Each node's reply.
         #[source]
         nodes: NodeTroubles,
     },
     /// The client was closed, or its runtime has ended.
     #[error("the client is closed")]
     Closed,
-    /// A lock cannot have this name.
+    /// The lock's name is invalid.
     #[error("invalid request: {0}")]
     Invalid(InvalidRequest),
 }

@@ -1,4 +1,4 @@
-//! Why a release is not certain, or came too late.
+//! Why a release came too late or was not confirmed.
 
 use std::fmt;
 
@@ -8,9 +8,9 @@ use super::with_answers;
 use crate::client::report::Report;
 use crate::protocol::message::Key;
 
-/// The lock had ended before its release, or the nodes have not confirmed the release. You need not release it again.
+/// The lock had ended before its release, or the nodes have not confirmed the release. Neither needs a retry.
 ///
-/// `{error}` is one sentence without addresses; `{error:#}` adds what each node answered.
+/// `{error}` is one sentence without addresses; `{error:#}` adds each node's reply.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -27,38 +27,38 @@ use crate::protocol::message::Key;
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ReleaseError {
-    /// The lock had expired, or the nodes had lost it, before it was released. After that, another holder may have
-    /// worked at the same time.
+    /// The lock had expired, or the nodes had lost it, before the release. The work may have overlapped with another
+    /// holder's.
     Expired {
         /// The key on the servers.
         key: Key,
-        /// What each node answered.
+        /// Each node's reply.
         #[source]
         report: Report,
     },
-    /// The lock was revoked, or another client holds it now. Its keys were not touched. Servers with a compare-and-delete of
-    /// their own (Redis 8.4, Valkey 9.0) do not say that there is another holder: they report [`Self::Expired`].
+    /// The lock was revoked, or another client holds it now. That client's keys were not touched. Redis 8.4+ and Valkey
+    /// 9.0+ cannot distinguish this case, and report [`Self::Expired`].
     TakenOver {
         /// The key on the servers.
         key: Key,
-        /// What each node answered.
+        /// Each node's reply.
         #[source]
         report: Report,
     },
-    /// The client was closed, or its runtime had ended, before the release was confirmed. The client does not repeat
-    /// the release: the TTL frees the lock.
+    /// The client was closed, or its runtime had shut down, before the release was confirmed. It is not retried; the
+    /// lock expires with its TTL.
     Closed {
         /// The key on the servers.
         key: Key,
-        /// What each node answered.
+        /// Each node's reply.
         #[source]
         report: Report,
     },
-    /// Too few nodes answered. The release goes on in the background. At the latest the TTL frees the lock.
+    /// Too few nodes replied. The client retries in the background until they do or the lock expires.
     Unconfirmed {
         /// The key on the servers.
         key: Key,
-        /// What each node answered.
+        /// Each node's reply.
         #[source]
         report: Report,
     },
@@ -86,7 +86,7 @@ impl fmt::Display for ReleaseError {
 }
 
 impl ReleaseError {
-    /// What each node answered.
+    /// Each node's reply.
     pub fn report(&self) -> &Report {
         match self {
             Self::Expired { report, .. }

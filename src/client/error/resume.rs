@@ -12,7 +12,7 @@ use crate::protocol::message::Key;
 
 /// Why resuming a lock from its parts failed.
 ///
-/// `{error}` is one sentence without addresses; `{error:#}` adds what each node answered.
+/// `{error}` is one sentence without addresses; `{error:#}` adds each node's reply.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -36,11 +36,11 @@ use crate::protocol::message::Key;
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ResumeError {
-    /// Too few nodes answered. The lock may still be held: try again with these parts.
+    /// Too few nodes replied. The lock may still be held: try again with the returned parts.
     Unconfirmed {
-        /// The parts, as they were given.
+        /// The unchanged parts, for another attempt.
         parts: Box<LockParts>,
-        /// What each node answered.
+        /// Each node's reply.
         #[source]
         report: Report,
     },
@@ -48,7 +48,7 @@ pub enum ResumeError {
     Lost {
         /// The key on the servers.
         key: Key,
-        /// What each node answered.
+        /// Each node's reply.
         #[source]
         report: Report,
     },
@@ -57,18 +57,17 @@ pub enum ResumeError {
         /// The key on the servers.
         key: Key,
     },
-    /// The parts were made on another machine, and a node had not answered yet. Only that machine, before its next
-    /// restart, can resume the lock.
+    /// The parts come from another machine or an earlier boot, and are not [portable](LockParts::is_portable).
     NotPortable {
         /// The key on the servers.
         key: Key,
     },
     /// The client was closed.
     Closed,
-    /// The tokio runtime that the client was built in has ended. Build a client in each runtime that uses one. The lock
-    /// is held as before, until its validity ends.
+    /// The Tokio runtime in which the client was built has shut down. Build a client per runtime. The lock keeps its
+    /// old validity.
     RuntimeEnded,
-    /// The request cannot work. Nothing was sent, and the lock is held as before, until its validity ends.
+    /// The request is invalid. Nothing was sent, and the lock keeps its old validity.
     Invalid(InvalidRequest),
 }
 

@@ -1,4 +1,4 @@
-//! Why work under a lock was not begun, or ended without its lock.
+//! The error of work that runs under a lock.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use crate::client::error::AcquireError;
 use crate::protocol::message::Key;
 use crate::runtime::loss::Lost;
 
-/// The lock was not acquired, or was lost before the work had ended. `T` is what the work returns.
+/// The lock was not acquired, or was lost before the work finished. `T` is the work's output.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -24,8 +24,8 @@ use crate::runtime::loss::Lost;
 /// # }
 /// ```
 ///
-/// The error does not print the output, so `T` need not be [`Debug`](std::fmt::Debug). If your function returns another
-/// type than the work, remove the output from the error:
+/// The error never prints the output, so `T` need not be [`Debug`](std::fmt::Debug). To return the error from a
+/// function with a different output type, discard the output:
 ///
 /// ```no_run
 /// # use redquorum::{Redlock, WithLockError};
@@ -37,29 +37,29 @@ use crate::runtime::loss::Lost;
 #[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum WithLockError<T = ()> {
-    /// The lock was not acquired, and the work not begun.
+    /// The lock was not acquired, so the work did not start.
     #[error(transparent)]
     Acquire(#[from] AcquireError),
-    /// The lock was lost before the work had ended. If the work was `async`, the client dropped it at its next `await`.
-    /// If the work did not await, or is a function (feature `blocking`), it ran to its end, in part without the lock.
+    /// The lock was lost before the work finished. Async work was dropped at its next `await`. Work that did not await
+    /// again, or blocking work, ran to completion, partly without the lock.
     #[error("lock \"{key}\" was lost before its work had ended: {reason}")]
     Lost {
         /// The key on the servers.
         key: Key,
         /// Why the lock was lost.
         reason: Lost,
-        /// What the work returned, if it ran to its end.
+        /// The work's output, if it ran to completion.
         output: Option<T>,
     },
 }
 
 impl<T> WithLockError<T> {
-    /// Whether the work was not begun because another client has the lock. See [`AcquireError::is_contention`].
+    /// Whether the work did not start because another client has the lock. See [`AcquireError::is_contention`].
     pub fn is_contention(&self) -> bool {
         matches!(self, Self::Acquire(error) if error.is_contention())
     }
 
-    /// What the work returned, if it ran to its end. It did part of its work without the lock.
+    /// The work's output, if it ran to completion. Part of that work was done without the lock.
     pub fn into_output(self) -> Option<T> {
         match self {
             Self::Acquire(_) => None,
@@ -67,7 +67,7 @@ impl<T> WithLockError<T> {
         }
     }
 
-    /// The same error without the output, for functions that return another type.
+    /// Discards the work's output, so that the error no longer depends on its type.
     pub fn without_output(self) -> WithLockError {
         match self {
             Self::Acquire(error) => WithLockError::Acquire(error),
@@ -96,7 +96,7 @@ impl<T> fmt::Debug for WithLockError<T> {
 mod tests {
     use super::*;
 
-    /// Any output travels with the error, is taken out of it, and is not shown.
+    /// The error carries an output of any type, and never prints it.
     #[test]
     fn any_output_travels_with_the_error() {
         struct Secret(u32);
@@ -116,9 +116,9 @@ mod tests {
         assert_eq!(bare.into_output(), None);
     }
 
-    /// What was not begun has no output, and says why.
+    /// Work that did not start has no output.
     #[test]
-    fn what_was_not_begun_has_no_output() {
+    fn work_that_did_not_start_has_no_output() {
         let error = WithLockError::<u32>::from(AcquireError::Closed);
         assert_eq!(format!("{error:?}"), "Acquire(Closed)");
         assert!(matches!(error.clone().without_output(), WithLockError::Acquire(AcquireError::Closed)));

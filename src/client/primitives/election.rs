@@ -17,11 +17,10 @@ use crate::protocol::fencing::FencingToken;
 use crate::protocol::primitives::holder::Occupancy;
 use crate::runtime::inspect;
 
-/// A new leader publishes its name up to two round trips after it has the key. So it is asked for this often.
-const READS: u32 = 4;
+/// Attempts to read the leader. A new leader publishes its name up to two round trips after acquiring the key.
+const MAX_LEADER_READS: u32 = 4;
 
-/// The pause between two of these reads.
-const PAUSE: Duration = Duration::from_millis(25);
+const LEADER_READ_PAUSE: Duration = Duration::from_millis(25);
 
 impl Redlock {
     /// The election `name`. This sends nothing.
@@ -53,9 +52,9 @@ pub struct Election {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Leader {
-    /// What it passed to [`Election::campaign`].
+    /// The value that the leader passed to [`Election::campaign`].
     pub value: String,
-    /// Its [`Leadership::term`].
+    /// The leader's [`Leadership::term`].
     pub term: u64,
 }
 
@@ -77,9 +76,9 @@ impl Election {
     ///
     /// # Errors
     ///
-    /// [`LeaderError`] if that cannot be told.
+    /// [`LeaderError`] if the leader cannot be determined.
     pub async fn leader(&self) -> Result<Option<Leader>, LeaderError> {
-        let mut reads = 1..READS;
+        let mut reads = 1..MAX_LEADER_READS;
         loop {
             let shared = self.redlock.shared();
             let key = shared.config.key(&self.name)?;
@@ -104,14 +103,14 @@ impl Election {
             if reads.next().is_none() {
                 return Err(error);
             }
-            shared.clock.pause(PAUSE).await;
+            shared.clock.pause(LEADER_READ_PAUSE).await;
         }
     }
 
     /// Polls [`leader`](Self::leader) at this interval, and yields its first result and each change.
     ///
-    /// It may skip short terms, and never goes back to an earlier one. An outage is one error, after which it goes on. It
-    /// ends after [`LeaderError::Closed`] or [`LeaderError::Invalid`].
+    /// The stream may skip short terms, but never returns to an earlier one. An outage yields one error, and polling
+    /// continues. The stream ends after [`LeaderError::Closed`] or [`LeaderError::Invalid`].
     pub fn observe(&self, interval: Duration) -> LeaderStream {
         let start = (self.clone(), None::<Observation>, 0);
         let changes = stream::unfold(start, move |(election, last, highest)| async move {
