@@ -1,26 +1,26 @@
-//! An answer on its way from a node to its caller.
+//! A node's reply, with the context that a lease needs to count it.
 
 use crate::protocol::message::{CallId, ConnectionId, Reply};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
-/// The answer to one call, with everything that is needed to count it.
+/// The reply to one call, with the context that a lease needs to count it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Answer {
-    /// Who answered.
+    /// The node that was called.
     pub node: NodeId,
-    /// Which call this is the answer to.
+    /// The ID of the call.
     pub call: CallId,
-    /// The connection on which the call went.
+    /// The connection on which the call was sent.
     pub connection: ConnectionId,
     /// Whether the call was a set or claim.
     pub creates: bool,
-    /// What became of it.
+    /// The outcome.
     pub reply: Reply,
-    /// What the node's grants were worth when it answered.
+    /// The node's vote eligibility at the time of the reply.
     pub eligibility: Eligibility,
-    /// When the answer was read from the node.
+    /// When the reply was read from the socket.
     pub read: Instant,
 }
 

@@ -1,22 +1,22 @@
-//! Pauses between two attempts, random so that contenders drift apart.
+//! Jittered exponential backoff between acquire attempts, for waiting without a queue.
 //!
-//! There are two reasons to pause. After a *split vote* no client holds the lock, and all step back for about a round trip.
-//! If the lock is *held*, asking again helps only once the holder is gone, at the latest when its key expires.
+//! After a *split vote* nobody holds the lock, so a short pause suffices to break the tie. If the lock is *held*, the
+//! pause is longer, but never outlasts the holder's key.
 
 use std::time::Duration;
 
-/// Why an attempt failed, as far as the pause depends on it.
+/// Why an attempt failed, which determines the pause.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RetryReason {
     /// Several clients share the votes, and none has a quorum.
     Split,
-    /// Another client holds the lock; when the first of its keys expires, if known.
+    /// Another client holds the lock; the time until the first of its keys expires, if known.
     Held(Option<Duration>),
-    /// Too few nodes answer.
+    /// Too few nodes replied.
     Unavailable,
 }
 
-/// The pauses of one waiting acquire.
+/// The backoff state of one waiting acquire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Backoff {
     least: Duration,
@@ -25,11 +25,11 @@ pub struct Backoff {
     others: u32,
 }
 
-/// A random pause of at least half its upper bound is long enough to be a pause, and spreads contenders well.
-const SPREAD: u32 = 2;
+/// A pause is drawn from the upper half of its bound, which spreads contenders without ever being near zero.
+const JITTER_DIVISOR: u32 = 2;
 
 impl Backoff {
-    /// Pauses from `least` (the first upper bound) doubling up to `most`. After a split vote, a quarter of that.
+    /// The upper bound starts at `least` and doubles up to `most`. After a split vote it is a quarter of that.
     pub fn new(least: Duration, most: Duration) -> Self {
         Self { least, most: most.max(least), splits: 0, others: 0 }
     }
@@ -46,20 +46,20 @@ impl Backoff {
             RetryReason::Held(expires_in) => {
                 self.others = self.others.saturating_add(1);
                 let upper = doubled(self.least, self.others - 1);
-                let pause = upper / SPREAD + fraction(upper / SPREAD, random);
-                // One more millisecond: a server still shows the key in the millisecond in which it ends.
+                let pause = upper / JITTER_DIVISOR + fraction(upper / JITTER_DIVISOR, random);
+                // Add a millisecond, because a server still shows the key in the millisecond in which it expires.
                 expires_in.map_or(pause, |left| pause.min(left.saturating_add(Duration::from_millis(1))))
             }
             RetryReason::Unavailable => {
                 self.others = self.others.saturating_add(1);
                 let upper = doubled(self.least, self.others - 1);
-                upper / SPREAD + fraction(upper / SPREAD, random)
+                upper / JITTER_DIVISOR + fraction(upper / JITTER_DIVISOR, random)
             }
         }
     }
 }
 
-/// A duration below `upper`, as `random` is below 2⁶⁴.
+/// Scales `upper` by `random` / 2⁶⁴.
 fn fraction(upper: Duration, random: u64) -> Duration {
     let nanos = (upper.as_nanos().min(u128::from(u64::MAX)) * u128::from(random)) >> 64;
     Duration::from_nanos(nanos as u64)
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::ms;
 
-    /// Held: growing, never beyond the longest pause, never far beyond the holder's expiry.
+    /// While the lock is held, pauses grow up to the cap and end with the holder's key.
     #[test]
     fn held_grows_up_to_the_cap_and_ends_with_the_holder() {
         let mut backoff = Backoff::new(ms(20), ms(250));
@@ -83,7 +83,7 @@ mod tests {
         assert!(backoff.next(RetryReason::Unavailable, 0) >= ms(125), "never a busy loop");
     }
 
-    /// Unavailable: from half of an upper bound to all of it, which doubles.
+    /// During an outage, each pause lies in the upper half of a bound that doubles.
     #[test]
     fn unavailable_grows_from_half_the_bound() {
         let (mut shortest, mut longest) = (Backoff::new(ms(20), ms(250)), Backoff::new(ms(20), ms(250)));
@@ -94,7 +94,7 @@ mod tests {
         }
     }
 
-    /// Split: short, from zero on, so that one of two contenders is clearly first.
+    /// After a split vote, pauses are short and start from zero, so that one contender is clearly first.
     #[test]
     fn split_is_short() {
         let mut backoff = Backoff::new(ms(20), ms(250));

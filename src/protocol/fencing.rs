@@ -1,13 +1,10 @@
-//! Fencing tokens: numbers that rise with each fenced holder of a key, for resources that refuse the late writes of an
-//! earlier one.
+//! Fencing tokens: the counter arithmetic on a node, and a lease's choice of its token. `docs/fencing.md` has the
+//! proof.
 //!
-//! Each node keeps a counter for a key: a number, and the owner that advanced it last. A fenced claim advances it. The
-//! highest number among the granting nodes is the holder's token. Before the lock is handed out, Q nodes must have this
-//! number, while the lock there is this owner's. Any later holder's quorum contains one of these nodes, which granted after
-//! this holder's lock had ended. So its number, and its token, is greater. Clocks matter only if a node has lost its
+//! Each node keeps a counter per key, which a fenced claim advances. The token is the highest counter among the
+//! granting nodes. The lock is held only once Q nodes have that value while their key is this owner's. Any later
+//! holder's quorum includes one of those nodes, so its token is greater. Clocks matter only if a node has lost its
 //! counters.
-//!
-//! Knows the numbers and their meaning, but no votes, no commands and no clock.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,25 +12,27 @@ use std::time::Duration;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 
-/// How far beyond the most advanced node clock a client's clock may advance a counter. A clock that is years ahead moves the
-/// tokens by this much only. Well-kept clocks differ by less than a second.
+/// How far a candidate may exceed the most advanced node clock, which bounds the effect of a client clock that is far
+/// ahead. Synchronized clocks differ by less than a second.
 pub const MOST_AHEAD: Duration = Duration::from_secs(10);
 
-/// How far a number may be beyond that limit and still be believed. Other clients know other nodes, and each claim advances
-/// a counter by one at least.
-const ALLOWANCE: Duration = Duration::from_secs(1);
+/// Extra slack before a counter is implausible: other clients may know other nodes' clocks, and each claim adds at
+/// least one.
+const PLAUSIBILITY_SLACK: Duration = Duration::from_secs(1);
 
-/// How far a node's clock may be behind a candidate that a [fenced set](crate::protocol::message::Operation::SetFenced)
-/// brings. The life of a counter is then long enough whatever this node's clock shows.
+/// How far a node's clock may lag behind the candidate of a [fenced
+/// set](crate::protocol::message::Operation::SetFenced). Within this bound, the counter's TTL is long enough on every
+/// node.
 pub const NEAR: Duration = Duration::from_secs(1);
 
-/// Counters end below this. It is close to 2^53, beyond which server scripts do not count exactly. In microseconds since
-/// 1970 it is the year 2255.
+/// The exclusive upper limit of counters. It is just below 2^53, beyond which Lua numbers are inexact, and corresponds
+/// to the year 2255 in microseconds since 1970.
 pub const END: u64 = 9_000_000_000_000_000;
 
-/// A number that rises with each fenced holder of a key.
+/// A number that increases with each fenced holder of a key. Send it with every write, so that storage can reject an
+/// earlier holder.
 ///
-/// It usually looks like microseconds since 1970. Only its order has a meaning.
+/// It usually resembles a timestamp in microseconds, but only its order has meaning.
 ///
 /// ```
 /// # #[cfg(feature = "runtime")] {
@@ -47,7 +46,7 @@ pub const END: u64 = 9_000_000_000_000_000;
 pub struct FencingToken(u64);
 
 impl FencingToken {
-    /// A token of this number.
+    /// Wraps a number, such as one that was read back from storage.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
@@ -77,16 +76,16 @@ impl From<FencingToken> for u64 {
     }
 }
 
-/// How long a node keeps a counter at least, beyond both its own time and the time that the counter denotes: whole
-/// milliseconds.
+/// How long a node keeps a counter, in milliseconds. It counts from the node's time or from the time that the counter's
+/// value represents, whichever is later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention(u64);
 
 impl Retention {
-    /// The longest retention: a hundred years. It leaves room for the arithmetic.
+    /// The longest retention, 100 years, which keeps the arithmetic from overflowing.
     pub const LONGEST: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-    /// A retention of this long, cut to whole milliseconds, [`Retention::LONGEST`] at most.
+    /// Rounds down to milliseconds, and caps at [`Retention::LONGEST`].
     pub fn new(retention: Duration) -> Self {
         Self(u64::try_from(retention.min(Self::LONGEST).as_millis()).unwrap_or(u64::MAX))
     }
@@ -96,19 +95,19 @@ impl Retention {
         self.0
     }
 
-    /// The life that a script gives to a counter, in milliseconds: an eighth longer, so that few claims have to lengthen it.
+    /// The TTL that a script gives a counter, in milliseconds. The extra eighth means that few claims have to renew it.
     pub fn given_millis(self) -> u64 {
         self.least_millis().saturating_add(self.0 / 8).saturating_add(1_000)
     }
 
-    /// A fenced set lengthens a life that is shorter than this, in milliseconds.
+    /// The TTL, in milliseconds, below which a fenced set must renew the counter.
     pub fn least_millis(self) -> u64 {
         self.0.saturating_add(u64::try_from(NEAR.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
-/// A token that an operation carries along. If the lock is this owner's, the node's counter is lifted to at least this
-/// number, and kept for the whole retention.
+/// An existing token that accompanies an operation. If the key is this owner's, the node raises its counter to at least
+/// the token and renews the retention.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Carry {
     /// The token.
@@ -120,29 +119,29 @@ pub struct Carry {
 /// What a claim does to the node's counter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fence {
-    /// Advances it: to max(stored + 1, candidate).
+    /// Advances it to max(stored + 1, candidate), for a new holder.
     Advance {
-        /// What [`candidate`] suggests.
+        /// The proposed token, from [`candidate`].
         candidate: u64,
         /// How long the counter is kept.
         retention: Retention,
     },
-    /// Lifts it: the claim heals.
+    /// Raises it to the holder's existing token, when healing.
     Carry(Carry),
 }
 
-/// What one node stores for a key.
+/// A node's fencing counter for one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Counter {
-    /// The number.
+    /// The counter's value.
     pub number: u64,
-    /// The last millisecond in which it is there.
+    /// The last millisecond of its lifetime, on the node's clock.
     pub expires: u64,
 }
 
 impl Counter {
-    /// The counter after a claim that was granted at `now`, the node's time in microseconds. `None` at the end of all
-    /// numbers: the claim is refused.
+    /// The counter after a claim that was granted at `now`, the node's time in microseconds. `None` if the counter is
+    /// exhausted, which refuses the claim.
     pub fn claimed(stored: Option<Self>, fence: Fence, now: u64) -> Option<Self> {
         let number = stored.map_or(0, |stored| stored.number);
         let (next, retention) = match fence {
@@ -153,9 +152,9 @@ impl Counter {
         (next < END).then_some(Self { number: next, expires })
     }
 
-    /// The counter after the first write of a fenced set, whether the set was granted or not: a number that is lower is
-    /// raised to the candidate. Also whether that was done, and the counter's life is long enough. If so, the candidate is
-    /// this owner's number. If not, a claim has to follow.
+    /// The counter after a fenced set, which raises it to the candidate whether or not the set is granted. The flag
+    /// tells whether it rose and has enough TTL left. If so, the candidate is this owner's value; otherwise a claim
+    /// must follow.
     pub fn met(stored: Option<Self>, candidate: u64, retention: Retention, now: u64) -> (Self, bool) {
         let now = now / 1_000;
         let Some(stored) = stored else {
@@ -166,31 +165,30 @@ impl Counter {
     }
 }
 
-/// The number that a client suggests: its wall clock in microseconds since 1970. It is limited to [`MOST_AHEAD`] beyond the
-/// most advanced of the `nodes`' clocks that the client knows.
+/// The token that a client proposes: its wall clock in microseconds since 1970, capped at [`MOST_AHEAD`] beyond the
+/// most advanced node clock that it knows.
 ///
-/// A node does not limit the number by its own clock. If all granting nodes were behind, and one of them had lost its
-/// counters, the token would be smaller than the last. A client that acquires knows the clocks of a quorum at least. So its
-/// number is too low only if all of these are behind.
+/// Nodes do not cap the value themselves. Otherwise a quorum of slow clocks, one of which had lost its counter, could
+/// issue a smaller token than the last. The client's cap is too low only if every clock that it knows is behind.
 pub fn candidate(wall: u64, nodes: impl IntoIterator<Item = u64>) -> u64 {
     let ahead = u64::try_from(MOST_AHEAD.as_micros()).unwrap_or(u64::MAX);
     nodes.into_iter().max().map_or(wall, |foremost| wall.min(foremost.saturating_add(ahead)))
 }
 
-/// Whether no node's clock, as far as the client knows the `nodes`' clocks, is far behind a candidate: more than [`NEAR`].
-/// Beyond the end of all numbers, nothing is near.
+/// Whether a fenced set may be used: the candidate is below [`END`], and no known node clock lags it by more than
+/// [`NEAR`].
 pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
     let near = u64::try_from(NEAR.as_micros()).unwrap_or_default();
     let hindmost = nodes.into_iter().min();
     candidate < END && hindmost.is_some_and(|hindmost| candidate <= hindmost.saturating_add(near))
 }
 
-/// The highest number that two clocks explain, among the client's `wall` clock and the `nodes`' clocks; `None` if no node's
-/// clock is known. One clock is not enough: a node could forge its counter and report a time to match. A list of fewer than
-/// three nodes cannot outvote one of them, so there the most advanced node counts.
+/// The highest plausible counter, based on the second-highest of the client's and the nodes' clocks; `None` if no node
+/// clock is known. The highest alone will not do, because a node could forge both its counter and its time. With fewer
+/// than three nodes in a list none can be outvoted, so the highest node clock is used.
 ///
-/// A higher number may be correct: other clients may know clocks that are further ahead. Then a quorum of nodes has such
-/// numbers, and each later quorum has one of these nodes.
+/// A higher counter may still be genuine, if other clients know clocks that are further ahead. Then a quorum has such
+/// counters, and every later quorum includes one of them.
 pub fn most_expected(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Quorum) -> Option<u64> {
     let (mut highest, mut second) = (None, None);
     for time in nodes.into_iter().map(Some) {
@@ -198,94 +196,94 @@ pub fn most_expected(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Qu
     }
     let is_small = quorum.lists().any(|list| list.len() < 3);
     let trusted = if is_small { highest } else { highest.min(second.max(Some(wall))) };
-    let beyond = u64::try_from((MOST_AHEAD + ALLOWANCE).as_micros()).unwrap_or(u64::MAX);
+    let beyond = u64::try_from((MOST_AHEAD + PLAUSIBILITY_SLACK).as_micros()).unwrap_or(u64::MAX);
     trusted.map(|time| time.saturating_add(beyond))
 }
 
-/// A grant whose number no clock explains, as long as no other node confirms it.
+/// A grant with an implausible counter, which waits for another node to corroborate it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Doubted {
-    /// Who granted.
+    /// The node that granted.
     pub node: NodeId,
-    /// The number.
+    /// Its counter.
     pub number: FencingToken,
-    /// Whether the grant counts if the number is believed.
+    /// Whether the grant counts as a vote once it is corroborated.
     pub counts: bool,
 }
 
-/// How one lease gets its token.
+/// The state in which one lease determines its token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fencing {
     candidate: u64,
     retention: Retention,
-    /// Plain commands can serve for the first attempt.
+    /// Whether the first attempt may use fenced sets.
     near: bool,
-    /// When the acquire's clock was started: the validity counts from there, even if a second round was needed.
+    /// The start of the acquire, from which the validity counts even if a raise follows.
     started: Instant,
-    /// The highest number among the granting nodes, and who gave it.
+    /// The highest counter among the granting nodes; `at_highest` has the eligible nodes that returned it.
     highest: u64,
-    standing: NodeSet,
-    /// The nodes that granted a claim of the acquire. There the key lives for the whole TTL. A vote from the queue is this
-    /// owner's as well, but ends sooner.
+    at_highest: NodeSet,
+    /// The nodes that granted a claim, and so keep the key for the full TTL. A queue reservation has the same owner but
+    /// expires sooner.
     claimed: NodeSet,
-    /// Q nodes stand at it.
+    /// Whether Q nodes have `highest`, which makes it the token.
     settled: bool,
-    /// Higher numbers are doubted.
+    /// The highest plausible counter.
     expected: u64,
-    /// The node with the highest such number, if it is the only one that has one as high.
+    /// The grant with the highest implausible counter, while no other node has one as high.
     doubted: Option<Doubted>,
 }
 
 impl Fencing {
-    /// For an acquire whose clock was started at `started`. With [`Fence::Carry`] it has its token already.
+    /// Starts the token state for an acquire that began at `started`. With [`Fence::Carry`] the token is already fixed.
     ///
-    /// `near` as [`is_near`] says. Numbers above `expected` are doubted, if there is one; see [`most_expected`].
+    /// `near` comes from [`is_near`], and `expected` from [`most_expected`].
     pub fn new(fence: Fence, near: bool, expected: Option<u64>, started: Instant) -> Self {
         let (candidate, retention, highest) = match fence {
             Fence::Advance { candidate, retention } => (candidate, retention, 0),
             Fence::Carry(Carry { token, retention }) => (token.0, retention, token.0),
         };
         let settled = matches!(fence, Fence::Carry(_));
-        let (standing, claimed) = (NodeSet::EMPTY, NodeSet::EMPTY);
+        let (at_highest, claimed) = (NodeSet::EMPTY, NodeSet::EMPTY);
         let expected = expected.unwrap_or(u64::MAX);
         let doubted = None;
-        Self { candidate, retention, near, started, highest, standing, claimed, settled, expected, doubted }
+        Self { candidate, retention, near, started, highest, at_highest, claimed, settled, expected, doubted }
     }
 
-    /// When the acquire's clock was started.
+    /// When the acquire began.
     pub fn started(&self) -> Instant {
         self.started
     }
 
-    /// What a claim of the acquire does.
+    /// The counter update for the acquire's claims.
     pub fn advance(&self) -> Fence {
         Fence::Advance { candidate: self.candidate, retention: self.retention }
     }
 
-    /// What a fenced set brings, if plain commands can serve.
+    /// The arguments of a fenced set, if one may be used.
     pub fn plain(&self) -> Option<(u64, Retention)> {
         self.near.then_some((self.candidate, self.retention))
     }
 
-    /// What everything after the acquire's claims carries along.
+    /// The token for raises, extensions and healing.
     pub fn carry(&self) -> Carry {
         Carry { token: FencingToken(self.highest), retention: self.retention }
     }
 
-    /// A node granted at a number. It is believed if a clock explains it, or if another node has one as high. Of a list of
-    /// fewer than three nodes, it is believed at once: there, one node's number may be all that is left.
-    /// Returns whether it is, and the earlier grant that it confirms.
+    /// Checks a grant's counter. It is accepted if it is plausible, if another node has one as high, or if a list has
+    /// fewer than three nodes, where one node's counter may be the only copy. Returns whether it is accepted, and an
+    /// earlier grant that it corroborates.
     ///
-    /// One node's number alone must not be used: a single node with a number close to the end would use up the key's tokens
-    /// on all nodes. Not using it is safe. If a token was handed out, Q nodes have it, so there cannot be Q grants with
-    /// lower numbers. That would need nodes that lost their counters, and then clocks decide, as always.
+    /// Accepting a lone counter would let one node exhaust the key's tokens on all of them. Ignoring it is safe: an
+    /// issued token is on Q nodes, so Q grants with lower counters are impossible unless nodes lost theirs, and then
+    /// clocks decide as usual.
     pub fn believes(&mut self, grant: Doubted, quorum: Quorum) -> (bool, Option<Doubted>) {
         let number = grant.number.0;
         if number <= self.expected || quorum.lists().any(|list| list.len() < 3) {
             return (true, None);
         }
         if grant.counts {
-            // The lock there is this owner's, for any number. So a raise counts.
+            // The node has this owner's key whatever its counter, so a raise there counts.
             self.claimed.insert(grant.node);
         }
         let Some(other) = self.doubted.filter(|other| other.node != grant.node) else {
@@ -302,35 +300,35 @@ impl Fencing {
         (believed, confirmed.then_some(other))
     }
 
-    /// The node whose grant would count if its number were believed. It is taken once.
+    /// Takes the node whose grant awaits corroboration. Its counter can still corroborate others.
     pub fn take_doubted(&mut self) -> Option<NodeId> {
         let doubted = self.doubted.as_mut().filter(|doubted| doubted.counts)?;
         doubted.counts = false;
         Some(doubted.node)
     }
 
-    /// Whether a grant waits for another node to confirm its number.
+    /// Whether a grant awaits corroboration.
     pub fn has_doubted(&self) -> bool {
         self.doubted.is_some_and(|doubted| doubted.counts)
     }
 
-    /// A node granted, and has this number. Its grant may not count.
+    /// Records the counter of a grant, whether or not the grant counts.
     pub fn seen(&mut self, number: FencingToken) {
         if number.0 > self.highest {
-            (self.highest, self.standing) = (number.0, NodeSet::EMPTY);
+            (self.highest, self.at_highest) = (number.0, NodeSet::EMPTY);
         }
     }
 
-    /// A node's grant counts, and it has this number.
+    /// Records the counter of a grant that counts.
     pub fn granted(&mut self, node: NodeId, number: FencingToken) {
         self.seen(number);
         self.claimed.insert(node);
         if number.0 == self.highest {
-            self.standing.insert(node);
+            self.at_highest.insert(node);
         }
     }
 
-    /// A claim was granted after the verdict.
+    /// Records a claim that was granted after the verdict.
     pub fn granted_late(&mut self, node: NodeId) {
         self.claimed.insert(node);
     }
@@ -342,10 +340,10 @@ impl Fencing {
 
     /// Whether Q of the granting nodes have the highest number. If not, the others must be raised to it.
     pub fn is_agreed(&self, quorum: Quorum) -> bool {
-        quorum.is_reached_by(self.standing)
+        quorum.is_reached_by(self.at_highest)
     }
 
-    /// Q nodes have the highest number, which is the token from now on.
+    /// Fixes the highest counter as the token. Call it once Q nodes have that value.
     pub fn settle(&mut self) {
         self.settled = true;
     }
@@ -380,7 +378,7 @@ mod tests {
         Counter::claimed(stored, fence, NOW).unwrap().number
     }
 
-    /// Ten seconds ahead of the time that two clocks have reached, and one for the claims of others.
+    /// The bound is the second-highest clock, plus 10 s for the candidate's cap and 1 s of slack.
     #[test]
     fn clocks_explain_numbers_up_to_eleven_seconds_ahead() {
         let (three, bound) = (Quorum::of(3).unwrap(), Some(NOW + 11_000_000));
@@ -394,7 +392,7 @@ mod tests {
         assert!(!fencing.has_doubted());
     }
 
-    /// A counter lives for the retention and a second, and an eighth of it and a second more.
+    /// A counter's TTL is the retention, plus an eighth of it, plus two seconds.
     #[test]
     fn a_counter_gets_more_than_its_retention() {
         let retention = Retention::new(Duration::from_secs(8));
@@ -412,8 +410,8 @@ mod tests {
         assert_eq!(number(stored(NOW + decade), advance(0)), NOW + decade + 1, "never back");
     }
 
-    /// The first write of a fenced set never lowers a counter. It gives a number only if it raised the counter, and if the
-    /// counter lives for its retention.
+    /// A fenced set never lowers a counter, and yields a token only if it raised the counter and the TTL covers the
+    /// retention.
     #[test]
     fn a_fenced_set_takes_its_candidate_or_none() {
         let met = |stored, candidate| Counter::met(stored, candidate, WEEK, NOW);

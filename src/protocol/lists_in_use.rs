@@ -1,11 +1,9 @@
-//! Which lists of nodes clients use, and whether a client may start beside them.
+//! Detects a client whose node lists conflict with those of the running clients.
 //!
-//! Clients that take locks keep a record on each node: their lists, and when they were there last. It is advice. No vote and
-//! no lock depends on it, and a node without it changes nothing. A client that starts reads it, because clients with other
-//! lists may hold the same lock.
+//! Clients that take locks record their lists on each node, with a timestamp. A starting client reads that record,
+//! because clients with incompatible lists can hold the same lock. The record is advisory: no vote depends on it.
 //!
-//! A node is known by its name, which all clients share, or else by its address. So two clients that write the addresses in
-//! different ways have the same lists.
+//! Nodes are identified by the name in their marker, or else by address, so the spelling of addresses does not matter.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,28 +12,28 @@ use super::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
 use super::restart::PROBE_INTERVAL;
 use super::wait_queue::rank::NodeName;
 
-/// Most entries of a record that are read: the newest ones.
+/// Only this many of a record's newest entries are read.
 pub const MOST_READ: usize = 16;
 
 /// The longest entry, in bytes. Lists with longer addresses are not recorded.
-const LONGEST: usize = 4_096;
+const MAX_ENTRY_BYTES: usize = 4_096;
 
-/// A client renews its entry at a look, unless another client with the same lists did so within this time.
-const SHARED: u64 = 1_000_000;
+/// A client skips renewing its entry if one with the same lists did so within this many microseconds.
+const RENEWAL_SHARING_MICROS: u64 = 1_000_000;
 
-/// An entry that was not renewed for this time belongs to no client that runs.
+/// An entry that has not been renewed for this long belongs to no running client.
 pub const LIVES: Duration = PROBE_INTERVAL.saturating_add(Duration::from_secs(3));
 
-/// After this time, in microseconds, such an entry is removed.
-const KEPT: u64 = 60_000_000;
+/// Entries older than this many microseconds are removed.
+const ENTRY_RETENTION_MICROS: u64 = 60_000_000;
 
-/// Most nodes in the lists of both clients. More are not compared: each one doubles the work.
-const MOST_SHARED: usize = 12;
+/// Lists with more nodes in common are assumed compatible, because each shared node doubles the work of comparing them.
+const MAX_SHARED_NODES: usize = 12;
 
 /// A node in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Member {
-    /// `None` if the client was not connected to it.
+    /// The name from the node's marker; `None` if the client was not connected to it.
     name: Option<NodeName>,
     address: Box<str>,
 }
@@ -46,12 +44,12 @@ impl Member {
     }
 }
 
-/// The lists of a client: one, or two in a change of nodes.
+/// A client's node lists: one, or two during a reconfiguration.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct NodeLists(Vec<Vec<Member>>);
 
 impl NodeLists {
-    /// The lists of a quorum. `node` tells the name and the address of each node.
+    /// The lists of a quorum. `node` returns each node's name and address.
     pub fn of(quorum: Quorum, node: impl Fn(NodeId) -> (Option<NodeName>, String)) -> Self {
         let member = |id| {
             let (name, address) = node(id);
@@ -61,8 +59,8 @@ impl NodeLists {
         Self(quorum.lists().map(|list| list.map(member).collect()).collect())
     }
 
-    /// Whether a client with these lists and one with the others never hold a lock at the same time. Only nodes that a
-    /// client was connected to can give it a lock. Without certainty the answer is yes.
+    /// Whether clients with these two configurations can never hold a lock at the same time. Only connected nodes can
+    /// grant. If the comparison is impossible, the result is true.
     pub fn exclude(&self, others: &Self) -> bool {
         let mut nodes: Vec<&Member> = Vec::new();
         let (Some(mine), Some(theirs)) = (self.quorum(&mut nodes), others.quorum(&mut nodes)) else {
@@ -70,10 +68,10 @@ impl NodeLists {
         };
         let ((mine, my_nodes), (theirs, their_nodes)) = (mine, theirs);
         let shared: Vec<NodeId> = (my_nodes & their_nodes).collect();
-        if shared.len() > MOST_SHARED {
+        if shared.len() > MAX_SHARED_NODES {
             return true;
         }
-        // Each shared node gives its vote to one of the two.
+        // Try every way of dividing the shared nodes' votes between the two clients.
         let all_shared = my_nodes & their_nodes;
         !(0..1_u32 << shared.len()).any(|chosen| {
             let to_me = shared.iter().enumerate().filter(|(bit, _)| chosen & (1 << bit) != 0);
@@ -82,8 +80,8 @@ impl NodeLists {
         })
     }
 
-    /// The quorum of these lists, and the nodes that the client was connected to, by their places in `nodes`. `None` if
-    /// there are too many, or none.
+    /// The quorum of these lists and its connected nodes, as indices into `nodes`, to which new members are added.
+    /// `None` if there are too many nodes, or none.
     fn quorum<'a>(&'a self, nodes: &mut Vec<&'a Member>) -> Option<(Quorum, NodeSet)> {
         let mut connected = NodeSet::EMPTY;
         let mut lists = [NodeSet::EMPTY; 2];
@@ -132,7 +130,7 @@ impl NodeLists {
     }
 }
 
-/// The addresses, as errors and logs show lists.
+/// Shows the addresses, for errors and logs.
 impl fmt::Display for NodeLists {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (number, list) in self.0.iter().enumerate() {
@@ -143,17 +141,17 @@ impl fmt::Display for NodeLists {
     }
 }
 
-/// Whether a character of an address can be written into an entry, and shown.
+/// Whether this character of an address is safe to store in an entry and to display.
 fn is_plain(character: char) -> bool {
     character.is_ascii_graphic() && !matches!(character, '@' | ',' | '|')
 }
 
-/// What an entry tells of its lists.
+/// The kind of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// A client that takes locks was here.
+    /// Renewed regularly by the running clients with these lists.
     Use,
-    /// A client began to take locks.
+    /// Written when a client with these lists took its first lock.
     Start,
 }
 
@@ -180,7 +178,7 @@ impl Entry {
     }
 }
 
-/// The record of one node, as it was read at one moment.
+/// A snapshot of one node's record.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Record {
     /// The node's time, in microseconds.
@@ -188,43 +186,43 @@ pub struct Record {
     entries: Vec<Entry>,
 }
 
-/// What a client changes in a record.
+/// An update of a record.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Change {
-    /// Entries to write, with the present time.
+    /// Entries to write, with `time` as their timestamp.
     pub write: Vec<String>,
-    /// The present time, in microseconds.
+    /// The node's time, in microseconds.
     pub time: u64,
-    /// Entries that no longer serve a client.
+    /// Obsolete entries to remove.
     pub remove: Vec<String>,
 }
 
-/// Whether an entry belongs to a client that runs.
+/// Whether an entry belongs to a running client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Life {
-    /// It was renewed since the first reading.
+enum Liveness {
+    /// The entry was renewed since the first reading.
     Alive,
-    /// It is recent, but may be the last one of a client that has ended.
+    /// The entry is recent, but its client may have exited since.
     Open,
     Over,
 }
 
-/// What the record of one node says about a client that starts.
+/// The verdict of one node's record on a starting client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compatibility {
-    /// Nothing against it.
+    /// No conflict: the client may start.
     Clear,
-    /// There may be clients that it does not exclude. Ask again.
+    /// Conflicting clients may be running. Read the record again.
     Open,
-    /// Only clients with these lists run now, and it excludes none of them.
+    /// All running clients conflict with the starting one; these are the lists of one of them.
     Behind(NodeLists),
 }
 
 impl Record {
-    /// From the entries, each with its time in microseconds. What is no entry is left out.
+    /// Parses the entries, each with its time in microseconds, and skips malformed ones.
     pub fn read<'a>(time: u64, entries: impl IntoIterator<Item = (&'a [u8], u64)>) -> Self {
         let entry = |(text, at): (&[u8], u64)| {
-            let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= LONGEST)?;
+            let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= MAX_ENTRY_BYTES)?;
             let (word, lists) = text.split_once(' ')?;
             let kind = [Kind::Use, Kind::Start].into_iter().find(|kind| kind.word() == word)?;
             Some(Entry { kind, lists: NodeLists::read(lists)?, at })
@@ -232,67 +230,70 @@ impl Record {
         Self { time, entries: entries.into_iter().take(MOST_READ).filter_map(entry).collect() }
     }
 
-    /// What a client with these lists, which takes locks, has to change. `starts`: it did not write here before. `None` if
-    /// another client did it a moment ago.
+    /// The update that a lock-taking client with the lists `mine` must write. `starts` marks its first write to this
+    /// node. `None` if another client has just renewed the same entry.
     pub fn change(&self, mine: &NodeLists, starts: bool) -> Option<Change> {
         let text = |kind: Kind, lists: &NodeLists| format!("{} {}", kind.word(), lists.write());
         let is_recent = |entry: &Entry| {
-            entry.kind == Kind::Use && entry.lists == *mine && self.time.abs_diff(entry.at) < SHARED
+            entry.kind == Kind::Use
+                && entry.lists == *mine
+                && self.time.abs_diff(entry.at) < RENEWAL_SHARING_MICROS
         };
         let entry = text(Kind::Use, mine);
-        if entry.len() > LONGEST || (!starts && self.entries.iter().any(is_recent)) {
+        if entry.len() > MAX_ENTRY_BYTES || (!starts && self.entries.iter().any(is_recent)) {
             return None;
         }
         let last = self.last_start();
         let serves = |entry: &&Entry| match entry.kind {
-            Kind::Use => self.time.abs_diff(entry.at) < KEPT,
+            Kind::Use => self.time.abs_diff(entry.at) < ENTRY_RETENTION_MICROS,
             Kind::Start => !starts && last.is_some_and(|last| last.is(entry)),
         };
         let write = [Some(entry), starts.then(|| text(Kind::Start, mine))].into_iter().flatten().collect();
-        // An entry of its own is written anew.
+        // The client's own entries are overwritten instead.
         let remove = self.entries.iter().filter(|entry| entry.lists != *mine && !serves(entry));
         let remove = remove.map(|entry| text(entry.kind, &entry.lists)).collect();
         Some(Change { write, time: self.time, remove })
     }
 
-    /// What the record says about a client that starts with these lists. `first` is the record as the client read it first.
+    /// Judges a client that starts with the lists `mine`. `first` is its first reading of this record.
     ///
-    /// The client is behind if all this holds:
+    /// The client is [`Compatibility::Behind`] only if all of these hold:
     ///
-    /// - The last client that began to take locks here has lists that this one does not exclude. So after a loss of power
-    ///   one forgotten client cannot keep all others away.
-    /// - A client with such lists runs now.
-    /// - No client runs that this one excludes.
+    /// - The last client to start here conflicts with it. So after a power failure, one stale client that starts first
+    ///   cannot lock out the others.
+    /// - A conflicting client is running.
+    /// - No compatible client is running.
     pub fn compatibility(&self, mine: &NodeLists, first: &Self) -> Compatibility {
         if self.last_start().is_none_or(|last| mine.exclude(&last.lists)) {
             return Compatibility::Clear;
         }
         let used = self.entries.iter().filter(|entry| entry.kind == Kind::Use);
-        let (beside, others): (Vec<_>, Vec<_>) = used
-            .map(|entry| (self.life(entry, first), &entry.lists))
-            .filter(|(life, _)| *life != Life::Over)
+        let (compatible, others): (Vec<_>, Vec<_>) = used
+            .map(|entry| (self.liveness(entry, first), &entry.lists))
+            .filter(|(liveness, _)| *liveness != Liveness::Over)
             .partition(|(_, lists)| mine.exclude(lists));
-        let alive = |lives: &[(Life, &NodeLists)]| lives.iter().any(|(life, _)| *life == Life::Alive);
-        if others.is_empty() || alive(&beside) {
+        let alive = |entries: &[(Liveness, &NodeLists)]| {
+            entries.iter().any(|(liveness, _)| *liveness == Liveness::Alive)
+        };
+        if others.is_empty() || alive(&compatible) {
             return Compatibility::Clear;
         }
-        match others.iter().find(|(life, _)| *life == Life::Alive) {
-            Some((_, lists)) if beside.is_empty() => Compatibility::Behind((*lists).clone()),
+        match others.iter().find(|(liveness, _)| *liveness == Liveness::Alive) {
+            Some((_, lists)) if compatible.is_empty() => Compatibility::Behind((*lists).clone()),
             _ => Compatibility::Open,
         }
     }
 
-    /// The lists of a client that runs, and that a client with the lists `mine` does not exclude. `before` is an earlier
-    /// reading.
+    /// The lists of a running client that conflicts with `mine`. `before` is an earlier reading.
     pub fn stranger(&self, mine: &NodeLists, before: &Self) -> Option<&NodeLists> {
         let mut used = self.entries.iter().filter(|entry| entry.kind == Kind::Use);
         let is_stranger =
-            |entry: &&Entry| self.life(entry, before) == Life::Alive && !mine.exclude(&entry.lists);
+            |entry: &&Entry| self.liveness(entry, before) == Liveness::Alive && !mine.exclude(&entry.lists);
         used.find(is_stranger).map(|entry| &entry.lists)
     }
 
-    /// The two lists with which the last client began here, if clients may have gone on to the next one without this client.
-    /// They have if no client takes locks here now.
+    /// The two lists of the last client to start here, if the fleet may have moved on to the second one without this
+    /// client: that list conflicts with `mine`, and no client takes locks here any more.
     pub fn gone_on(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let is_recent = |entry: &Entry| {
             entry.kind == Kind::Use && self.time.abs_diff(entry.at) <= LIVES.as_micros() as u64
@@ -302,7 +303,7 @@ impl Record {
         (!mine.exclude(&next) && !self.entries.iter().any(is_recent)).then_some(last)
     }
 
-    /// Whether clients have moved on to the second of these two lists: the last client with a single list had that one.
+    /// Whether the fleet has begun to move to `mine`'s next list, because the latest single-list client has that one.
     pub fn is_next_in_use(&self, mine: &NodeLists) -> bool {
         let single = self.entries.iter().filter(|entry| entry.kind == Kind::Use && entry.lists.0.len() == 1);
         let theirs = single.max_by_key(|entry| entry.at).and_then(|entry| entry.lists.0.first());
@@ -316,14 +317,14 @@ impl Record {
         self.entries.iter().filter(|entry| entry.kind == Kind::Start).max_by_key(|entry| entry.at)
     }
 
-    fn life(&self, entry: &Entry, first: &Self) -> Life {
+    fn liveness(&self, entry: &Entry, first: &Self) -> Liveness {
         let before = first.entries.iter().find(|before| before.is(entry));
         if before.is_none_or(|before| before.at < entry.at) {
-            Life::Alive
+            Liveness::Alive
         } else if self.time.abs_diff(entry.at) <= LIVES.as_micros() as u64 {
-            Life::Open
+            Liveness::Open
         } else {
-            Life::Over
+            Liveness::Over
         }
     }
 }
@@ -334,12 +335,12 @@ mod tests {
 
     const SECOND: u64 = 1_000_000;
 
-    /// Lists of nodes, each a letter. A capital one is a node that the client is not connected to.
+    /// Lists with one letter per node. A capital letter is a node that is not connected.
     fn lists(present: &str, next: &str) -> NodeLists {
         written_as(present, next, "")
     }
 
-    /// The same, with addresses that are written in a way of their own.
+    /// The same lists, with a different spelling of the addresses.
     fn written_as(present: &str, next: &str, spelling: &str) -> NodeLists {
         let member = |letter: char| Member {
             name: letter.is_lowercase().then(|| NodeName::of(letter.to_string().as_bytes())),
@@ -349,7 +350,7 @@ mod tests {
         NodeLists(lists.map(|list| list.chars().map(member).collect()).collect())
     }
 
-    /// A record at a moment, with entries in words: `use abc 3` was written in second 3.
+    /// A record at second `time`. Each entry is a kind, the lists, and the second in which it was written.
     fn record(time: u64, entries: &[(&str, NodeLists, u64)]) -> Record {
         let written: Vec<_> = entries
             .iter()
@@ -373,7 +374,7 @@ mod tests {
             (("abc", ""), ("def", ""), false),
             (("abc", ""), ("def", "ghi"), false),
             (("abcde", ""), ("cdefg", ""), false),
-            // A node that one client does not reach gives it no lock.
+            // An unreachable node cannot grant a lock.
             (("abC", ""), ("abd", ""), true),
             (("abC", ""), ("def", ""), false),
             (("aBC", ""), ("def", ""), true),
@@ -384,8 +385,8 @@ mod tests {
         }
     }
 
-    /// A node is the same one by its name or by its address. So neither another spelling nor a node that tells each client
-    /// another name makes two lists of one.
+    /// Nodes match by name or by address, so neither a different spelling nor a node that reports inconsistent names
+    /// creates a conflict.
     #[test]
     fn spelling_does_not_matter() {
         let mine = lists("abc", "");
@@ -396,14 +397,14 @@ mod tests {
         assert!(mine.exclude(&renamed));
     }
 
-    /// What is written is read, and everything else is left out.
+    /// Entries round-trip, and malformed ones are skipped.
     #[test]
     fn entries_are_read_as_they_are_written() {
         let all = [lists("abc", ""), lists("abC", "cde"), written_as("a", "", "[::1]")];
         for lists in &all {
             assert_eq!(NodeLists::read(&lists.write()).as_ref(), Some(lists));
         }
-        let long = format!("use 1@{}", "a".repeat(LONGEST));
+        let long = format!("use 1@{}", "a".repeat(MAX_ENTRY_BYTES));
         for nonsense in [
             "",
             "use",
@@ -428,7 +429,7 @@ mod tests {
         assert_eq!(NodeLists::read(&odd.write()), Some(odd));
     }
 
-    /// Nonsense is compared in bounded time, and proves nothing.
+    /// Oversized lists are compared in bounded time, and never cause a conflict.
     #[test]
     fn too_many_nodes_prove_nothing() {
         let many = |from: usize, count: usize| {
@@ -444,9 +445,10 @@ mod tests {
         assert!(NodeLists::default().exclude(&many(0, 3)));
     }
 
-    /// A client is behind only if the last start was one that it does not exclude, such a client runs, and no other one does.
+    /// A client is behind only if it conflicts with the last starter, a conflicting client runs, and no compatible one
+    /// does.
     #[test]
-    fn who_is_behind() {
+    fn a_client_is_behind_only_if_all_running_clients_conflict() {
         let (old, both, new) = (lists("abc", ""), lists("abc", "abd"), lists("abd", ""));
         let started = |lists: &NodeLists| ("start", lists.clone(), 50);
         let used = |lists: &NodeLists, at| ("use", lists.clone(), at);
@@ -454,7 +456,7 @@ mod tests {
             record(104, now).compatibility(mine, &record(100, then))
         };
 
-        // All others have gone on.
+        // All other clients have moved to the new list.
         let then = [started(&new), used(&new, 99), used(&both, 60)];
         let renewed = [started(&new), used(&new, 104), used(&both, 60)];
         assert_eq!(compatibility(&old, &then, &then), Compatibility::Open, "they may have ended");
@@ -464,37 +466,37 @@ mod tests {
         }
 
         // A client with both lists runs, or may run.
-        let beside = [started(&new), used(&new, 99), used(&both, 98)];
+        let compatible = [started(&new), used(&new, 99), used(&both, 98)];
         assert_eq!(
-            compatibility(&old, &beside, &[started(&new), used(&new, 104), used(&both, 103)]),
+            compatibility(&old, &compatible, &[started(&new), used(&new, 104), used(&both, 103)]),
             Compatibility::Clear
         );
         assert_eq!(
-            compatibility(&old, &beside, &[started(&new), used(&new, 104), used(&both, 98)]),
+            compatibility(&old, &compatible, &[started(&new), used(&new, 104), used(&both, 98)]),
             Compatibility::Open
         );
 
-        // After a loss of power, one forgotten client with the old list keeps none away.
+        // After a power failure, one stale client with the old list locks nobody out.
         let forgotten = [started(&new), used(&old, 99), used(&new, 60)];
         assert_eq!(compatibility(&new, &forgotten, &[started(&new), used(&old, 104)]), Compatibility::Clear);
 
-        // A record that was lost, that is old, or that was restored.
+        // A lost, old or restored record.
         assert_eq!(compatibility(&old, &[], &[]), Compatibility::Clear);
         assert_eq!(compatibility(&old, &[], &[used(&new, 104)]), Compatibility::Clear);
         let restored = [started(&new), used(&new, 60)];
         assert_eq!(compatibility(&old, &restored, &restored), Compatibility::Clear);
     }
 
-    /// A client that runs is told of others that it does not exclude, and not of those that ended.
+    /// A running client is warned of conflicting clients, but not of those that have exited.
     #[test]
-    fn strangers_are_those_that_run() {
+    fn only_running_clients_are_reported_as_conflicts() {
         let (mine, other) = (lists("abc", ""), lists("abd", ""));
         let at = |time| record(time, &[("use", other.clone(), time), ("use", mine.clone(), time)]);
         assert_eq!(at(10).stranger(&mine, &at(5)), Some(&other));
         assert_eq!(at(10).stranger(&mine, &at(10)), None);
     }
 
-    /// Lists without a common node leave only this trace of a change: the last client here had a next list.
+    /// A move to entirely different nodes leaves one trace: the last client here had a next list.
     #[test]
     fn clients_that_have_gone_on_leave_a_trace() {
         let (old, both, new) = (lists("abc", ""), lists("abc", "def"), lists("def", ""));
@@ -505,7 +507,7 @@ mod tests {
         assert_eq!(record(100, &[("start", old.clone(), 20)]).gone_on(&old), None);
     }
 
-    /// Clients with the same lists share an entry, and remove those that serve no client.
+    /// Clients with the same lists share an entry, and remove obsolete ones.
     #[test]
     fn a_record_stays_small() {
         let (mine, other, old) = (lists("abc", ""), lists("abc", "abd"), lists("xyz", ""));
@@ -530,6 +532,6 @@ mod tests {
         assert_eq!(change.remove, [text("use", &old), text("start", &old)]);
         let change = record(100, &entries).change(&mine, true).unwrap();
         assert_eq!(change.remove, [text("use", &old), text("start", &other), text("start", &old)]);
-        assert_eq!(record(1, &[]).change(&written_as("abc", "", &"x".repeat(LONGEST)), true), None);
+        assert_eq!(record(1, &[]).change(&written_as("abc", "", &"x".repeat(MAX_ENTRY_BYTES)), true), None);
     }
 }

@@ -1,24 +1,24 @@
-//! One place for each node.
-//!
-//! Up to a usual number of nodes the places are inside the value, so a lease needs no further allocation for them.
+//! A fixed-size array with one element per node, stored inline for up to five nodes to spare a lease an allocation.
 
 use std::ops::{Deref, DerefMut};
 
-/// The usual number of nodes. Every lease pays for this many places.
-const FEW: usize = 5;
+/// Every lease pays for this many elements, whatever its number of nodes.
+const INLINE_NODES: usize = 5;
 
-/// As many values as there are nodes, in their order.
+/// One value per node, in configured order.
 #[derive(Clone, Debug)]
 pub(super) enum PerNode<T> {
-    Few { values: [T; FEW], nodes: u8 },
+    Few { values: [T; INLINE_NODES], nodes: u8 },
     Many(Box<[T]>),
 }
 
 impl<T: Copy + Default> PerNode<T> {
-    /// The same value for each node.
+    /// A default value for each node.
     pub(super) fn new(nodes: usize) -> Self {
         match u8::try_from(nodes) {
-            Ok(few) if nodes <= FEW => Self::Few { values: [T::default(); FEW], nodes: few },
+            Ok(few) if nodes <= INLINE_NODES => {
+                Self::Few { values: [T::default(); INLINE_NODES], nodes: few }
+            }
             _ => Self::Many(vec![T::default(); nodes].into_boxed_slice()),
         }
     }
@@ -48,10 +48,10 @@ impl<T> DerefMut for PerNode<T> {
 mod tests {
     use super::*;
 
-    /// There is a place for each node, however many they are, and no other.
+    /// The length equals the number of nodes, inline or on the heap.
     #[test]
-    fn each_node_has_a_place() {
-        for nodes in [1, FEW, FEW + 1, 64] {
+    fn each_node_has_one_element() {
+        for nodes in [1, INLINE_NODES, INLINE_NODES + 1, 64] {
             let mut places = PerNode::<usize>::new(nodes);
             places.iter_mut().enumerate().for_each(|(node, place)| *place = node);
             assert_eq!(places.to_vec(), (0..nodes).collect::<Vec<_>>());

@@ -1,34 +1,31 @@
-//! The nodes of a lock, and which of them decide together.
+//! Sets of nodes, and which of them form a quorum.
 //!
-//! The quorum is a majority of the *configured* nodes, never of the reachable ones. If two clients each counted only the
-//! nodes they see, both could win. In a change of nodes there are two lists, and a majority of each decides. So a
-//! [`Quorum`] is asked whether some nodes decide, and not for a number.
+//! A quorum is a majority of the *configured* nodes, never of the reachable ones, or two partitioned clients could both
+//! win. During a reconfiguration it is a majority of each of two lists, so [`Quorum`] tests sets instead of counts.
 
 use std::fmt;
 use std::ops::{BitAnd, BitOr, Sub};
 
-/// The largest number of nodes in one set. A [`NodeSet`] is one machine word; beyond a handful of nodes a quorum
-/// lock only gets slower, so the bound is far above any sensible use.
+/// The most nodes of a client, so that a [`NodeSet`] fits a machine word. This is far above any sensible use.
 pub const MAX_NODES: usize = 64;
 
-/// One node, by its place in the configured list (from 0).
+/// A node's index in the configured list, from 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(u8);
 
 impl NodeId {
-    /// The node at `index` of the configured list. `index` must be below [`MAX_NODES`]; larger ones are clamped, so
-    /// that a wrong index can never reach beyond a [`NodeSet`].
+    /// Clamps `index` below [`MAX_NODES`], so that a wrong one cannot overflow a [`NodeSet`].
     pub const fn new(index: usize) -> Self {
         if index < MAX_NODES { Self(index as u8) } else { Self((MAX_NODES - 1) as u8) }
     }
 
-    /// The place in the configured list.
+    /// The index in the configured list.
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 }
 
-/// For people, nodes are numbered from 1.
+/// Messages number nodes from 1.
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "n{}", self.0 + 1)
@@ -59,7 +56,7 @@ impl NodeSet {
         self.0 |= 1 << node.0;
     }
 
-    /// Takes a node out.
+    /// Removes a node.
     pub fn remove(&mut self, node: NodeId) {
         self.0 &= !(1 << node.0);
     }
@@ -84,7 +81,7 @@ impl NodeSet {
         2 * (self & list).len() > list.len()
     }
 
-    /// Takes the node with the lowest number out of the set.
+    /// Removes and returns the node with the lowest index.
     pub fn pop(&mut self) -> Option<NodeId> {
         if self.0 == 0 {
             return None;
@@ -103,7 +100,7 @@ impl Iterator for NodeSet {
     }
 }
 
-/// Nodes that are in both.
+/// Intersection.
 impl BitAnd for NodeSet {
     type Output = NodeSet;
 
@@ -112,7 +109,7 @@ impl BitAnd for NodeSet {
     }
 }
 
-/// Nodes that are in one of them, or in both.
+/// Union.
 impl BitOr for NodeSet {
     type Output = NodeSet;
 
@@ -121,7 +118,7 @@ impl BitOr for NodeSet {
     }
 }
 
-/// Nodes that are in the first and not in the second.
+/// Difference.
 impl Sub for NodeSet {
     type Output = NodeSet;
 
@@ -144,16 +141,16 @@ impl fmt::Debug for NodeSet {
     }
 }
 
-/// The configured nodes, and which of them decide: a majority of one list, or of each of two.
+/// The configured nodes and their quorum rule: a majority of one list, or of each of two.
 ///
 /// Any two majorities of one list share a node, and on that node the key has one value. Mutual exclusion rests on this.
 ///
-/// So a client with two lists excludes all clients that have one of them. Two clients with one list each do not exclude each
-/// other if the lists differ. Between them there must be a time in which every client has both lists.
+/// A client with two lists therefore excludes every client that has either. Clients with different single lists do not
+/// exclude each other, so a reconfiguration must pass through a phase in which all have both.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Quorum {
     present: NodeSet,
-    /// The list that is to replace it; empty if there is none.
+    /// The list that will replace `present`; empty if there is none.
     next: NodeSet,
 }
 
@@ -183,17 +180,17 @@ impl Quorum {
         Some(Self { present, next: if next == present { NodeSet::EMPTY } else { next } })
     }
 
-    /// Whether these nodes decide: whether they are a majority of each list.
+    /// Whether these nodes are a majority of each list.
     pub fn is_reached_by(self, nodes: NodeSet) -> bool {
         nodes.has_majority_of(self.present) && (self.next.is_empty() || nodes.has_majority_of(self.next))
     }
 
-    /// Whether the others decide if these nodes do not take part.
+    /// Whether the remaining nodes form a quorum.
     pub fn is_reached_without(self, nodes: NodeSet) -> bool {
         self.is_reached_by(self.all() - nodes)
     }
 
-    /// The first of these moments at which the nodes whose moment has come decide together with `nodes`. `None` if they never do.
+    /// Adds the nodes of `moments` to `nodes` in order of time, and returns the time at which they first form a quorum.
     pub fn reached_at<T: Ord + Copy>(
         self,
         mut nodes: NodeSet,
@@ -208,7 +205,7 @@ impl Quorum {
         moment.map(|(moment, _)| moment)
     }
 
-    /// Whether a client may hold a lock by these nodes alone: this one, or one that knows only one of the two lists.
+    /// Whether these nodes are a majority of either list, which suffices for a client that knows only that list.
     pub fn may_hold(self, nodes: NodeSet) -> bool {
         self.lists().any(|list| nodes.has_majority_of(list))
     }
@@ -233,7 +230,8 @@ impl Quorum {
         !self.next.is_empty()
     }
 
-    /// The fewest nodes that can decide: Q = N/2 + 1 of one list of N nodes. For people: which nodes these are matters, too.
+    /// The size of the smallest quorum: N/2 + 1 for one list. Only for messages, since with two lists it matters which
+    /// nodes they are.
     pub fn fewest(self) -> usize {
         let (present, next) = (majority(self.present), majority(self.next));
         if self.next.is_empty() {
@@ -243,13 +241,13 @@ impl Quorum {
         present + next - (self.present & self.next).len().min(present).min(next)
     }
 
-    /// How many places a table needs that has one for each node.
+    /// The length of an array that is indexed by these nodes.
     pub fn places(self) -> usize {
         MAX_NODES - self.all().0.leading_zeros() as usize
     }
 }
 
-/// How many nodes are needed, for people.
+/// Describes the required number of nodes, for messages.
 impl fmt::Display for Quorum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (present, next) = (self.present, self.next);
@@ -261,7 +259,7 @@ impl fmt::Display for Quorum {
     }
 }
 
-/// How many nodes are the least majority of a list.
+/// The size of the smallest majority of a list.
 pub fn majority(list: NodeSet) -> usize {
     list.len() / 2 + 1
 }
@@ -338,7 +336,7 @@ mod tests {
         assert_eq!((Quorum::of_list(set(&[0, 1, 2])), once.is_joint()), (Some(once), false));
     }
 
-    /// Moments count in their order, whatever the order of the nodes.
+    /// Nodes join in order of time, whatever their order in the list.
     #[test]
     fn a_quorum_is_reached_at_a_moment() {
         let three = Quorum::of(3).unwrap();

@@ -1,72 +1,71 @@
-//! When to connect to a node again, and when to log its trouble.
+//! When to reconnect to a node, and which connection errors to log.
 //!
-//! An attempt on an unreachable node costs little. So such a node is tried often, and used soon after it returns. A server
-//! that refuses or hangs up does work for each attempt, and many clients could keep it busy with that alone. So the attempts
-//! become less and less frequent.
+//! Trying an unreachable node costs little, so it is tried often and used soon after it returns. A server that rejects
+//! or drops connections does work for each attempt, and many clients could overload it, so those attempts back off.
 
 use std::time::Duration;
 
 use crate::protocol::time::Instant;
 
-/// The least pause between two attempts, from start to start: at most ten a second.
-const LEAST: Duration = Duration::from_millis(100);
+/// The shortest interval between the starts of two attempts.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
 
-/// A pause before doubling is drawn from this span above the least. A node that could not be reached is used within a second.
-const SPREAD: Duration = Duration::from_millis(200);
+/// The random range that is added to [`MIN_PAUSE`], before any doubling.
+const PAUSE_JITTER: Duration = Duration::from_millis(200);
 
-/// The longest pause, less half of what was drawn: a server that refused is used within two seconds.
-const MOST: Duration = Duration::from_millis(1_950);
+/// The cap of the backoff, before jitter is subtracted. A server that stops rejecting is used within two seconds.
+const MAX_PAUSE: Duration = Duration::from_millis(1_950);
 
-/// A different trouble is logged only if it lasts this long: a starting server has several, one after the other.
-const STEADY: Duration = Duration::from_secs(2);
+/// A changed error is logged only if it persists this long, because a starting server goes through several.
+const LOG_CHANGE_AFTER: Duration = Duration::from_secs(2);
 
-/// How long a node may be a replica before the client connects anew. Looks come every 5 s, so it is the second one.
-const DEMOTED: Duration = Duration::from_secs(4);
+/// The client reconnects to a node that has been a replica this long, which is at the second probe.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// This time doubles with each such connection, at most so often: to some 4 minutes.
-const MOST_DOUBLINGS: u32 = 6;
+/// Each such reconnection doubles [`REPLICA_TIMEOUT`], up to about 4 minutes.
+const MAX_REPLICA_DOUBLINGS: u32 = 6;
 
-/// How often the client asks whether a node's name still leads to its connection.
+/// How often a node's name is resolved again, to check that it still leads to the connected address.
 pub const NAME_EVERY: Duration = Duration::from_secs(30);
 
-/// How often a request is repeated at once after it lost connections. Two, because a round ends before the client has noticed
-/// the end of all of them.
+/// Immediate retries of a request that failed on lost connections. One is not enough, because a round can end before
+/// the client has noticed all the broken connections.
 pub const RETRIES: u8 = 2;
 
-/// Why an attempt brought no connection, or why it ended.
+/// Why a connection attempt failed or a connection ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// Nothing answered, or it will answer soon, or a connection in use ended.
+    /// The server is unreachable or will be ready soon, or an established connection ended. Retry without backoff.
     Away,
-    /// The server answered with an error, hung up, or took the connection and was too slow to serve it. Or its name cannot be
-    /// resolved, which is work for a name server.
+    /// The server replied with an error, hung up or was too slow, or its name does not resolve. Each attempt costs a
+    /// server work, so back off.
     Refused,
 }
 
-/// The attempts to connect to one node.
+/// The backoff and logging state for connecting to one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Reconnect {
     refusals: u32,
-    /// Something was logged since the last connection.
-    said: bool,
-    /// When the present trouble began, if it was not logged.
+    /// Whether an error was logged since the last connection.
+    has_logged: bool,
+    /// When the current error first occurred, if it has not been logged.
     began: Option<Instant>,
 }
 
 impl Reconnect {
-    /// There is a connection.
+    /// Resets the state after a successful connection.
     pub fn handle_connected(&mut self) {
         *self = Self::default();
     }
 
-    /// An attempt failed, or the connection ended. Returns whether to log it. `is_said`: this trouble was the last one that
-    /// was logged. `is_new`: the attempt before had another one.
-    pub fn handle_failure(&mut self, failure: Failure, is_said: bool, is_new: bool, now: Instant) -> bool {
+    /// Records a failed attempt or a lost connection, and returns whether to log the error. `is_logged` means that it
+    /// equals the last logged error, and `is_new` that it differs from the previous attempt's.
+    pub fn handle_failure(&mut self, failure: Failure, is_logged: bool, is_new: bool, now: Instant) -> bool {
         self.refusals = match failure {
             Failure::Away => 0,
             Failure::Refused => self.refusals.saturating_add(1),
         };
-        if self.said && is_said {
+        if self.has_logged && is_logged {
             self.began = None;
             return false;
         }
@@ -74,34 +73,34 @@ impl Reconnect {
         if is_new {
             self.began = Some(now);
         }
-        let say = !self.said || (!is_new && now.since(began) >= STEADY);
-        if say {
-            (self.said, self.began) = (true, None);
+        let should_log = !self.has_logged || (!is_new && now.since(began) >= LOG_CHANGE_AFTER);
+        if should_log {
+            (self.has_logged, self.began) = (true, None);
         }
-        say
+        should_log
     }
 
     /// The pause from the start of the last attempt to that of the next, drawn with `random`, a uniform 64-bit number.
     pub fn pause(&self, random: u64) -> Duration {
-        let spread = u64::try_from(SPREAD.as_nanos()).unwrap_or(u64::MAX);
-        let drawn = LEAST.saturating_add(Duration::from_nanos(random % spread));
+        let spread = u64::try_from(PAUSE_JITTER.as_nanos()).unwrap_or(u64::MAX);
+        let drawn = MIN_PAUSE.saturating_add(Duration::from_nanos(random % spread));
         let doubled = drawn.saturating_mul(1 << self.refusals.saturating_sub(1).min(8));
-        doubled.min(MOST.saturating_sub(drawn / 2))
+        doubled.min(MAX_PAUSE.saturating_sub(drawn / 2))
     }
 }
 
-/// A node that is a replica. After a failover, its name may lead to the new primary, but no connection ends by that. So the
-/// client connects anew, and less and less often if it finds a replica each time.
+/// Decides when to drop a connection to a replica. After a failover the node's name may lead to the new primary while
+/// the old connection stays open. Reconnections back off while they keep finding a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Demotion {
     /// Since when this connection leads to a replica.
     began: Option<Instant>,
-    /// How often the client has connected anew.
+    /// The number of such reconnections so far.
     doublings: u32,
 }
 
 impl Demotion {
-    /// The server told its role, on a new connection or on the present one. Returns whether to connect anew.
+    /// Records the server's role, and returns whether to reconnect. `is_new` marks a new connection.
     pub fn handle_role(&mut self, is_replica: bool, is_new: bool, now: Instant) -> bool {
         if !is_replica {
             *self = Self::default();
@@ -109,24 +108,25 @@ impl Demotion {
         }
         let began = self.began.filter(|_| !is_new).unwrap_or(now);
         self.began = Some(began);
-        let leaves = now.since(began) >= DEMOTED.saturating_mul(1 << self.doublings);
+        let leaves = now.since(began) >= REPLICA_TIMEOUT.saturating_mul(1 << self.doublings);
         if leaves {
-            self.doublings = (self.doublings + 1).min(MOST_DOUBLINGS);
+            self.doublings = (self.doublings + 1).min(MAX_REPLICA_DOUBLINGS);
         }
         leaves
     }
 }
 
-/// Whether a node's name has moved away from a connection. The old server may run on, so no connection ends by itself.
+/// Detects that a node's name no longer resolves to the connected address. The old server may keep running, so the
+/// connection would not end by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NameWatch {
-    /// The last answer did not have the connection's address.
+    /// Whether the last resolution lacked the connected address.
     was_missing: bool,
 }
 
 impl NameWatch {
-    /// The name was resolved. Returns whether to connect anew: if the connection's address is missing twice in a row, because a
-    /// single answer may not have all addresses.
+    /// Records a resolution, and returns whether to reconnect. The address must be missing twice in a row, because a
+    /// single DNS response may not list all addresses.
     pub fn handle_answer(&mut self, has_address: bool) -> bool {
         std::mem::replace(&mut self.was_missing, !has_address) && !has_address
     }
@@ -137,8 +137,8 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::at;
 
-    /// A node that is away is tried again within 0.3 s, always. One that refuses is tried less and less often, down to once
-    /// in 2 s.
+    /// An unreachable node is always retried within 0.3 s. A rejecting one is retried ever less often, down to once in
+    /// 2 s.
     #[test]
     fn refusals_make_attempts_rarer() {
         let mut reconnect = Reconnect::default();
@@ -147,7 +147,7 @@ mod tests {
                 reconnect.handle_failure(Failure::Away, true, false, at(0));
             }
             let pause = reconnect.pause(random);
-            assert!(pause >= LEAST && pause < LEAST + SPREAD, "{pause:?}");
+            assert!(pause >= MIN_PAUSE && pause < MIN_PAUSE + PAUSE_JITTER, "{pause:?}");
         }
         for random in [0, u64::MAX, 1 << 40] {
             let (mut reconnect, mut spent, mut attempts) = (Reconnect::default(), Duration::ZERO, 0);
@@ -159,12 +159,11 @@ mod tests {
             }
             assert!(attempts <= 40, "{attempts} in a minute");
             reconnect.handle_connected();
-            assert!(reconnect.pause(random) < LEAST + SPREAD, "forgotten with a connection");
+            assert!(reconnect.pause(random) < MIN_PAUSE + PAUSE_JITTER, "forgotten with a connection");
         }
     }
 
-    /// Invariant: a connection to a replica is given up at the second look. If the node stays a replica, that becomes rare. Once it was
-    /// a primary, the next time counts as the first.
+    /// A connection to a replica is dropped at the second probe, with backoff that resets once the node is a primary.
     #[test]
     fn replicas_are_left_less_and_less_often() {
         let (mut demotion, mut is_new, mut left) = (Demotion::default(), true, Vec::new());
@@ -180,21 +179,22 @@ mod tests {
         assert!(demotion.handle_role(true, false, at(3_610_000)));
     }
 
-    /// Invariant: a name has moved if two answers in a row lack the address.
+    /// A name has moved only if two resolutions in a row lack the address.
     #[test]
-    fn one_answer_moves_no_name() {
+    fn one_resolution_without_the_address_is_ignored() {
         let mut name = NameWatch::default();
         let answers =
             [false, true, false, false, false, true].map(|has_address| name.handle_answer(has_address));
         assert_eq!(answers, [false, false, false, true, true, false]);
     }
 
-    /// The first trouble is logged at once. A different one is logged if it lasts, and the same one not twice.
+    /// The first error is logged immediately, a different one only if it persists, and none twice in a row.
     #[test]
-    fn trouble_is_said_once() {
+    fn each_error_is_logged_once() {
         let mut reconnect = Reconnect::default();
-        let mut fails =
-            |is_said, is_new, millis| reconnect.handle_failure(Failure::Away, is_said, is_new, at(millis));
+        let mut fails = |is_logged, is_new, millis| {
+            reconnect.handle_failure(Failure::Away, is_logged, is_new, at(millis))
+        };
         assert!(fails(false, true, 0), "closed by the server");
         assert!(!fails(false, true, 100), "refused");
         assert!(!fails(false, false, 300), "refused");

@@ -1,7 +1,4 @@
-//! One request to all nodes, and the votes that come back.
-//!
-//! A round knows its votes, and what they decide so far. It does not know the request: acquire, extend and release count in
-//! the same way.
+//! Counting the votes on one request to all nodes. Acquires, extensions and releases are counted alike.
 
 use std::time::Duration;
 
@@ -10,7 +7,7 @@ use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum, majority};
 use crate::protocol::time::Instant;
 
-/// What the votes so far decide.
+/// The outcome of a round so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// Not decided yet.
@@ -21,46 +18,46 @@ pub enum Verdict {
     OutOfReach,
 }
 
-/// One node's part in a round.
+/// One node's vote in a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vote<'a> {
-    /// The node's answer; `None` while there is none.
+    /// The node's reply; `None` while it is pending.
     pub reply: Option<&'a Reply>,
-    /// When the answer was there, from the start of the round, in microseconds.
+    /// The time from the start of the round to the reply, with microsecond resolution.
     pub elapsed: Duration,
 }
 
-/// A vote in compact form. Nearly all votes are one of a few simple answers, and a client may keep those of 100 000 leases.
+/// A vote in compact form. Nearly all replies are one of a few simple kinds, and a client may hold 100,000 leases.
 #[derive(Clone, Copy, Default, Debug)]
-struct Cast {
-    word: Word,
+struct PackedVote {
+    kind: VoteKind,
     micros: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-enum Word {
+enum VoteKind {
     #[default]
     Pending,
     Granted,
     Absent,
     NotOurs,
-    /// It is in [`Round::others`].
+    /// The full reply is in [`Round::others`].
     Other,
 }
 
-/// One request to all nodes and its votes. Upholds rule 6: decided at the earliest moment, and the verdict never changes
-/// afterwards. A straggler's vote only replaces "no answer" in the report.
+/// The votes on one request to all nodes. Upholds rule 6: the verdict falls as early as possible and never changes.
+/// Later votes only affect the report.
 #[derive(Clone, Debug)]
 pub struct Round {
     quorum: Quorum,
     started: Instant,
     verdict: Verdict,
-    votes: PerNode<Cast>,
+    votes: PerNode<PackedVote>,
     others: Vec<(NodeId, Reply)>,
 }
 
 impl Round {
-    /// A round over all nodes, with its clock started at `started`: before the first byte of it is sent (rule 1).
+    /// Starts a round. `started` must precede its first send (rule 1).
     pub fn new(quorum: Quorum, started: Instant) -> Self {
         Self {
             quorum,
@@ -71,25 +68,25 @@ impl Round {
         }
     }
 
-    /// Starts a new round in the same place.
+    /// Reuses this value for a new round.
     pub fn restart(&mut self, started: Instant) {
         self.started = started;
         self.verdict = Verdict::Pending;
-        self.votes.fill(Cast::default());
+        self.votes.fill(PackedVote::default());
         self.others = Vec::new();
     }
 
-    /// When the round's clock was started.
+    /// When the round started.
     pub fn started(&self) -> Instant {
         self.started
     }
 
-    /// The quorum it is counted against.
+    /// The quorum against which votes are counted.
     pub fn quorum(&self) -> Quorum {
         self.quorum
     }
 
-    /// What the votes so far decide.
+    /// The outcome so far.
     pub fn verdict(&self) -> Verdict {
         self.verdict
     }
@@ -102,12 +99,12 @@ impl Round {
     /// One node's vote; `None` if there is no such node.
     pub fn vote(&self, node: NodeId) -> Option<Vote<'_>> {
         let cast = self.votes.get(node.index())?;
-        let reply = match cast.word {
-            Word::Pending => None,
-            Word::Granted => Some(&Reply::Granted),
-            Word::Absent => Some(&Reply::Absent),
-            Word::NotOurs => Some(&Reply::NotOurs),
-            Word::Other => self.others.iter().find(|(other, _)| *other == node).map(|(_, reply)| reply),
+        let reply = match cast.kind {
+            VoteKind::Pending => None,
+            VoteKind::Granted => Some(&Reply::Granted),
+            VoteKind::Absent => Some(&Reply::Absent),
+            VoteKind::NotOurs => Some(&Reply::NotOurs),
+            VoteKind::Other => self.others.iter().find(|(other, _)| *other == node).map(|(_, reply)| reply),
         };
         Some(Vote { reply, elapsed: Duration::from_micros(u64::from(cast.micros)) })
     }
@@ -115,25 +112,25 @@ impl Round {
     fn cast(&mut self, node: NodeId, reply: Reply, elapsed: Duration) {
         let Some(cast) = self.votes.get_mut(node.index()) else { return };
         let micros = u32::try_from(elapsed.as_micros()).unwrap_or(u32::MAX);
-        let word = match &reply {
-            Reply::Granted | Reply::Fenced(_) => Word::Granted,
-            Reply::Absent => Word::Absent,
-            Reply::NotOurs => Word::NotOurs,
-            _ => Word::Other,
+        let kind = match &reply {
+            Reply::Granted | Reply::Fenced(_) => VoteKind::Granted,
+            Reply::Absent => VoteKind::Absent,
+            Reply::NotOurs => VoteKind::NotOurs,
+            _ => VoteKind::Other,
         };
-        if cast.word == Word::Other {
+        if cast.kind == VoteKind::Other {
             self.others.retain(|(other, _)| *other != node);
         }
-        *cast = Cast { word, micros };
-        if word == Word::Other {
+        *cast = PackedVote { kind, micros };
+        if kind == VoteKind::Other {
             self.others.push((node, reply));
         }
     }
 
-    /// Takes in one node's vote. A node has one vote: of two answers the first counts, except that any answer
-    /// replaces [`Reply::Unknown`] in the report. An answer after the verdict never changes it.
+    /// Records a node's vote. Its first reply counts, except that [`Reply::Unknown`] can be replaced. A vote after the
+    /// verdict does not change the verdict.
     ///
-    /// Returns whether this vote brought the verdict.
+    /// Returns whether this vote decided the round.
     pub fn record(&mut self, node: NodeId, reply: Reply, at: Instant) -> bool {
         let Some(vote) = self.vote(node) else { return false };
         if !matches!(vote.reply, None | Some(Reply::Unknown(_))) {
@@ -143,12 +140,11 @@ impl Round {
         self.decide()
     }
 
-    /// The reply timeout is over: every node that has not answered is unknown. Returns whether this brought the
-    /// verdict; afterwards the round is decided.
+    /// Times out all pending nodes, which leaves the round decided. Returns whether it was undecided before.
     pub fn expire(&mut self, now: Instant) -> bool {
         let elapsed = now.since(self.started);
         for index in 0..self.votes.len() {
-            if self.votes[index].word == Word::Pending {
+            if self.votes[index].kind == VoteKind::Pending {
                 self.cast(NodeId::new(index), Reply::Unknown(Unknown::Timeout(elapsed)), elapsed);
             }
         }
@@ -159,10 +155,10 @@ impl Round {
         if self.verdict != Verdict::Pending {
             return false;
         }
-        let granted = self.cast_as(Word::Granted);
+        let granted = self.nodes_with(VoteKind::Granted);
         self.verdict = if self.quorum.is_reached_by(granted) {
             Verdict::Reached
-        } else if !self.quorum.is_reached_by(granted | self.cast_as(Word::Pending)) {
+        } else if !self.quorum.is_reached_by(granted | self.nodes_with(VoteKind::Pending)) {
             Verdict::OutOfReach
         } else {
             Verdict::Pending
@@ -170,35 +166,35 @@ impl Round {
         self.verdict != Verdict::Pending
     }
 
-    fn cast_as(&self, word: Word) -> NodeSet {
+    fn nodes_with(&self, kind: VoteKind) -> NodeSet {
         let mut nodes = NodeSet::EMPTY;
         for (index, cast) in self.votes.iter().enumerate() {
-            if cast.word == word {
+            if cast.kind == kind {
                 nodes.insert(NodeId::new(index));
             }
         }
         nodes & self.quorum.all()
     }
 
-    /// The nodes with such an answer.
-    fn who(&self, answered: impl Fn(&Reply) -> bool) -> NodeSet {
+    /// The nodes whose reply satisfies the predicate.
+    fn nodes_where(&self, answered: impl Fn(&Reply) -> bool) -> NodeSet {
         let votes = self.votes().enumerate().filter(|(_, vote)| vote.reply.is_some_and(&answered));
         votes.map(|(index, _)| NodeId::new(index)).collect()
     }
 
     /// The nodes that granted.
     pub fn granted(&self) -> NodeSet {
-        self.cast_as(Word::Granted)
+        self.nodes_with(VoteKind::Granted)
     }
 
-    /// The nodes that have not answered yet.
+    /// The nodes that have not replied yet.
     pub fn pending(&self) -> NodeSet {
-        self.cast_as(Word::Pending)
+        self.nodes_with(VoteKind::Pending)
     }
 
     /// Whether every vote so far is a grant.
     pub fn is_unanimous(&self) -> bool {
-        self.votes.iter().all(|cast| matches!(cast.word, Word::Pending | Word::Granted))
+        self.votes.iter().all(|cast| matches!(cast.kind, VoteKind::Pending | VoteKind::Granted))
     }
 
     /// How many more votes of any kind leave the round undecided, if it has only grants so far.
@@ -213,14 +209,15 @@ impl Round {
 
     /// The time to the latest vote, if a quorum has replied and not all with a grant.
     pub fn quorum_replied(&self) -> Option<Duration> {
-        let has_replied = !self.is_unanimous() && self.quorum.is_reached_by(self.who(Reply::is_an_answer));
+        let has_replied =
+            !self.is_unanimous() && self.quorum.is_reached_by(self.nodes_where(Reply::is_an_answer));
         has_replied.then(|| self.votes().map(|vote| vote.elapsed).max()).flatten()
     }
 
-    /// The nodes whose connection ended or was suspect, if that alone made the round fail. Another round may succeed once they
-    /// take requests again.
+    /// The nodes that were disconnected or suspect, if the round could have succeeded with them. A retry may succeed
+    /// once they are back.
     pub fn cut_off(&self) -> Option<NodeSet> {
-        let cut = self.who(|reply| {
+        let cut = self.nodes_where(|reply| {
             matches!(
                 reply,
                 Reply::Unknown(Unknown::ConnectionLost(_))
@@ -232,7 +229,7 @@ impl Round {
 
     /// The nodes whose reply to an acquire shows that they may have set the key.
     pub fn may_have_set(&self) -> NodeSet {
-        self.who(|reply| {
+        self.nodes_where(|reply| {
             matches!(
                 reply,
                 Reply::Granted
@@ -245,28 +242,27 @@ impl Round {
 
     /// The nodes that did not reply in time.
     pub fn timed_out(&self) -> NodeSet {
-        self.who(|reply| matches!(reply, Reply::Unknown(Unknown::Timeout(_))))
+        self.nodes_where(|reply| matches!(reply, Reply::Unknown(Unknown::Timeout(_))))
     }
 
     /// The nodes that hold the key for another owner.
     pub fn held(&self) -> NodeSet {
-        self.who(|reply| matches!(reply, Reply::Held(_)))
+        self.nodes_where(|reply| matches!(reply, Reply::Held(_)))
     }
 
-    /// The nodes that granted, but do not count for a while.
+    /// The nodes that granted during their restart delay.
     fn young(&self) -> NodeSet {
-        self.who(|reply| matches!(reply, Reply::Uncounted(Uncounted::TooYoung { .. })))
+        self.nodes_where(|reply| matches!(reply, Reply::Uncounted(Uncounted::TooYoung { .. })))
     }
 
-    /// Whether only the restart delay prevents a quorum, as far as the votes tell: with the young nodes the grants would be
-    /// enough.
+    /// Whether the grants would be a quorum but for the restart delay.
     pub fn is_young_only(&self) -> bool {
         let young = self.young();
         !young.is_empty() && self.quorum.is_reached_by(self.granted() | young)
     }
 
-    /// When enough of the young nodes count for a quorum of grants. If all of them are not enough, when the last of them
-    /// counts. `None` without a young node.
+    /// When enough of the delayed nodes will vote to complete a quorum or, if they cannot, when the last of them will.
+    /// `None` if no node is delayed.
     pub fn guarded_until(&self) -> Option<Instant> {
         let young = || {
             self.votes().enumerate().filter_map(|(index, vote)| match vote.reply {
@@ -280,31 +276,30 @@ impl Round {
 
     /// The nodes that certainly do not have this owner.
     pub fn denied(&self) -> NodeSet {
-        self.who(Reply::denies_ownership)
+        self.nodes_where(Reply::denies_ownership)
     }
 
-    /// Whether the answers would still allow a quorum if the fencing counters of some nodes were not at their end.
+    /// Whether a quorum would be possible but for exhausted fencing counters.
     pub fn is_spent(&self) -> bool {
-        let spent = self.who(|reply| matches!(reply, Reply::CounterExhausted));
+        let spent = self.nodes_where(|reply| matches!(reply, Reply::CounterExhausted));
         !spent.is_empty() && self.quorum.is_reached_by(self.granted() | spent | self.pending())
     }
 
     /// Whether too many nodes forbid the command, and will forbid it again.
     pub fn is_forbidden(&self) -> bool {
-        !self.quorum.is_reached_without(self.who(|reply| matches!(reply, Reply::Forbidden(_))))
+        !self.quorum.is_reached_without(self.nodes_where(|reply| matches!(reply, Reply::Forbidden(_))))
     }
 
-    /// Whether there could be a quorum if the nodes that hold the key for another owner had granted. Then it is contention,
-    /// not an outage.
+    /// Whether a quorum would be possible but for other holders. That distinguishes contention from an outage.
     pub fn is_contention(&self) -> bool {
         let held = self.held();
         !held.is_empty() && self.quorum.is_reached_by(self.granted() | self.young() | held | self.pending())
     }
 
-    /// The one value that a quorum of nodes may have, as far as the votes tell: a holder to wait for. `None` after a split
-    /// vote, after which all clients step back. Of two lists, one is enough: the holder may know only that list.
+    /// A value that may be on a quorum, counting nodes without a definite reply in its favour. `None` after a split
+    /// vote. With two lists a majority of either suffices, since the holder may know only that list.
     pub fn majority_holder(&self) -> Option<&HolderValue> {
-        let telling = self.who(|reply| {
+        let telling = self.nodes_where(|reply| {
             matches!(
                 reply,
                 Reply::Granted | Reply::Uncounted(_) | Reply::Held(_) | Reply::Absent | Reply::NotOurs
@@ -316,7 +311,7 @@ impl Round {
             _ => None,
         });
         values.find(|value| {
-            let same = self.who(|reply| match reply {
+            let same = self.nodes_where(|reply| match reply {
                 Reply::Held(holder) => holder.value == **value || holder.value == HolderValue::Unnamed,
                 _ => false,
             });
@@ -324,23 +319,24 @@ impl Round {
         })
     }
 
-    /// Whether the nodes that answered show one holder on what can be a quorum of them. Unlike [`Round::majority_holder`], a
-    /// node that cannot be asked counts for no holder, and `ours` has given its vote to this client.
+    /// A stricter [`Round::majority_holder`] for waiters: only pending nodes count in a holder's favour, not
+    /// unreachable ones, and not `ours`, which reserved the key for this client.
     pub fn shows_a_holder(&self, ours: NodeId) -> bool {
-        // Of two lists, one refusal may decide before most nodes have answered: the vote of another first waiter is enough.
-        // If the silent nodes counted for it, the two would take each other for a holder, and keep their votes without end.
+        // With two lists, a single refusal can decide the round while most nodes are pending, and it may be only
+        // another waiter's reservation. If pending nodes counted, the two waiters would take each other for the holder
+        // forever.
         let mut open = if self.quorum.is_joint() { NodeSet::EMPTY } else { self.pending() };
         open.remove(ours);
         self.votes().any(|vote| match vote.reply {
             Some(Reply::Held(Holder { value, .. })) => {
                 let same = |reply: &Reply| matches!(reply, Reply::Held(other) if other.value == *value);
-                self.quorum.may_hold(self.who(same) | open)
+                self.quorum.may_hold(self.nodes_where(same) | open)
             }
             _ => false,
         })
     }
 
-    /// Whether all refusing nodes have owners of this library's form, and tell no life of their keys. Such keys never end.
+    /// Whether every refusing node has a redquorum owner without a TTL, so that the keys will never expire.
     pub fn is_endless(&self) -> bool {
         let holders = || {
             self.votes().filter_map(|vote| match vote.reply {
@@ -353,7 +349,7 @@ impl Round {
         holders().next().is_some() && holders().all(endless)
     }
 
-    /// The shortest remaining life of the key that a node told. After that, asking again may help.
+    /// The shortest remaining TTL that a node reported. A retry may succeed after that.
     pub fn shortest_remaining(&self) -> Option<Duration> {
         let remaining = self.votes().filter_map(|vote| match vote.reply {
             Some(Reply::Held(holder)) => holder.remaining,
@@ -458,7 +454,7 @@ mod tests {
         assert_eq!(split.majority_holder(), None);
     }
 
-    /// Every vote is returned as it was cast. The simple ones take no room, and neither do replaced ones.
+    /// Every vote is returned as recorded. Simple and replaced votes use no heap storage.
     #[test]
     fn votes_are_kept_as_they_were_cast() {
         let unknown = || Reply::Unknown(Unknown::Closed);
@@ -479,9 +475,9 @@ mod tests {
         assert_eq!(round.others.len(), 1);
     }
 
-    /// Only the delay prevents a quorum if there are young nodes, and with them the grants would be enough.
+    /// The restart delay is the only obstacle if the delayed nodes would complete a quorum.
     #[test]
-    fn the_guard_alone_stands_in_the_way() {
+    fn the_restart_delay_is_recognised_as_the_only_obstacle() {
         let young = || Reply::Uncounted(Uncounted::TooYoung { until: Instant::FAR_FUTURE });
         for (grants, guards, alone) in
             [(2, 1, true), (1, 2, true), (0, 3, true), (1, 1, false), (0, 2, false), (3, 0, false)]
@@ -497,7 +493,7 @@ mod tests {
     /// Contention needs another holder of the key. Grants, uncounted grants, refusals and open votes together must make a
     /// quorum.
     #[test]
-    fn contention_takes_a_holder() {
+    fn contention_requires_another_holder() {
         let young = || Reply::Uncounted(Uncounted::TooYoung { until: Instant::FAR_FUTURE });
         let cases: [(&[Reply], bool); 4] = [
             (&[Reply::Granted, young(), held_by(1), down(), down()], true),
@@ -510,9 +506,9 @@ mod tests {
         }
     }
 
-    /// Counters at their end prevent a quorum if there are some, and without them a quorum would be possible.
+    /// Exhausted counters are the obstacle if a quorum would be possible without them.
     #[test]
-    fn spent_counters_stand_in_the_way() {
+    fn exhausted_counters_are_recognised_as_the_obstacle() {
         let spent = || Reply::CounterExhausted;
         let cases: [(&[Reply], bool); 5] = [
             (&[spent(), spent(), spent()], true),
@@ -526,8 +522,8 @@ mod tests {
         }
     }
 
-    /// A holder is shown if the nodes that named it, together with the silent ones, may be a quorum. The node that voted for
-    /// this client does not count.
+    /// A holder is shown if the nodes that name it, plus the pending ones, may be a quorum. The node that reserved the
+    /// key for this client does not count.
     #[test]
     fn a_holder_shows_on_what_can_be_a_quorum() {
         let (ours, granted) = (4, Reply::Granted);
@@ -561,9 +557,9 @@ mod tests {
         assert!(round.shows_a_holder(ours));
     }
 
-    /// Keys are endless if all refusing nodes have owners, and none tells a life.
+    /// Keys never expire if all refusing nodes have owners and none reports a TTL.
     #[test]
-    fn keys_without_an_end_are_recognised() {
+    fn keys_without_a_ttl_are_recognised() {
         let held = |value: HolderValue, millis: Option<u64>| {
             Reply::Held(Holder { value, remaining: millis.map(Duration::from_millis) })
         };
@@ -581,9 +577,8 @@ mod tests {
         }
     }
 
-    /// Of the lives that nodes told, the shortest.
     #[test]
-    fn the_shortest_life_is_told() {
+    fn the_shortest_remaining_ttl_is_reported() {
         let held = |millis: Option<u64>| {
             Reply::Held(Holder { value: HolderValue::Unnamed, remaining: millis.map(Duration::from_millis) })
         };

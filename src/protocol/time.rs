@@ -1,12 +1,12 @@
-//! Moments, as the protocol counts them.
+//! The protocol's time type.
 //!
-//! The protocol never reads a clock. Every moment is an argument, so a test or a simulation decides what time it is. The
-//! runtime chooses the clock (the boot clock on Linux).
+//! The protocol never reads a clock. The current time is always an argument, so tests and the simulation control it.
+//! The runtime chooses the real clock (the boot clock on Linux).
 
 use std::fmt;
 use std::time::Duration;
 
-/// A moment on one client's steady clock: nanoseconds since an origin without a meaning.
+/// A point on one client's monotonic clock, in nanoseconds since an arbitrary origin.
 ///
 /// All arithmetic saturates (rule 9: no duration arithmetic panics or wraps). [`Instant::FAR_FUTURE`] is later than
 /// every moment that a clock returns.
@@ -14,7 +14,7 @@ use std::time::Duration;
 pub struct Instant(u64);
 
 impl Instant {
-    /// The end of time, for waits without limit.
+    /// A deadline that never arrives.
     pub const FAR_FUTURE: Instant = Instant(u64::MAX);
 
     /// The moment `nanos` nanoseconds after the clock's origin.
@@ -27,17 +27,17 @@ impl Instant {
         self.0
     }
 
-    /// This moment, `duration` later; the end of time if that is out of range.
+    /// Adds `duration`, saturating at [`Instant::FAR_FUTURE`].
     pub fn after(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(saturating_nanos(duration)))
     }
 
-    /// This moment, `duration` earlier; the origin if that is out of range.
+    /// Subtracts `duration`, saturating at the origin.
     pub fn before(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(saturating_nanos(duration)))
     }
 
-    /// How long ago `earlier` was, zero if it is still to come.
+    /// The time since `earlier`, or zero if that is later.
     pub fn since(self, earlier: Instant) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 /// The upper bound of all default timeouts.
-const LONGEST: Duration = Duration::from_secs(5);
+const MAX_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A sample up to this length always counts in full.
-const LEAST_OUTLIER: Duration = Duration::from_millis(150);
+/// Samples up to this length are never capped as outliers.
+const MIN_OUTLIER: Duration = Duration::from_millis(150);
 
 /// The smoothed round trip of one node and its variation, with the gains of RFC 6298, section 2.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -26,8 +26,9 @@ impl RoundTrip {
         if self.smoothed == 0 {
             return Self { smoothed: sample, variation: sample / 2 };
         }
-        // One stall must not make the next one go unnoticed. A link that stays slow is still learnt within a few samples.
-        let outlier = u32::try_from((2 * self.timeout()).max(LEAST_OUTLIER).as_micros()).unwrap_or(u32::MAX);
+        // Cap outliers, so that one stall does not hide the next. A link that stays slow is still learnt within a few
+        // samples.
+        let outlier = u32::try_from((2 * self.timeout()).max(MIN_OUTLIER).as_micros()).unwrap_or(u32::MAX);
         let sample = sample.min(outlier);
         Self {
             smoothed: self.smoothed - self.smoothed / 8 + sample / 8,
@@ -78,16 +79,16 @@ impl Timeouts {
     pub fn for_ttl(ttl: Duration) -> Self {
         Self {
             reply: (ttl / 50).clamp(Duration::from_millis(10), Duration::from_millis(500)),
-            limit: Some((ttl / 5).clamp(Duration::from_secs(1), LONGEST)),
+            limit: Some((ttl / 5).clamp(Duration::from_secs(1), MAX_TIMEOUT)),
         }
     }
 
-    /// Lengthened for a link with this round trip, unless fixed.
+    /// Lengthens the timeouts for a link with this round trip, unless they are fixed.
     #[must_use]
     pub fn adapted(self, round_trip: RoundTrip) -> Self {
         let Some(limit) = self.limit else { return self };
-        let reply = self.reply.max(round_trip.timeout().min(LONGEST));
-        Self { reply, limit: Some(limit.max(reply.saturating_mul(2).min(LONGEST))) }
+        let reply = self.reply.max(round_trip.timeout().min(MAX_TIMEOUT));
+        Self { reply, limit: Some(limit.max(reply.saturating_mul(2).min(MAX_TIMEOUT))) }
     }
 
     /// The longest wait for a quorum.
@@ -95,19 +96,19 @@ impl Timeouts {
         self.limit.unwrap_or(self.reply)
     }
 
-    /// How long a round waits in all. `quorum_replied` is the time to the latest reply, once a quorum has replied. The others
-    /// get as long again, because the whole network may have slowed down since it was measured.
+    /// The round's total timeout. `quorum_replied` is the time to the latest reply, once a quorum has replied. The
+    /// remaining nodes get at least as long again, in case the whole network has slowed down.
     pub fn of_round(self, quorum_replied: Option<Duration>) -> Duration {
         let wanted = quorum_replied.map_or(Duration::MAX, |took| self.reply.max(took.saturating_mul(2)));
         wanted.min(self.longest())
     }
 
-    /// A node that owes a reply for this long is suspect, and gets no new requests.
+    /// A node whose reply is outstanding for this long is suspect, and gets no new requests.
     pub fn suspect_after(self) -> Duration {
         self.reply.saturating_mul(3).max(Duration::from_millis(100)).min(self.close_after() / 4 * 3)
     }
 
-    /// A connection that owes a reply for this long is closed.
+    /// A connection whose reply is outstanding for this long is closed.
     pub fn close_after(self) -> Duration {
         self.limit.unwrap_or(self.reply.saturating_mul(4)).max(Duration::from_secs(1))
     }
@@ -157,6 +158,6 @@ mod tests {
     fn a_stall_does_not_hide_the_next() {
         let (default, unknown) = (Timeouts::for_ttl(ms(10_000)), RoundTrip::default());
         assert_eq!(default.adapted(unknown.with_sample(ms(1)).with_sample(ms(1_900))), default);
-        assert_eq!(default.adapted(unknown.with_sample(ms(9_000))).close_after(), LONGEST);
+        assert_eq!(default.adapted(unknown.with_sample(ms(9_000))).close_after(), MAX_TIMEOUT);
     }
 }

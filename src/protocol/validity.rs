@@ -1,6 +1,4 @@
-//! How long a holder may act: TTLs, the drift allowance, and the deadline that follows from them.
-//!
-//! Knows the arithmetic of rules 1 and 9 and nothing of nodes or votes.
+//! TTLs, the drift allowance and the resulting validity: the arithmetic of rules 1 and 9.
 
 use std::time::Duration;
 
@@ -8,13 +6,11 @@ use crate::protocol::time::Instant;
 
 /// The constant part of the drift allowance. Servers count expiry in whole milliseconds, so a key may end up to 1 ms early.
 /// The TTL's own rounding takes another one. Redlock's specification has the same 2 ms.
-const ROUNDING: Duration = Duration::from_millis(2);
+const ROUNDING_ALLOWANCE: Duration = Duration::from_millis(2);
 
-/// Parts per million of a whole.
 const MILLION: u128 = 1_000_000;
 
-/// The life given to a key on each node: whole milliseconds, longer than the drift allowance, at most the allowed
-/// maximum. A value of this type has been checked (rule 9).
+/// A validated TTL (rule 9): whole milliseconds, above the drift allowance and within the client's maximum.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Ttl(u64);
 
@@ -27,7 +23,7 @@ pub enum TtlError {
     NotWholeMillis,
     /// It does not exceed the drift allowance, so no validity would be left.
     WithinDrift {
-        /// What the drift takes from this TTL.
+        /// The drift allowance for this TTL.
         allowance: Duration,
     },
     /// It is longer than the client allows.
@@ -63,8 +59,8 @@ impl Ttl {
         Ok(checked)
     }
 
-    /// A life that no holder relies on, such as a hand-over's: whole milliseconds, at least one. Nothing is subtracted
-    /// from it, so nothing is checked.
+    /// A TTL that no validity depends on, such as a reservation's. It is only rounded to whole milliseconds, at least
+    /// one.
     pub fn unchecked(duration: Duration) -> Self {
         Self(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).clamp(1, (i64::MAX / 2) as u64))
     }
@@ -92,9 +88,9 @@ impl Drift {
         Self { parts_per_million }
     }
 
-    /// What is taken from a TTL: ttl × drift + 2 ms.
+    /// The amount subtracted from a TTL: ttl × drift + 2 ms.
     pub fn allowance(self, ttl: Ttl) -> Duration {
-        self.share(ttl.duration()).saturating_add(ROUNDING)
+        self.share(ttl.duration()).saturating_add(ROUNDING_ALLOWANCE)
     }
 
     /// How far two clocks may drift apart within a duration: duration × drift.
@@ -111,16 +107,15 @@ impl Default for Drift {
     }
 }
 
-/// Until when a holder may act: an absolute deadline.
+/// The deadline until which a holder may rely on its lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Validity {
     until: Instant,
 }
 
 impl Validity {
-    /// Validity of keys that were given `ttl` by a fan-out whose first byte left at or after `started`:
-    /// started + ttl − (ttl × drift + 2 ms). It counts from before sending, because a server may have counted from
-    /// then (rule 1).
+    /// The validity of keys set with `ttl` in a round that started at `started`: started + ttl − (ttl × drift + 2 ms).
+    /// It counts from before sending, because a server's TTL may have started that early (rule 1).
     pub fn new(started: Instant, ttl: Ttl, drift: Drift) -> Self {
         Self { until: started.after(ttl.duration().saturating_sub(drift.allowance(ttl))) }
     }
@@ -130,12 +125,12 @@ impl Validity {
         self.until
     }
 
-    /// The least TTL whose validity, counted from `now`, ends no sooner than this one: what is left, and the allowance for
-    /// drift on top, in whole milliseconds. It is no longer than the TTL that this validity came from.
+    /// The smallest TTL that, sent at `now`, covers this validity. It never exceeds the TTL that the validity came
+    /// from.
     ///
-    /// (left + 2 ms) ÷ (1 − drift), rounded up: the TTL for which ttl − (ttl × drift + 2 ms) is what is left.
+    /// Solves ttl − (ttl × drift + 2 ms) = remaining, rounding up to milliseconds.
     pub fn ttl_from(self, now: Instant, drift: Drift) -> Ttl {
-        let needed = self.remaining(now).saturating_add(ROUNDING).as_nanos();
+        let needed = self.remaining(now).saturating_add(ROUNDING_ALLOWANCE).as_nanos();
         let kept = MILLION.saturating_sub(u128::from(drift.parts_per_million)).max(1);
         let nanos = needed.saturating_mul(MILLION).div_ceil(kept);
         let millis = u64::try_from(nanos.div_ceil(1_000_000)).unwrap_or(u64::MAX);
@@ -152,7 +147,7 @@ impl Validity {
         now < self.until
     }
 
-    /// The same, but no longer than to this moment.
+    /// Caps the deadline at `limit`.
     pub fn until_at_most(self, limit: Instant) -> Validity {
         Validity { until: self.until.min(limit) }
     }
@@ -185,8 +180,7 @@ mod tests {
         assert_eq!(validity.remaining(started.after(ms(20_000))), Duration::ZERO);
     }
 
-    /// The TTL that keeps a validity is the least that does, and never more than the one it came from; at its end next to
-    /// nothing.
+    /// `ttl_from` returns the smallest sufficient TTL, never more than the original, and almost zero at the deadline.
     #[test]
     fn the_least_ttl_keeps_the_validity() {
         let started = Instant::from_nanos(7_654_321);

@@ -1,4 +1,4 @@
-//! All open cleanups of a client: which is due, and what its answer leaves of it.
+//! A client's pending cleanups, and the schedule of their retries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,61 +9,61 @@ use crate::protocol::time::Instant;
 
 use super::Cleanup;
 
-/// Most cleanups kept for one node. At 100 bytes each, a node that is away can cost a client some 10 MB.
+/// The most cleanups pending for one node. At about 100 bytes each, an unreachable node costs a client some 10 MB.
 pub const MAX_CLEANUPS_PER_NODE: usize = 65_536;
 
-/// Most settlements in flight to one node: enough to clear 65 536 cleanups in seconds, but few enough not to flood a node that
-/// has just returned.
+/// The most retries in flight to one node: enough to clear a full queue in seconds, without flooding a node that has
+/// just returned.
 pub const MAX_IN_FLIGHT: usize = 64;
 
-/// Pause before the first repetition on one node; it doubles up to [`LONGEST_PAUSE`].
+/// The pause before a cleanup's second attempt. It doubles up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
-/// Longest pause between two repetitions, and between two looks at a node that takes nothing.
+/// The longest pause between attempts, and the interval at which an unavailable node is tried.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Names one cleanup in a [`CleanupQueue`].
+/// Identifies a cleanup in a [`CleanupQueue`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CleanupId(pub u64);
 
-/// A settlement to be sent.
+/// One attempt at a cleanup, for the driver to send.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settlement {
-    /// The cleanup, for the answer.
+    /// The ID to pass to [`CleanupQueue::handle_reply`].
     pub cleanup: CleanupId,
-    /// The node.
+    /// The destination.
     pub node: NodeId,
     /// What to send.
     pub operation: Operation,
 }
 
-/// How the cleanups so far ended.
+/// Counts of finished cleanups, by outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Settled {
-    /// Cleared by an answer.
+    /// Settled by a reply.
     pub answered: u64,
-    /// Left to the TTL: nothing settled them before the key must have expired.
+    /// Ended because the key must have expired.
     pub expired: u64,
-    /// Given up because there were too many.
+    /// Dropped on overflow.
     pub dropped: u64,
 }
 
-/// A summary of the cleanups.
+/// A snapshot of the cleanup queue's counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Balance {
-    /// How many are open.
+    /// The number of pending cleanups.
     pub open: usize,
-    /// Until when it makes sense to wait for these. What is open then is owed to nodes that have said nothing for the life of
-    /// a key.
+    /// Until when `close` should wait. Cleanups that remain after that are for nodes that have been silent for a key's
+    /// whole lifetime.
     pub worth_waiting: Instant,
-    /// How the others ended.
+    /// The finished cleanups.
     pub settled: Settled,
 }
 
-/// All open cleanups of a client, and when each is to be tried again.
+/// A client's pending cleanups, and when each is retried.
 ///
-/// Drive it like everything here: `owe`, `handle_reply` and `handle_usable` in, then [`CleanupQueue::poll_send`] until it has
-/// nothing, then wait until [`CleanupQueue::poll_timeout`] or the next reply.
+/// After each `owe` or `handle_*`, drain [`CleanupQueue::poll_send`], then wait for [`CleanupQueue::poll_timeout`] or
+/// the next reply.
 #[derive(Clone, Debug, Default)]
 pub struct CleanupQueue {
     cleanups: BTreeMap<CleanupId, OpenCleanup>,
@@ -75,10 +75,11 @@ pub struct CleanupQueue {
 #[derive(Clone, Debug)]
 struct OpenCleanup {
     cleanup: Cleanup,
-    /// When it is due; `None` while its settlement is in flight.
+    /// When the next attempt is due; `None` while one is in flight.
     due: Option<Instant>,
     repetitions: u32,
-    /// The node has forgotten connections since the settlement in flight was sent: its answer does not know that.
+    /// The server closed old connections after the attempt in flight was sent, so its reply may predate their last
+    /// writes.
     forgotten: bool,
 }
 
@@ -87,21 +88,20 @@ struct NodeCleanups {
     due: BTreeSet<(Instant, CleanupId)>,
     ends: BTreeSet<(Instant, CleanupId)>,
     in_flight: usize,
-    /// The node takes nothing. Try again then, with one cleanup.
+    /// The node rejects calls. At this time, try it again with a single cleanup.
     blocked_until: Option<Instant>,
-    /// The node has forgotten the connections before this one, and when that was known.
+    /// The server has closed all connections older than this one; and when the client learnt that.
     forgotten: (ConnectionId, Instant),
-    /// When it was first seen that no process listens there.
+    /// Since when nothing has been listening at the node's address.
     gone: Option<Instant>,
-    /// When the last cleanup was taken on, or the node last spoke.
-    last_sign: Instant,
-    /// The longest life of a key that is owed.
+    /// When a cleanup was last added, or the node last replied.
+    last_activity: Instant,
+    /// The longest key lifetime among the pending cleanups.
     longest_life: Duration,
 }
 
 impl CleanupQueue {
-    /// Takes on a cleanup, to be tried at once. With no room left, the cleanup of that node which ends first is given up:
-    /// its key expires soonest.
+    /// Adds a cleanup, due immediately. On overflow, drops the node's cleanup whose key expires soonest.
     pub fn owe(&mut self, cleanup: Cleanup, now: Instant) {
         let mut cleanup = cleanup.taken_on(now);
         let id = CleanupId(self.next);
@@ -111,7 +111,7 @@ impl CleanupQueue {
         cleanup.handle_forgotten(before, since);
         node.gone.into_iter().for_each(|since| cleanup.handle_gone(since));
         let others = if node.ends.is_empty() { Duration::ZERO } else { node.longest_life };
-        (node.last_sign, node.longest_life) = (now, others.max(cleanup.life()));
+        (node.last_activity, node.longest_life) = (now, others.max(cleanup.life()));
         node.due.insert((now, id));
         node.ends.insert((cleanup.ends(), id));
         let full = node.ends.len() > MAX_CLEANUPS_PER_NODE;
@@ -123,7 +123,7 @@ impl CleanupQueue {
         }
     }
 
-    /// The answer to a settlement.
+    /// Processes the reply to a [`Settlement`].
     pub fn handle_reply(&mut self, id: CleanupId, connection: ConnectionId, reply: &Reply, now: Instant) {
         let Some(entry) = self.cleanups.get_mut(&id) else { return };
         let Some(node) = self.nodes.get_mut(&entry.cleanup.node) else { return };
@@ -131,10 +131,10 @@ impl CleanupQueue {
             node.in_flight = node.in_flight.saturating_sub(1);
         }
         if reply.is_an_answer() {
-            node.last_sign = now;
+            node.last_activity = now;
         }
         let blocked = match reply {
-            // A full node does not report when it has room again. That takes some round trips.
+            // An overloaded node does not announce when it has room again, which takes only a few round trips.
             Reply::NotSent(NotSent::Backlog) => Some(FIRST_PAUSE),
             Reply::NotSent(_) => Some(LONGEST_PAUSE),
             _ => None,
@@ -168,11 +168,11 @@ impl CleanupQueue {
         node.due.insert((due, id));
     }
 
-    /// A node takes work again: everything owed to it is due at once.
+    /// The node accepts calls again, so all its cleanups are due immediately.
     pub fn handle_usable(&mut self, node: NodeId, now: Instant) {
         let Some(cleanups) = self.nodes.get_mut(&node) else { return };
         cleanups.blocked_until = None;
-        (cleanups.gone, cleanups.last_sign) = (None, now);
+        (cleanups.gone, cleanups.last_activity) = (None, now);
         let waiting = std::mem::take(&mut cleanups.due);
         for (_, id) in waiting {
             cleanups.due.insert((now, id));
@@ -183,19 +183,19 @@ impl CleanupQueue {
         }
     }
 
-    /// A node has forgotten this client's connections before this one: what was sent over them was executed, or never will be. So
-    /// the next answer settles what was left open by them, and everything owed to the node is due at once.
+    /// The server has closed this client's connections older than `before`, so their writes are no longer in flight.
+    /// All the node's cleanups become due, since the next reply can settle them.
     pub fn handle_forgotten(&mut self, node: NodeId, before: ConnectionId, now: Instant) {
         self.nodes.entry(node).or_default().forgotten = (before, now);
         self.change_all(node, |entry| match entry.due {
             Some(_) => entry.cleanup.handle_forgotten(before, now),
-            // The answer that is on its way may be older.
+            // The reply in flight may predate those writes.
             None => entry.forgotten = true,
         });
         self.handle_usable(node, now);
     }
 
-    /// No process listens at a node's address. What the earlier one had not executed, it never will.
+    /// Nothing listens at the node's address, so writes that the old process had not executed never will be.
     pub fn handle_gone(&mut self, node: NodeId, now: Instant) {
         let since = *self.nodes.entry(node).or_default().gone.get_or_insert(now);
         if since == now {
@@ -203,7 +203,7 @@ impl CleanupQueue {
         }
     }
 
-    /// Changes every cleanup owed to a node, and so when it ends.
+    /// Applies `change` to each of a node's cleanups, and reindexes their end times.
     fn change_all(&mut self, node: NodeId, mut change: impl FnMut(&mut OpenCleanup)) {
         let Some(cleanups) = self.nodes.get_mut(&node) else { return };
         for (_, id) in std::mem::take(&mut cleanups.ends) {
@@ -225,7 +225,7 @@ impl CleanupQueue {
             (due <= now).then(|| {
                 node.due.pop_first();
                 node.in_flight += 1;
-                // One cleanup at a time tries whether a blocked node takes work again.
+                // Test a blocked node with one cleanup at a time.
                 node.blocked_until = node.blocked_until.map(|_| now.after(LONGEST_PAUSE));
                 (cleanup, *id)
             })
@@ -235,7 +235,7 @@ impl CleanupQueue {
         Some(Settlement { cleanup: id, node, operation: entry.cleanup.operation() })
     }
 
-    /// When to poll again, if nothing happens before.
+    /// When the next attempt is due or a cleanup expires.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let moments = self.nodes.values().filter_map(|node| {
             let due = node.due.first().filter(|_| node.in_flight < MAX_IN_FLIGHT);
@@ -246,31 +246,31 @@ impl CleanupQueue {
         moments.min()
     }
 
-    /// How many cleanups are open.
+    /// The number of pending cleanups.
     pub fn open(&self) -> usize {
         self.cleanups.len()
     }
 
-    /// When an open cleanup ends at the latest.
+    /// When a pending cleanup will be given up.
     pub fn ends(&self, id: CleanupId) -> Option<Instant> {
         self.cleanups.get(&id).map(|entry| entry.cleanup.ends())
     }
 
-    /// How many cleanups are open on one node.
+    /// The number of cleanups pending for one node.
     pub fn open_on(&self, node: NodeId) -> usize {
         self.nodes.get(&node).map_or(0, |node| node.ends.len())
     }
 
-    /// How the cleanups so far ended.
+    /// Counts of finished cleanups, by outcome.
     pub fn settled(&self) -> Settled {
         self.settled
     }
 
-    /// What is open, and how the rest ended.
+    /// A snapshot of the counts.
     pub fn balance(&self) -> Balance {
         let owed = self.nodes.values().filter(|node| !node.ends.is_empty());
-        let silent_for_a_life = |node: &NodeCleanups| node.last_sign.after(node.longest_life);
-        let worth_waiting = owed.map(silent_for_a_life).max().unwrap_or_default();
+        let give_up_at = |node: &NodeCleanups| node.last_activity.after(node.longest_life);
+        let worth_waiting = owed.map(give_up_at).max().unwrap_or_default();
         Balance { open: self.open(), worth_waiting, settled: self.settled }
     }
 

@@ -1,4 +1,4 @@
-//! What is unknown about one owner on one node, and which answers settle it.
+//! Whether an owner may be on a node, and which replies rule that out.
 
 use std::time::Duration;
 
@@ -6,75 +6,78 @@ use crate::protocol::message::{ConnectionId, Reply};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-/// What is not known about one owner on one node: which sets were sent there, on which connection, and which of them
-/// were never answered.
+/// The writes of one owner to one node: which are unanswered, on which connection, and whether any succeeded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Doubt {
     /// The connection of the latest set.
     connection: ConnectionId,
     /// Unanswered sets on that connection.
-    here: u8,
+    unanswered_here: u8,
     /// Unanswered sets on earlier connections.
-    elsewhere: u8,
-    /// A set may be unanswered that another process sent, which handed the owner on.
+    unanswered_earlier: u8,
+    /// Whether the process that transferred the lock may have a write in flight.
     handed_on: bool,
-    /// Whether a set was answered "granted".
+    /// Whether a write succeeded or may have, so that the key may exist.
     granted: bool,
-    /// Whether a set was ever written.
+    /// Whether any write was handed to the node.
     written: bool,
-    /// When a key of the commands so far is gone at the latest, if those without an answer are executed without delay.
-    pub(super) lives_until: Instant,
-    /// The longest life that was given to a key, or asked for.
+    /// The latest expiry of the key, if unanswered commands are executed promptly.
+    pub(super) expires_by: Instant,
+    /// The longest TTL requested so far.
     pub(super) longest: Duration,
-    /// Until when the owner may be in the node's queue and be handed the key, as long as no answer shows that it left.
-    pub(super) stands_until: Instant,
+    /// Until when the owner may be in the node's queue and be handed the key, unless a reply shows that it has left.
+    pub(super) queued_until: Instant,
 }
 
 impl Doubt {
-    /// For an owner that a node reported: it may be there, and no command for it is on its way.
+    /// The doubt for an owner that may be on the node, with no write in flight.
     pub fn named(now: Instant, ttl: Ttl) -> Self {
-        let lives_until = now.after(ttl.duration());
-        Self { granted: true, written: true, lives_until, longest: ttl.duration(), ..Self::default() }
+        let expires_by = now.after(ttl.duration());
+        Self { granted: true, written: true, expires_by, longest: ttl.duration(), ..Self::default() }
     }
 
-    /// For an owner from another process, of which a set may still be on its way.
+    /// The doubt for an owner from another process, which may still have a write in flight.
     pub fn owed(now: Instant, ttl: Ttl) -> Self {
         Self { granted: false, handed_on: true, ..Self::named(now, ttl) }
     }
 
-    /// A set or claim was handed to a connection.
+    /// Records a set or claim that was handed to a connection.
     pub fn wrote(&mut self, connection: ConnectionId, now: Instant, ttl: Ttl) {
         if self.connection != connection {
-            self.elsewhere = self.elsewhere.saturating_add(self.here);
-            self.here = 0;
+            self.unanswered_earlier = self.unanswered_earlier.saturating_add(self.unanswered_here);
+            self.unanswered_here = 0;
             self.connection = connection;
         }
-        self.here = self.here.saturating_add(1);
+        self.unanswered_here = self.unanswered_here.saturating_add(1);
         self.written = true;
         self.lengthened(now, ttl);
     }
 
-    /// A look was handed to a connection, so the owner enters the queue or stays in it. It may get the key at once, for the
-    /// length of a hand-over, or later, as long as its entry lives.
+    /// Records a queue poll that was handed to a connection. The owner may get a reservation of length `hand_over`,
+    /// immediately or at any time within `life`, the lifetime of its entry.
     pub fn polled(&mut self, connection: ConnectionId, now: Instant, hand_over: Ttl, life: Duration) {
         self.wrote(connection, now, hand_over);
-        self.stands_until = self.stands_until.max(now.after(life));
+        self.queued_until = self.queued_until.max(now.after(life));
     }
 
-    /// An extension was handed to a connection: a key that is there may live longer.
+    /// Records an extension, which may prolong an existing key.
     pub fn lengthened(&mut self, now: Instant, ttl: Ttl) {
-        self.lives_until = self.lives_until.max(now.after(ttl.duration()));
+        self.expires_by = self.expires_by.max(now.after(ttl.duration()));
         self.longest = self.longest.max(ttl.duration());
     }
 
-    /// The answer to a set or claim, read at `now`. [`Reply::Unknown`] is none: the doubt stays.
+    /// Records the reply to a set or claim. [`Reply::Unknown`] changes nothing.
     ///
-    /// A node that stood still executes a set long after it was sent. So the life of its key counts from the answer.
+    /// A paused node may execute a set long after it was sent, so the key's TTL is counted from the reply.
     pub fn answered(&mut self, connection: ConnectionId, reply: &Reply, now: Instant) {
         if matches!(reply, Reply::Unknown(_)) {
             return;
         }
-        let unanswered = if connection == self.connection { &mut self.here } else { &mut self.elsewhere };
+        let unanswered = if connection == self.connection {
+            &mut self.unanswered_here
+        } else {
+            &mut self.unanswered_earlier
+        };
         *unanswered = unanswered.saturating_sub(1);
         // A waiter in the queue may get the key at any moment until it leaves.
         if matches!(
@@ -87,50 +90,56 @@ impl Doubt {
                 | Reply::Queued(_)
         ) {
             self.granted = true;
-            self.lives_until = self.lives_until.max(now.after(self.longest));
+            self.expires_by = self.expires_by.max(now.after(self.longest));
         }
     }
 
     /// The connection of the latest set, and how many sets are unanswered on it.
     pub fn unanswered_here(&self) -> (ConnectionId, u8) {
-        (self.connection, self.here)
+        (self.connection, self.unanswered_here)
     }
 
-    /// This many unanswered sets on this connection were executed, because a later command was answered. Their answers went
-    /// to another part of the client, so the owner may be there.
+    /// Marks `count` unanswered writes as executed, because a later command on their connection was answered. Their own
+    /// replies went to the waiter, so assume that they succeeded.
     pub fn executed(&mut self, connection: ConnectionId, count: u8) {
-        let unanswered = if connection == self.connection { &mut self.here } else { &mut self.elsewhere };
+        let unanswered = if connection == self.connection {
+            &mut self.unanswered_here
+        } else {
+            &mut self.unanswered_earlier
+        };
         *unanswered = unanswered.saturating_sub(count);
         self.granted = true;
     }
 
-    /// The node has forgotten this client's connections before this one. It has executed what was sent there, or never will. The
-    /// answers are lost, so the owner may be there. This says nothing about another process's sets.
+    /// The server has closed this client's connections older than `before`, so their writes are no longer in flight but
+    /// may have succeeded. Writes of another process are unaffected.
     pub fn handle_forgotten(&mut self, before: ConnectionId) {
         if self.connection > before {
             return;
         }
-        let here = if self.connection < before { std::mem::take(&mut self.here) } else { 0 };
-        self.granted |= std::mem::take(&mut self.elsewhere) > 0 || here > 0;
+        let unanswered_here =
+            if self.connection < before { std::mem::take(&mut self.unanswered_here) } else { 0 };
+        self.granted |= std::mem::take(&mut self.unanswered_earlier) > 0 || unanswered_here > 0;
     }
 
-    /// Whether everything was sent on this connection. Then the node has executed all of it before any later command there.
+    /// Whether all unanswered writes are on this connection, so that the node executes them before any later command on
+    /// it.
     pub fn is_all_on(&self, connection: ConnectionId) -> bool {
         self.connection == connection && self.unanswered_elsewhere() == 0
     }
 
-    /// A release has deleted the key, and that settled every set.
+    /// Clears the unanswered writes after a deletion that settles them.
     pub(super) fn handle_deleted(&mut self) {
-        (self.here, self.elsewhere, self.handed_on) = (0, 0, false);
+        (self.unanswered_here, self.unanswered_earlier, self.handed_on) = (0, 0, false);
     }
 
     fn unanswered_elsewhere(&self) -> u8 {
-        self.elsewhere.saturating_add(self.handed_on.into())
+        self.unanswered_earlier.saturating_add(self.handed_on.into())
     }
 
     /// Whether every set and claim was answered.
     pub fn is_answered(&self) -> bool {
-        self.here == 0 && self.unanswered_elsewhere() == 0
+        self.unanswered_here == 0 && self.unanswered_elsewhere() == 0
     }
 
     /// Whether the node granted a set, and has answered every other.
@@ -138,7 +147,7 @@ impl Doubt {
         self.granted && self.is_answered()
     }
 
-    /// Whether anything was ever written, so that the node must be told on release.
+    /// Whether any write was handed to the node, so that a release must go there.
     pub fn is_written(&self) -> bool {
         self.written
     }
@@ -148,17 +157,17 @@ impl Doubt {
         !self.granted && self.is_answered()
     }
 
-    /// Whether the answer to a compare-and-delete, received on `connection`, leaves nothing open (rule 4).
+    /// Whether this reply to a compare-and-delete proves that the key is gone for good (rule 4).
     ///
-    /// On the connection of the sets every answer but an error does, because the node executed the sets before. On another
-    /// connection an old set may still be on its way. There "deleted" settles it, if only a single set can have made the
-    /// key. "Not yours" settles nothing that was unanswered.
+    /// On the writes' own connection any definite reply does, because the node executed them first. On another
+    /// connection an old write may still be in flight. There "deleted" settles it if only one write can have created
+    /// the key, and "not ours" never does.
     pub fn is_settled_by(&self, connection: ConnectionId, reply: &Reply) -> bool {
         let elsewhere = self.unanswered_elsewhere();
-        let unanswered = elsewhere.saturating_add(self.here);
+        let unanswered = elsewhere.saturating_add(self.unanswered_here);
         let open = if connection == self.connection { elsewhere } else { unanswered };
         match reply {
-            // An unanswered set on this connection may have made the deleted key as well as the old one elsewhere.
+            // With several candidates, the deleted key may stem from another write than the one in flight.
             Reply::Granted | Reply::HandedOver => open == 0 || (unanswered == 1 && !self.granted),
             reply if reply.denies_ownership() => open == 0,
             _ => false,

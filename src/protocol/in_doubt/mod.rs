@@ -1,8 +1,8 @@
-//! Doubts and cleanups: what is not known about one owner on one node, and the duty to clear it.
+//! Tracks which keys this client may have left on a node, and deletes them. Upholds rules 3 and 4.
 //!
-//! A [`Doubt`] is kept with the lease while it lives. Undo and release turn it into a [`Cleanup`], which travels with the
-//! command; if the answer settles it, nothing more happens, and otherwise the [`CleanupQueue`] repeats the command.
-//! Upholds rules 3 and 4.
+//! A lease keeps a [`Doubt`] per node: the writes whose outcome is unknown. A release or undo turns it into a
+//! [`Cleanup`], which travels with the command. If the reply does not prove the key gone, the [`CleanupQueue`] retries
+//! the command.
 
 mod cleanup;
 mod cleanup_queue;

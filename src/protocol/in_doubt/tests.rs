@@ -32,9 +32,9 @@ fn cleanup(doubt: Doubt, owner: u8) -> Cleanup {
     Cleanup::new(NodeId::new(0), Key::new(*b"k"), owner, doubt, ttl(), Drift::default())
 }
 
-/// Rule 4: on the set's own connection any answer settles; on a later one only "deleted".
+/// Rule 4: on the set's own connection any reply settles the cleanup; on a later one only "deleted" does.
 #[test]
-fn not_yours_on_another_connection_settles_nothing() {
+fn not_ours_on_another_connection_settles_nothing() {
     let doubt = unanswered_set();
 
     assert!(doubt.is_settled_by(C1, &Reply::Absent));
@@ -46,10 +46,10 @@ fn not_yours_on_another_connection_settles_nothing() {
     assert!(!doubt.is_settled_by(C1, &Reply::Refused("MISCONF".into())));
 }
 
-/// A node that has forgotten a connection executes nothing more of it, and may have executed all. A later connection is as
-/// before.
+/// Writes on a connection that the server has closed are no longer in flight, but may have succeeded. Later connections
+/// are unaffected.
 #[test]
-fn what_was_sent_on_a_forgotten_connection_is_executed_or_lost() {
+fn writes_on_a_closed_connection_are_no_longer_in_flight() {
     let after = |mut doubt: Doubt, before| {
         doubt.handle_forgotten(before);
         (doubt.is_answered(), doubt.is_clear())
@@ -81,9 +81,9 @@ fn a_cleanup_tells_what_was_answered() {
     assert!(heard.is_heard() && !cleanup(unanswered_set(), 1).is_heard());
 }
 
-/// Who has left the queue, as an answer says, owes only for the key that a late look may have brought.
+/// Once a reply shows that the owner has left the queue, the cleanup covers only a key from a late poll.
 #[test]
-fn leaving_the_line_shortens_a_cleanup() {
+fn leaving_the_queue_shortens_a_cleanup() {
     let (mut queue, hand_over) = (CleanupQueue::default(), Ttl::unchecked(Duration::from_millis(500)));
     let mut doubt = Doubt::default();
     doubt.polled(C1, at(0), hand_over, Duration::from_secs(60));
@@ -111,7 +111,7 @@ fn a_waiters_cleanup_outlasts_its_queue_entry() {
     assert_eq!(cleanup(doubt, 1).ends(), at(61_000));
 }
 
-/// A release that found a waiter leaves its cleanup open, however clear the rest is: what settles it is the hand-over.
+/// A release that found a waiter stays pending until the hand-over is done.
 #[test]
 fn a_release_that_found_a_waiter_owes_the_hand_over() {
     let (client, hand_over) = (ClientId::from_bytes([2; 16]), Ttl::unchecked(Duration::from_millis(500)));
@@ -144,10 +144,10 @@ fn a_deleted_key_settles_its_set_although_somebody_waits() {
     assert!(left.after(C2, &Reply::Absent, at(2)).is_some(), "one of two sets may still come");
 }
 
-/// Rule 4: a frozen node executes an unanswered set whenever it goes on, so the cleanup counts neither from the set nor from the
-/// release while the node is silent.
+/// Rule 4: a paused node executes an unanswered set when it resumes, so the cleanup does not expire while the node is
+/// silent.
 #[test]
-fn an_unanswered_set_is_owed_for_as_long_as_its_node_is_silent() {
+fn an_unanswered_set_stays_pending_while_its_node_is_silent() {
     let mut queue = CleanupQueue::default();
     queue.owe(cleanup(unanswered_set(), 1), at(60_000));
     let refused = Reply::NotSent(NotSent::Suspect);
@@ -163,10 +163,10 @@ fn an_unanswered_set_is_owed_for_as_long_as_its_node_is_silent() {
     assert_eq!(queue.settled(), Settled { answered: 1, ..Settled::default() });
 }
 
-/// Rule 4: the first answer shows that the node executes commands, and later ones do not prolong the cleanup. Without any, it
-/// ends after the longest silence.
+/// Rule 4: the first reply fixes the end of the cleanup, and later ones do not prolong it. Without a reply it ends
+/// after `LONGEST_SILENCE`.
 #[test]
-fn the_first_answer_dates_the_end_of_a_cleanup() {
+fn the_first_reply_fixes_the_end_of_a_cleanup() {
     let mut queue = CleanupQueue::default();
     queue.owe(cleanup(unanswered_set(), 1), at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
@@ -184,9 +184,9 @@ fn the_first_answer_dates_the_end_of_a_cleanup() {
     assert_eq!(queue.balance(), Balance { settled, ..Balance::default() });
 }
 
-/// A waiter owes for a vote, which is short, and for its claim that was never answered: the cleanup lasts for the longer life.
+/// A waiter with a short reservation and an unanswered claim gets a cleanup that covers the claim's longer TTL.
 #[test]
-fn the_longest_life_asked_for_dates_the_end() {
+fn a_cleanup_covers_the_longest_ttl_requested() {
     let mut queue = CleanupQueue::default();
     let vote = Ttl::unchecked(Duration::from_millis(500));
     let owner = Owner::from_bytes([1; 16]);
@@ -198,10 +198,10 @@ fn the_longest_life_asked_for_dates_the_end() {
     assert_eq!(queue.ends(id), Some(at(70_000 + 10_000 + 102 + 1_000)));
 }
 
-/// Once the node has forgotten the connection of an unanswered set, the next answer settles the cleanup. Without an answer it ends
-/// when the key must be gone.
+/// Once the server has closed the connection of an unanswered set, the next reply settles the cleanup. Without one, it
+/// ends when the key must have expired.
 #[test]
-fn a_forgotten_connection_leaves_one_answer_to_wait_for() {
+fn the_next_reply_settles_writes_of_a_closed_connection() {
     let mut queue = CleanupQueue::default();
     queue.owe(cleanup(unanswered_set(), 1), at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
@@ -216,7 +216,7 @@ fn a_forgotten_connection_leaves_one_answer_to_wait_for() {
     assert_eq!(queue.settled(), Settled { answered: 1, ..Settled::default() });
 }
 
-/// The answer that was on its way when the node told may be older than the late set.
+/// A reply that was already in flight when the connection was found closed may predate the late set.
 #[test]
 fn an_answer_from_before_does_not_settle() {
     let mut queue = CleanupQueue::default();
@@ -231,9 +231,9 @@ fn an_answer_from_before_does_not_settle() {
     assert_eq!(queue.open(), 0);
 }
 
-/// What is owed later profits too, except for sets of later connections and of the process that handed the owner on.
+/// A closed connection also helps cleanups added later, except for sets on newer connections or from another process.
 #[test]
-fn only_what_was_forgotten_is_settled() {
+fn only_writes_of_closed_connections_are_settled() {
     let mut later = unanswered_set();
     later.wrote(ConnectionId(3), at(5), ttl());
     for (doubt, settled) in [(unanswered_set(), true), (later, false), (Doubt::owed(at(0), ttl()), false)] {
@@ -246,8 +246,7 @@ fn only_what_was_forgotten_is_settled() {
     }
 }
 
-/// If no process listens at the address, none executes a set late. The cleanup ends when a key must be gone, not after the longest
-/// silence.
+/// If nothing listens at the address, no set can be executed late, so the cleanup ends with the key's TTL.
 #[test]
 fn a_process_that_is_gone_bounds_a_cleanup() {
     let (mut queue, node) = (CleanupQueue::default(), NodeId::new(0));
@@ -263,15 +262,15 @@ fn a_process_that_is_gone_bounds_a_cleanup() {
     assert_eq!(queue.ends(CleanupId(2)), Some(at(65_000).after(LONGEST_SILENCE)));
 }
 
-/// Waiting for a node that says nothing makes sense for the life of a key, counted from the last release.
+/// A silent node is worth waiting for during one key lifetime, counted from the last release.
 #[test]
-fn waiting_makes_sense_for_the_life_of_a_key() {
+fn a_silent_node_is_awaited_for_one_key_lifetime() {
     let mut queue = CleanupQueue::default();
     assert_eq!(queue.balance(), Balance::default());
     queue.owe(cleanup(unanswered_set(), 1), at(60_000));
     queue.owe(cleanup(unanswered_set(), 2), at(61_000));
     assert_eq!(queue.balance().worth_waiting, at(61_000 + 10_000 + 102 + 1_000));
-    // One that speaks again, or answers, may settle the rest.
+    // A node that reconnects or replies may yet settle the rest.
     queue.handle_usable(NodeId::new(0), at(70_000));
     assert_eq!(queue.balance().worth_waiting, at(70_000 + 10_000 + 102 + 1_000));
     let id = queue.poll_send(at(70_000)).unwrap().cleanup;
@@ -281,9 +280,9 @@ fn waiting_makes_sense_for_the_life_of_a_key() {
     assert_eq!(queue.balance().worth_waiting, at(75_000 + 10_000 + 102 + 1_000));
 }
 
-/// A set that was answered is executed: its key ends with its TTL, whether or not the node says anything.
+/// An answered set has been executed, so its cleanup ends with the TTL even if the node stays silent.
 #[test]
-fn an_answered_set_is_owed_no_longer_than_its_key() {
+fn the_cleanup_of_an_answered_set_ends_with_its_key() {
     let mut queue = CleanupQueue::default();
     let mut doubt = unanswered_set();
     doubt.answered(C1, &Reply::Granted, at(0));
@@ -293,9 +292,9 @@ fn an_answered_set_is_owed_no_longer_than_its_key() {
     assert_eq!(queue.ends(CleanupId(0)), Some(at(10_000 + 102 + 1_000)));
 }
 
-/// A node that stood still executed the set long after it was sent: its key lives from then on, which the answer tells.
+/// A paused node executes a set long after it was sent, so the TTL counts from the reply.
 #[test]
-fn a_set_that_was_answered_late_is_owed_from_its_answer() {
+fn the_ttl_of_a_late_set_counts_from_its_reply() {
     let mut queue = CleanupQueue::default();
     let mut doubt = unanswered_set();
     doubt.answered(C1, &Reply::Granted, at(20_000));
@@ -305,7 +304,7 @@ fn a_set_that_was_answered_late_is_owed_from_its_answer() {
     assert_eq!(queue.ends(CleanupId(0)), Some(at(20_000 + 10_000 + 102 + 1_000)));
 }
 
-/// An answered set leaves no doubt: "not yours" settles it on every connection.
+/// After an answered set, "not ours" settles the cleanup on any connection.
 #[test]
 fn answered_set_is_settled_anywhere() {
     let mut doubt = unanswered_set();
@@ -316,7 +315,7 @@ fn answered_set_is_settled_anywhere() {
     assert!(doubt.is_settled_by(C2, &Reply::Granted));
 }
 
-/// With a granted key and an old unanswered set, "deleted" may speak of the granted one alone.
+/// With a granted key and an older unanswered set, "deleted" may refer to the granted key alone.
 #[test]
 fn deleted_does_not_settle_an_older_unanswered_set() {
     let mut doubt = unanswered_set();
@@ -327,7 +326,7 @@ fn deleted_does_not_settle_an_older_unanswered_set() {
     assert!(!doubt.is_settled_by(C2, &Reply::Absent));
 }
 
-/// The same while the newer set is unanswered: its release, on its own connection, deletes what it made.
+/// If the newer set is unanswered too, "deleted" on its connection may refer to its key alone.
 #[test]
 fn deleted_does_not_settle_an_older_set_behind_an_unanswered_one() {
     let mut doubt = unanswered_set();
@@ -352,7 +351,7 @@ fn refused_or_held_set_leaves_no_doubt() {
     assert!(!doubt.is_clear());
 }
 
-/// What a node names to us may be there for a TTL, and nothing is on its way.
+/// An owner that a node reported may remain for a TTL, with no write in flight.
 #[test]
 fn named_owner_may_be_there() {
     let doubt = Doubt::named(at(7), ttl());
@@ -363,9 +362,9 @@ fn named_owner_may_be_there() {
     assert_eq!(cleanup(doubt, 1).ends(), at(7 + 10_000 + 102 + 1_000));
 }
 
-/// What another process handed on may also still be on its way: only "deleted" settles it.
+/// A transferred owner may have a write in flight, which only "deleted" settles.
 #[test]
-fn owed_owner_may_be_on_its_way() {
+fn a_transferred_owner_may_have_a_write_in_flight() {
     let doubt = Doubt::owed(at(7), ttl());
 
     assert!(doubt.is_written() && !doubt.is_answered() && !doubt.is_clear());
@@ -398,7 +397,7 @@ fn repeats_with_growing_pauses_until_its_end() {
     assert_eq!(queue.settled(), Settled { expired: 1, ..Settled::default() });
 }
 
-/// A node that takes nothing is looked at with one cleanup, and gets all of them once it is back.
+/// An unavailable node is tried with one cleanup at a time, and gets all of them once it is back.
 #[test]
 fn blocked_node_is_probed_by_one_cleanup() {
     let mut queue = CleanupQueue::default();
@@ -423,7 +422,7 @@ fn blocked_node_is_probed_by_one_cleanup() {
     assert_eq!(queue.settled(), Settled { answered: 9, ..Settled::default() });
 }
 
-/// A full node does not report when it has room again, so it is tried soon. A key that is left there blocks all clients.
+/// An overloaded node is retried soon, because a key left there blocks all clients.
 #[test]
 fn full_node_is_tried_again_soon() {
     let mut queue = CleanupQueue::default();
@@ -436,7 +435,7 @@ fn full_node_is_tried_again_soon() {
     assert!(queue.poll_send(at(50)).is_some());
 }
 
-/// Bounds: a few hundred in flight, and with no room the cleanup that ends first is given up and counted.
+/// Attempts in flight are limited, and on overflow the cleanup that ends first is dropped and counted.
 #[test]
 fn bounds_hold() {
     let mut queue = CleanupQueue::default();

@@ -9,9 +9,8 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::{Ttl, Validity};
 
 impl Lease {
-    /// A lease that another process held and handed on, about to be confirmed by an extension of all nodes, with its clock
-    /// started at `now`. It is held once Q nodes said, before the end of its old validity, that they still have the owner.
-    /// [`Event::Held`] or [`Event::Failed`] follows; nothing is released unless it is abandoned.
+    /// Starts resuming a lease from another process, with an extension on all nodes. It is held if Q nodes confirm the
+    /// owner before the original deadline. [`Event::Held`] or [`Event::Failed`] follows; a failure releases nothing.
     pub fn resume(
         terms: Terms,
         key: Key,
@@ -26,35 +25,35 @@ impl Lease {
         lease.longest = longest.max(terms.ttl);
         let doubt = if owed { Doubt::owed } else { Doubt::named };
         lease.doubts.fill(doubt(now, lease.longest));
-        // The other process has counted them.
+        // Which grants counted is not transferred, so assume that all did.
         lease.voters = terms.quorum.all();
         lease
     }
 
-    /// Ends the lease without a command to any node: another process resumes it.
+    /// Ends the lease without releasing it, for a transfer to another process.
     pub fn hand_on(&mut self) {
         self.phase = Phase::Over(End::HandedOn);
         self.unsent = NodeSet::EMPTY;
         self.event = None;
     }
 
-    /// The longest life that was ever given to the key.
+    /// The longest TTL ever requested for the key.
     pub fn longest(&self) -> Ttl {
         self.longest
     }
 
-    /// Whether every set and claim of this owner was answered, so that none is still on its way.
+    /// Whether every write of this owner has had its reply, so that none is in flight.
     pub fn is_answered(&self) -> bool {
         self.doubts.iter().all(Doubt::is_answered)
     }
 
-    /// Asks all nodes for a longer life of the key. [`Event::Extended`] or [`Event::NotExtended`] follows. It replaces an
-    /// earlier extension without a verdict, whose answers then change nothing.
+    /// Starts an extension on all nodes; [`Event::Extended`] or [`Event::NotExtended`] follows. An undecided earlier
+    /// extension is abandoned, and its replies are ignored.
     ///
-    /// The nodes are asked for no less than the rest of the validity, even if `ttl` is shorter. So a node that shortens the
-    /// key's life cannot end it before the holder stops. And a confirmation covers the whole validity.
+    /// The TTL that is sent covers at least the remaining validity, even if `ttl` is shorter. So a node without
+    /// scripts, which overwrites the TTL, cannot expire the key while the holder relies on it.
     ///
-    /// A lease past its validity is never extended or revived (rule 7): it is over then, and released.
+    /// An expired lease is never revived (rule 7); it is released instead.
     pub fn extend(&mut self, ttl: Ttl, now: Instant) {
         match self.phase {
             Phase::Held(validity) if validity.holds_at(now) => {
@@ -69,8 +68,8 @@ impl Lease {
 
     pub(super) fn extended(&mut self, asked: Ttl, sent: Ttl, now: Instant) {
         let Phase::Held(old) = self.phase else { return };
-        // The Q-th answer must be read before the old deadline. After it, another client may hold the lock on nodes that
-        // answered earlier.
+        // The Q-th reply must be read before the old deadline. After it, another client may hold the lock on the nodes
+        // that replied earlier.
         if !old.holds_at(now) {
             return self.lose(NotExtended::Expired);
         }
@@ -81,7 +80,7 @@ impl Lease {
         self.heal(sent);
     }
 
-    /// Q nodes still have the owner of a lease that was handed on.
+    /// Completes a resume for which Q nodes confirmed the owner.
     pub(super) fn resumed(&mut self, before: Instant, now: Instant) {
         let ttl = self.terms.ttl;
         let validity = Validity::new(self.round.started(), ttl, self.terms.drift).until_at_most(self.limit);
@@ -105,8 +104,8 @@ impl Lease {
         self.unsent = missing;
     }
 
-    /// An answer after the verdict. If the extension was confirmed, a missing key is set again. If it was not, the answers
-    /// may now prove the loss.
+    /// Handles a reply that arrives after the verdict. After a confirmed extension, a missing key is healed. After an
+    /// unconfirmed one, the reply may prove that the lock is lost.
     pub(super) fn straggler(&mut self, node: NodeId, absent: bool, now: Instant) {
         if !self.validity().is_some_and(|validity| validity.holds_at(now)) {
             return;

@@ -1,4 +1,4 @@
-//! Fenced leases: from the numbers that nodes gave to the token. See [`fencing`](crate::protocol::fencing).
+//! How a fenced lease derives its token from the nodes' counters. See [`fencing`](crate::protocol::fencing).
 
 use super::{Lease, Purpose};
 use crate::protocol::answer::Answer;
@@ -14,13 +14,13 @@ impl Lease {
         self.fencing.as_ref().and_then(|fencing| fencing.token())
     }
 
-    /// The token that goes with every command that keeps or heals the key.
+    /// The token that accompanies every extension and healing claim.
     pub(super) fn carry(&self) -> Option<Carry> {
         self.fencing.as_ref().map(|fencing| fencing.carry())
     }
 
-    /// Takes in the number in an answer, whether its grant counts or not. A number that comes after the verdict changes
-    /// nothing: Q nodes have the token, which is enough.
+    /// Lets the counter in a reply raise the token, whether or not its grant counts. Counters that arrive after the
+    /// verdict are ignored, since Q nodes with the token suffice.
     pub(super) fn see_number(&mut self, call: CallId, reply: &Reply) {
         if let (true, Reply::Fenced(number)) = (self.is_numbering(call), reply)
             && let Some(fencing) = &mut self.fencing
@@ -29,7 +29,7 @@ impl Lease {
         }
     }
 
-    /// Takes in the number of a grant that counts.
+    /// Records the counter of a grant that counts.
     pub(super) fn note_number(&mut self, node: NodeId, call: CallId, reply: &Reply) {
         let numbering = self.is_numbering(call);
         if let (Reply::Fenced(number), Some(fencing)) = (reply, &mut self.fencing) {
@@ -37,8 +37,8 @@ impl Lease {
         }
     }
 
-    /// Whether the number in an answer is believed, if there is one. If it confirms an earlier number, that node's grant
-    /// counts now.
+    /// Whether the counter in a reply, if any, is plausible. If it corroborates an earlier implausible one, that node's
+    /// grant is counted now.
     pub(super) fn believes(&mut self, answer: &Answer, reply: &Reply, now: Instant) -> bool {
         let (true, Reply::Fenced(number)) = (self.is_numbering(answer.call), &answer.reply) else {
             return true;
@@ -56,7 +56,7 @@ impl Lease {
         believed
     }
 
-    /// If no node is left that could confirm it, the doubted grant is no vote.
+    /// Rejects the implausible grant once no other node is left to corroborate it.
     pub(super) fn give_up_doubted(&mut self, now: Instant) {
         let waits = self.fencing.as_ref().is_some_and(|fencing| fencing.has_doubted());
         if waits && self.round.verdict() == Verdict::Pending && self.round.pending().len() == 1 {
@@ -64,7 +64,7 @@ impl Lease {
         }
     }
 
-    /// The doubted grant is no vote.
+    /// Counts the implausible grant as a non-vote.
     pub(super) fn refuse_doubted(&mut self, now: Instant) {
         if let Some(node) = self.fencing.as_mut().and_then(|fencing| fencing.take_doubted())
             && matches!(self.request, Purpose::Acquire(_))
@@ -73,7 +73,7 @@ impl Lease {
         }
     }
 
-    /// Ignore a raise from a node that granted no claim: its key may be a short-lived vote of the wait queue.
+    /// Ignores a raise on a node that granted no claim: its key may be a short-lived reservation of the queue.
     pub(super) fn weigh_raise(&self, node: NodeId, reply: Reply) -> Reply {
         let raising = matches!(self.request, Purpose::Raise(_)) && reply.is_granted();
         match &self.fencing {
@@ -87,19 +87,19 @@ impl Lease {
         acquiring && call == self.call && self.round.verdict() == Verdict::Pending
     }
 
-    /// Whether no granting node must be raised.
+    /// Whether the acquire needs no raise round.
     pub(super) fn is_agreed(&self) -> bool {
         self.fencing.as_ref().is_none_or(|fencing| fencing.is_agreed(self.terms.quorum))
     }
 
-    /// Q nodes have the highest number.
+    /// Fixes the token, once Q nodes have the highest counter.
     pub(super) fn settle_token(&mut self) {
         if let Some(fencing) = &mut self.fencing {
             fencing.settle();
         }
     }
 
-    /// Asks all nodes to raise their counter to the highest number, if the lock there is this owner's.
+    /// Starts the raise round, unless too little validity is left.
     pub(super) fn raise(&mut self, now: Instant) {
         match self.fresh_validity(now) {
             Ok(_) => {

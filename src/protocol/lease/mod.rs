@@ -1,13 +1,13 @@
-//! One lease: the client's side of one lock's life, from the first round to its end.
+//! A lease: the client's state machine for one owner of one key, from the first round to the release.
 //!
-//! It makes every decision between "acquire" and "released": what each node is sent, when a round is decided, how long the
-//! holder may act, which nodes an undo must reach. It knows no clock, no connection and no task.
+//! It decides what each node is sent, when a round is over, how long the lock is valid, and which nodes an undo must
+//! reach. It has no clock, connection or task.
 //!
 //! # Contract
 //!
-//! Mutate once, then drain. After each `handle_*`, [`Lease::extend`], [`Lease::release`] or [`Lease::abandon`], take
-//! [`Lease::poll_send`] until it is empty, and report each call with [`Lease::handle_sent`]. Then take
-//! [`Lease::poll_event`], and wait until [`Lease::poll_timeout`] or the next reply.
+//! Mutate once, then drain. After each `handle_*`, [`Lease::extend`], [`Lease::release`] or [`Lease::abandon`], call
+//! [`Lease::poll_send`] until it returns `None`, and report each call with [`Lease::handle_sent`]. Then call
+//! [`Lease::poll_event`], and wait for [`Lease::poll_timeout`] or the next reply.
 //!
 //! Upholds rules 1 to 7 of the design.
 
@@ -36,23 +36,24 @@ use crate::protocol::validity::{Drift, Ttl, Validity};
 use crate::protocol::wait_queue::rank::QueueNodes;
 use crate::protocol::wait_queue::waiter::QueueVote;
 
-/// The terms of a lease: the numbers of one request.
+/// The validated parameters of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Terms {
-    /// The nodes, and which of them decide.
+    /// The configured nodes and their quorum.
     pub quorum: Quorum,
-    /// The life given to the key.
+    /// The TTL that the acquire requests.
     pub ttl: Ttl,
-    /// The allowance for clocks.
+    /// The clock drift to allow for.
     pub drift: Drift,
-    /// The least validity after an acquire. With less there is no lock.
+    /// An acquire that leaves less validity than this fails.
     pub min_validity: Duration,
     /// How long one round waits for replies.
     pub timeouts: Timeouts,
 }
 
 impl Terms {
-    /// With timeouts that fit the slowest node's round trip, but end before a grant would be too late.
+    /// Adapts the timeouts to the slowest node's round trip, but never beyond the point where a grant would be too
+    /// late.
     #[must_use]
     pub fn adapted(self, slowest: RoundTrip) -> Self {
         let Timeouts { reply, limit: Some(limit) } = self.timeouts.adapted(slowest) else { return self };
@@ -62,25 +63,25 @@ impl Terms {
     }
 }
 
-/// The form in which an acquire asks for votes.
+/// The command that an acquire uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Asking {
-    /// One plain command per node: the fast path, if the key is expected to be free.
+    /// A plain `SET NX`: the fast path, for a key that is probably free.
     Set,
-    /// A script that also tells the holder's remaining life: the contended path.
+    /// A script that also returns the holder's remaining TTL: the contended path.
     Claim,
 }
 
-/// One operation to be handed to one node, now.
+/// An operation that the driver must hand to a node now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ToSend {
-    /// The node.
+    /// The destination.
     pub node: NodeId,
-    /// The number of the call's round within its lease. The answer has it, too.
+    /// Identifies the round within the lease. The reply must carry it back.
     pub call: CallId,
     /// What to send.
     pub operation: Operation,
-    /// For a release: what is owed if its answer does not settle it. It travels with the command, so that the duty
+    /// For a release: the cleanup to queue if its reply leaves the key in doubt. It travels with the command so that it
     /// outlives the lease.
     pub cleanup: Option<Cleanup>,
 }
@@ -88,55 +89,54 @@ pub struct ToSend {
 /// Optional settings of a lease, given before its first command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Options {
-    /// The lease ends after this time, counted from the start of its first round, however often it is extended.
+    /// `max_hold`: the lease ends this long after the start of its first round, however often it is extended.
     pub longest: Option<Duration>,
-    /// The nodes that may keep the queue of the key. Releases there hand over.
+    /// The nodes that may keep the key's queue, where a release must check for waiters.
     pub queues: Option<QueueNodes>,
-    /// A client is known to wait for the key, or to have waited of late: its release begins with the hand-over.
+    /// The key has or recently had waiters, so the release starts with a hand-over instead of checking first.
     pub contended: bool,
-    /// Makes this the claim of a waiter that has a node's vote. If the claim fails, the undo leaves that node out, because
-    /// the vote there belongs to the waiter: see [`Lease::surrender`].
+    /// The queue node's reservation, if this is a waiter's claim. After a failure the undo skips that node, so that the
+    /// waiter can keep the reservation: see [`Lease::surrender`].
     pub vote: Option<QueueVote>,
-    /// Makes this a fenced lease, whose holder has a token that rises from holder to holder: a new one ([`Fence::Advance`]),
-    /// or an existing one ([`Fence::Carry`]). If the nodes that grant do not agree on a number, the acquire takes a second
-    /// round. The validity still counts from before the first one.
+    /// Makes the lease fenced, with a new token ([`Fence::Advance`]) or a resumed one ([`Fence::Carry`]). If the
+    /// granting nodes' counters disagree, the acquire takes a second round; validity still counts from before the
+    /// first.
     pub fence: Option<Fence>,
-    /// No node's clock is far behind the candidate of the fence, see [`is_near`](crate::protocol::fencing::is_near). So plain
-    /// commands can serve for the first attempt.
+    /// Whether the first fenced attempt may use plain commands instead of a script. See
+    /// [`is_near`](crate::protocol::fencing::is_near).
     pub near: bool,
-    /// The highest number that clocks explain, see [`most_expected`](crate::protocol::fencing::most_expected).
+    /// The highest plausible counter. See [`most_expected`](crate::protocol::fencing::most_expected).
     pub expected: Option<u64>,
 }
 
-/// What is known of a lease that another process held.
+/// The state of a lease that was transferred from another process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Resumed {
-    /// The longest life that was ever given to the key.
+    /// The longest TTL ever requested for the key.
     pub longest: Ttl,
-    /// The end of the old validity. It may be [`Instant::FAR_FUTURE`] only if no command that sets the owner is on its way
-    /// to any node. Then a node that has the owner has had it since the acquire, and there was no other holder in between.
+    /// The original deadline. It may be [`Instant::FAR_FUTURE`] only if no write of the owner is in flight: then a node
+    /// that has the owner has had it since the acquire, with no other holder in between.
     pub before: Instant,
-    /// Whether a set may still be on its way to any node, from the process that handed the lease on. This process will never
-    /// see its answer.
+    /// Whether a write from the other process may still be in flight. This process will never see its reply.
     pub owed: bool,
 }
 
-/// The number of an undo's calls. They belong to no round, because the report needs the votes of the failed round. Their
-/// cleanups handle the outcome.
+/// The ID of an undo's calls. They belong to no round, so that the report keeps the votes of the failed one. Their
+/// cleanups track the outcome.
 pub const UNDO: CallId = CallId(u64::MAX);
 
-/// What happened to a lease.
+/// The result of an acquire, extension or release.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// Acquired: the holder may act until then.
+    /// The lock was acquired.
     Held(Validity),
-    /// Not acquired. What was set is being undone; this lease is over.
+    /// The acquire failed. The lease is over, and its writes are being undone.
     Failed(Failure),
-    /// Extended: the holder may act until then.
+    /// The lock was extended.
     Extended(Validity),
-    /// Not extended.
+    /// The extension failed.
     NotExtended(NotExtended),
-    /// Released, or found gone.
+    /// The release is decided.
     Released(Released),
 }
 
@@ -145,21 +145,20 @@ pub enum Event {
 pub enum Failure {
     /// Another client holds the lock, or several split the votes.
     Contended,
-    /// Too few nodes answered.
+    /// Too few nodes replied.
     Unavailable,
-    /// Enough nodes granted, or still may, but too few of them count: the others may have forgotten a lock.
+    /// A quorum granted, or still may, but too many of those nodes are in their restart delay.
     TooYoung {
-        /// When enough of them count, as far as they answered; the end of time if that is not known.
+        /// When enough of them will vote; [`Instant::FAR_FUTURE`] if unknown.
         until: Instant,
     },
     /// Enough nodes granted, but too late: less than the minimum validity was left.
     Exhausted {
-        /// What was left.
+        /// The validity that was left.
         remaining: Duration,
     },
 }
 
-/// In a few words, for logs.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -187,11 +186,11 @@ pub enum NotExtended {
 pub enum Released {
     /// Q nodes deleted the key.
     Confirmed,
-    /// The key was gone already.
+    /// The key had already expired or been lost.
     Gone,
-    /// Most of the nodes that no longer have this owner have another one.
+    /// The lock was lost, and most of the nodes that deny this owner have another one.
     TakenOver,
-    /// Too few nodes answered. The rest goes on as cleanups.
+    /// Too few nodes replied. Cleanups keep retrying.
     Unconfirmed,
 }
 
@@ -208,25 +207,25 @@ pub enum End {
     Lost,
     /// Too few nodes still have this owner, and most of the others have another one.
     TakenOver,
-    /// It was held for its longest time.
+    /// It reached `max_hold`.
     MaxHoldReached,
-    /// Another process takes it over.
+    /// It ended without a release: it was transferred, or left to expire during a minimum hold.
     HandedOn,
 }
 
-/// The operation of the current round.
+/// What the current round does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Purpose {
     Acquire(Asking),
-    /// All granting nodes are raised to the highest number among them.
+    /// Second fenced round: raises the granting nodes' counters to the token.
     Raise(Carry),
-    /// To be confirmed before this moment.
+    /// Confirms a transferred lease, which must succeed before this deadline.
     Resume {
         before: Instant,
     },
     Extend {
         asked: Ttl,
-        /// The request to the nodes.
+        /// `asked`, raised to cover the remaining validity.
         sent: Ttl,
     },
     Heal(Ttl),
@@ -234,7 +233,6 @@ enum Purpose {
     Undo,
 }
 
-/// The state of the lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     Acquiring,
@@ -243,7 +241,7 @@ enum Phase {
     Over(End),
 }
 
-/// The client's side of one lock's life. See the module's contract.
+/// The state machine for one owner of one key. The module documentation has the driver's contract.
 #[derive(Clone, Debug)]
 pub struct Lease {
     terms: Terms,
@@ -253,30 +251,29 @@ pub struct Lease {
     request: Purpose,
     call: CallId,
     round: Round,
-    /// The nodes that must still get the current request.
+    /// The nodes to which the current request has yet to be sent.
     unsent: NodeSet,
-    /// The longest TTL that was ever sent: how long a cleanup may have to live.
+    /// The longest TTL ever sent, which bounds how long a cleanup must be retried.
     longest: Ttl,
     doubts: PerNode<Doubt>,
-    /// The nodes that have had this owner's key ever since a grant that counted, as far as is known.
+    /// The nodes that, as far as known, have had the key continuously since a grant that counted.
     voters: NodeSet,
     event: Option<Event>,
-    /// When it ends even if it is extended.
+    /// The deadline set by `max_hold`.
     limit: Instant,
-    /// The nodes on which a release hands over.
+    /// See [`Options::queues`].
     queues: Option<QueueNodes>,
-    /// A client is known to wait for the key, or to have waited.
+    /// See [`Options::contended`].
     contended: bool,
-    /// The worst round trip of a granting node, which a hand-over must allow for.
+    /// The slowest round trip among the granting nodes, which sizes the next waiter's reservation.
     round_trip: Duration,
-    /// The node that gave its vote to this claim.
+    /// The queue node that reserved the key for this claim.
     voted_by: Option<NodeId>,
-    /// The looks that this node had not answered when it gave its vote, because a wake-up can overtake an answer: their
-    /// connection, and their number. The waiter gets the answers. The first answer to a claim there shows that they were
-    /// executed.
-    looks: (ConnectionId, u8),
-    /// The claim failed. The waiter may take over the doubt of that node.
-    surrenders: bool,
+    /// The connection and number of the waiter's polls that were still unanswered when the wake-up arrived. Their
+    /// replies go to the waiter, but the first reply to a claim on that connection proves that they were executed.
+    unanswered_polls: (ConnectionId, u8),
+    /// The claim failed, and the waiter has not yet taken back the reservation.
+    can_surrender: bool,
     retry_budget: Option<Box<RetryBudget>>,
     fencing: Option<Box<Fencing>>,
     reader: Option<Box<reader::Reader>>,
@@ -285,8 +282,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// A lease that is about to be acquired, with its clock started at `now` (rule 1) and an `owner` that was never
-    /// sent before (rule 2).
+    /// Starts an acquire. `now` must precede the first send (rule 1), and `owner` must never have been used (rule 2).
     pub fn acquire(
         terms: Terms,
         key: Key,
@@ -301,7 +297,7 @@ impl Lease {
             *own = vote.doubt;
             vote.node
         });
-        let looks = options.vote.map(|vote| vote.doubt.unanswered_here()).unwrap_or_default();
+        let unanswered_polls = options.vote.map(|vote| vote.doubt.unanswered_here()).unwrap_or_default();
         let deadline = now.after(terms.timeouts.reply);
         let patient = options.vote.filter(|vote| vote.patient);
         Self {
@@ -318,13 +314,13 @@ impl Lease {
             voters: NodeSet::EMPTY,
             event: None,
             limit: options.longest.map_or(Instant::FAR_FUTURE, |longest| now.after(longest)),
-            // Others may wait behind this waiter, whatever the ranks are now.
+            // Others may be queued behind this waiter on its node, even if that node no longer ranks first.
             queues: options.queues.map(|queues| voted_by.map_or(queues, |node| queues.and(node))),
             contended: options.contended || options.vote.is_some(),
             round_trip: Duration::ZERO,
             voted_by,
-            looks,
-            surrenders: false,
+            unanswered_polls,
+            can_surrender: false,
             reader: None,
             hold_until: Instant::default(),
             retry_budget: patient.map(|_| Box::new(RetryBudget::new(terms.quorum, now, deadline))),
@@ -384,14 +380,15 @@ impl Lease {
         !self.unsent.is_empty()
     }
 
-    /// Whether a patient claim asks this node for the first time. The node has just been released, and a plain set is
-    /// quicker there than a script. If the set is refused nevertheless, the next claim tells the holder.
+    /// Whether this is a patient claim's first request to the node. The previous holder has just released there, so a
+    /// plain set is likely to succeed and cheaper than a script. If it fails, the retry is a claim.
     fn is_expected_free(&self, node: NodeId) -> bool {
         self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
     }
 
     fn next_unsent(&mut self) -> Option<NodeId> {
-        // The order matters if a client waits: to hand over, and to take over.
+        // Order matters only for releases and for claims after a hand-over: both must visit the nodes in the same
+        // order.
         let ordered = self.voted_by.is_some() || matches!(self.request, Purpose::Release | Purpose::Undo);
         let Some(queues) = self.queues.filter(|_| ordered) else { return self.unsent.pop() };
         let node = queues.next(self.unsent)?;
@@ -421,12 +418,14 @@ impl Lease {
         }
     }
 
-    /// The vote of an answer in the current round. An uncounted grant to a set or claim is no grant for an acquire. An
-    /// extension only asks whether the key is still there. So a node that may have forgotten other locks counts, if it has not
-    /// forgotten this one. If it has, the client set the key again, and another client may still rely on this node's vote.
+    /// The reply as it counts in the current round, given the node's vote eligibility.
+    ///
+    /// A node in its restart delay cannot grant a lock. It can confirm an extension if it has had the key since a grant
+    /// that counted. If it lost the key and was healed, it cannot: another client may still rely on a vote that the
+    /// node lost.
     pub fn weighed(&self, answer: &Answer) -> Reply {
         let (reply, eligibility) = (answer.reply.clone(), answer.eligibility);
-        // A token, like a lock, must not rest on a node that has no vote.
+        // A raise needs an eligible node just as a grant does.
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
@@ -435,10 +434,11 @@ impl Lease {
         }
     }
 
-    /// The answer to a call, of this round or an earlier one, as it is read at `now`.
+    /// Processes a reply to a call of this or an earlier round.
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
         let reply = self.weighed(&answer);
-        // The caller may have slept through this one, and the report shows how long the node took.
+        // The driver may have deferred this grant. Then use the time at which it was read, so that the report shows the
+        // node's real latency.
         let may_have_waited =
             answer.reply.is_granted() && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let Answer { node, call, connection, creates, .. } = answer;
@@ -449,15 +449,15 @@ impl Lease {
         }
         if let (true, Some(doubt)) = (creates, self.doubts.get_mut(node.index())) {
             doubt.answered(connection, &reply, now);
-            let (looked_on, looks) = self.looks;
+            let (polled_on, unanswered_polls) = self.unanswered_polls;
             let is_answer = !matches!(reply, Reply::Unknown(_));
-            if looks > 0 && is_answer && self.voted_by == Some(node) && connection == looked_on {
-                doubt.executed(connection, looks);
-                self.looks = (looked_on, 0);
+            if unanswered_polls > 0 && is_answer && self.voted_by == Some(node) && connection == polled_on {
+                doubt.executed(connection, unanswered_polls);
+                self.unanswered_polls = (polled_on, 0);
             }
         }
         if self.believes(&answer, &reply, now) {
-            // Before the answer is weighed: a node whose grant does not count may have a higher number than the others.
+            // Use the raw reply: a node whose grant does not count may still have the highest counter.
             self.see_number(call, &answer.reply);
             self.note_number(node, call, &reply);
         } else if reply.is_granted() {
@@ -466,9 +466,9 @@ impl Lease {
         self.record(node, call, reply, if may_have_waited { answer.read } else { now });
     }
 
-    /// The moment of [`Lease::poll_timeout`] has come.
+    /// Call this once [`Lease::poll_timeout`] has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
-        // A refusal that is counted below must not postpone a deadline that has passed.
+        // Checked first, because counting a refusal below can move the deadline.
         let was_due = self.reply_deadline().is_some_and(|deadline| deadline <= now);
         if self.round.verdict() == Verdict::Pending {
             while let Some(node) =
@@ -490,7 +490,7 @@ impl Lease {
         }
     }
 
-    /// When the current round stops waiting for answers, or asks a node again; `None` once it is decided.
+    /// When the current round times out or retries a node; `None` once it is decided.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let deadline = self.reply_deadline()?;
         let again = self.retry_budget.as_ref().and_then(|retry_budget| retry_budget.poll_timeout());
@@ -504,8 +504,8 @@ impl Lease {
         }
         let (started, timeouts) = (self.round.started(), self.terms.timeouts);
         Some(match self.phase {
-            // An extension counts until the validity ends. A new round can only do better if a node failed in this one, so
-            // only then is half of the time left for it.
+            // An extension may succeed until the validity ends, so wait that long. If a node has failed in this round,
+            // a new round could do better, so leave half of the time for it.
             Phase::Held(validity) if timeouts.limit.is_some() => match self.round.is_unanimous() {
                 true => validity.until(),
                 false => started.after((validity.remaining(started) / 2).max(timeouts.reply)),
@@ -514,8 +514,8 @@ impl Lease {
         })
     }
 
-    /// The current round, and how many of its next grants cause no send, event or new timeout, whether they count or not. Nor
-    /// do grants of earlier rounds. So the caller may sleep through them. `None` if any reply may matter.
+    /// How many more grants in the current round cannot cause a send, an event or a new timeout, so that the driver
+    /// need not be woken for them. The same holds for all grants of earlier rounds. `None` if any reply may matter.
     pub fn deferrable_grants(&self) -> Option<DeferrableGrants> {
         let is_plain = matches!(self.request, Purpose::Acquire(_) | Purpose::Release)
             && self.retry_budget.is_none()
@@ -524,12 +524,12 @@ impl Lease {
         Some(DeferrableGrants { call: self.call, count })
     }
 
-    /// What happened, once.
+    /// Takes the pending event.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.event.take()
     }
 
-    /// Until when the holder may act; `None` before the lock is held and after it is over.
+    /// The lock's validity; `None` before it is acquired and after it is over.
     pub fn validity(&self) -> Option<Validity> {
         match self.phase {
             Phase::Held(validity) => Some(validity),
@@ -537,7 +537,7 @@ impl Lease {
         }
     }
 
-    /// When the lease ends even if it is extended; [`Instant::FAR_FUTURE`] if it has no such end.
+    /// The deadline set by `max_hold`, or [`Instant::FAR_FUTURE`].
     pub fn limit(&self) -> Instant {
         self.limit
     }
@@ -550,7 +550,7 @@ impl Lease {
         }
     }
 
-    /// The key.
+    /// The key, including the prefix.
     pub fn key(&self) -> &Key {
         &self.key
     }
@@ -565,7 +565,7 @@ impl Lease {
         self.round.votes()
     }
 
-    /// The number of the current round's calls.
+    /// The ID that the current round's calls carry.
     pub fn call(&self) -> CallId {
         self.call
     }
@@ -588,7 +588,7 @@ impl Lease {
         if call != self.call {
             return;
         }
-        // The node removed this owner, as it was asked. The next holder does not matter to this lease.
+        // Both mean that the node removed this owner. Who comes next does not concern this lease.
         let taken = matches!(reply, Reply::Awaited | Reply::HandedOver);
         let reply = if taken { Reply::Granted } else { reply };
         let reply = self.weigh_raise(node, reply);
@@ -631,7 +631,7 @@ impl Lease {
         }
     }
 
-    /// The obstacle of an acquire.
+    /// Classifies a failed acquire.
     fn refusal(&self) -> Failure {
         let round = &self.round;
         match round.guarded_until() {
@@ -642,7 +642,8 @@ impl Lease {
         }
     }
 
-    /// Q nodes granted, and the last needed reply has been read. Only now is the validity computed and checked (rule 1).
+    /// Completes an acquire that reached its quorum. The validity is checked only now, after the deciding reply (rule
+    /// 1).
     fn acquired(&mut self, now: Instant) {
         let validity = match self.fresh_validity(now) {
             Ok(validity) => validity,
@@ -660,7 +661,7 @@ impl Lease {
         let started = self.fencing.as_ref().map_or(self.round.started(), |fencing| fencing.started());
         let granted = Validity::new(started, self.terms.ttl, self.terms.drift);
         let validity = granted.until_at_most(self.limit);
-        // A lock that ends early because its user says so was not granted too late.
+        // Check the minimum validity before applying `max_hold`: a short hold does not mean that the grant was slow.
         let remaining = granted.remaining(now);
         if remaining < self.terms.min_validity || validity.remaining(now).is_zero() {
             return Err(Failure::Exhausted { remaining });

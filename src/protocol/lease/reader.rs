@@ -4,7 +4,7 @@
 use super::{Lease, Purpose};
 use crate::protocol::message::{Key, Operation, ReaderAction};
 
-/// What sets a reader's lease apart.
+/// The extra state of a reader's lease.
 #[derive(Clone, Debug)]
 pub(super) struct Reader {
     gate: Option<Key>,
@@ -20,7 +20,7 @@ impl Lease {
     pub(super) fn for_reader(&self, reader: &Reader, operation: Operation) -> Operation {
         let action = match operation {
             Operation::Set { ttl, .. } | Operation::Claim { ttl, .. } => {
-                // A reader that heals holds the lock already, so it does not yield to writers.
+                // A healing reader already holds the lock, so it does not yield to writers.
                 let gate = reader.gate.clone().filter(|_| matches!(self.request, Purpose::Acquire(_)));
                 ReaderAction::Claim { ttl, gate }
             }

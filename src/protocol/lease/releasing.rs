@@ -1,4 +1,4 @@
-//! The end of a lease: release, undo of a failed round, and cleanups for missing answers. Rules 2 to 4.
+//! Ending a lease: releases, the undo of a failed round, and the cleanups that they leave. Rules 2 to 4.
 
 use super::{End, Event, Failure, Lease, Phase, Purpose, Released};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
@@ -10,21 +10,21 @@ use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{self, QueueNodes};
 
 impl Lease {
-    /// After a failed claim: the doubt of the node that had voted, for the waiter that keeps that vote. If it is not taken,
-    /// it is released when the lease is abandoned.
+    /// After a failed claim, hands the queue node's [`Doubt`] back to the waiter, which keeps its reservation there. If
+    /// this is not called, [`Lease::abandon`] releases on that node too.
     pub fn surrender(&mut self) -> Option<Doubt> {
-        let node = self.voted_by.filter(|_| std::mem::take(&mut self.surrenders))?;
+        let node = self.voted_by.filter(|_| std::mem::take(&mut self.can_surrender))?;
         self.doubts.get(node.index()).copied()
     }
 
-    /// The queues as the client knows them now. To be called before a release: a node may have got another name since the
-    /// lease began, and then waiters move to another node.
+    /// Updates the queue nodes before a release. If a node's marker has changed since the acquire, so has the ranking,
+    /// and waiters may be on the old or the new nodes.
     pub fn note_queues(&mut self, queues: QueueNodes) {
         self.queues = self.queues.map(|earlier| queues.and_earlier(earlier));
     }
 
-    /// Releases the lease on every node to which a set may have gone. [`Event::Released`] follows. From here on the
-    /// lease is not valid (rule 8).
+    /// Releases the lease on every node that may have the key. The lease is invalid from this call on (rule 8), and
+    /// [`Event::Released`] follows.
     pub fn release(&mut self, now: Instant) {
         self.event = None;
         self.start_release(now);
@@ -37,12 +37,12 @@ impl Lease {
             self.hand_on();
         } else if self.end().is_none() {
             self.start_release(now);
-        } else if let (true, Some(node)) = (std::mem::take(&mut self.surrenders), self.voted_by) {
+        } else if let (true, Some(node)) = (std::mem::take(&mut self.can_surrender), self.voted_by) {
             self.unsent.insert(node);
         }
     }
 
-    /// Keeps the keys of a held lease until then, as far as its present validity reaches.
+    /// Sets a minimum hold, capped at the current validity.
     pub fn hold_until(&mut self, until: Instant) {
         self.hold_until = self.validity().map_or(Instant::default(), |validity| until.min(validity.until()));
     }
@@ -52,17 +52,17 @@ impl Lease {
         (now < self.hold_until && self.end().is_none()).then_some(self.hold_until)
     }
 
-    /// The undo goes out with the failure, on the same ordered connections as the sets before it.
+    /// Fails the acquire. The undo follows the sets on the same connections, so it cannot overtake them.
     pub(super) fn fail(&mut self, failure: Failure) {
         self.start_undo(End::NotAcquired);
         if let Some(node) = self.voted_by {
             self.unsent.remove(node);
-            self.surrenders = true;
+            self.can_surrender = true;
         }
         self.event = Some(Event::Failed(failure));
     }
 
-    /// Releases everywhere, and keeps the votes of the failed round for the report.
+    /// Releases on all written nodes without starting a round, so that the report keeps the failed round's votes.
     pub(super) fn start_undo(&mut self, end: End) {
         self.phase = Phase::Over(end);
         self.request = Purpose::Undo;
@@ -85,7 +85,7 @@ impl Lease {
         }
     }
 
-    /// The nodes that may have got a set (rule 3).
+    /// The nodes that were handed a set or claim (rule 3).
     fn written(&self) -> NodeSet {
         self.terms.quorum.all().filter(|node| self.doubts[node.index()].is_written()).collect()
     }
@@ -105,16 +105,16 @@ impl Lease {
         })
     }
 
-    /// Whether nodes that may keep a queue are told to hand over at once.
+    /// Whether the release on queue nodes is a hand-over from the start.
     ///
-    /// The release of a held lock without known waiters deletes the key and asks, which costs the nodes much less. If a client
-    /// does wait, the cleanup stays open, and what settles it is the hand-over.
+    /// Without known waiters, a release only deletes the key and checks for them, which is much cheaper. If it finds
+    /// one, its cleanup stays pending and sends the hand-over.
     pub(super) fn hands_over_at_once(&self) -> bool {
         self.contended || self.end() != Some(End::Released)
     }
 
-    /// Whether a release asks this node for waiters. They stand at the best node of their list while that is well, so no other
-    /// is asked. A waiter that stands elsewhere looks by itself within a second.
+    /// Whether the release checks this node for waiters. They queue on the best-ranked node of their list while it is
+    /// healthy, so the others are checked only if that node did not grant. A waiter elsewhere polls within a second.
     pub(super) fn asks(&self, node: NodeId, queues: QueueNodes) -> bool {
         let is_well = |best: NodeId| self.doubts.get(best.index()).is_some_and(Doubt::is_granted);
         queues.asked.contains(node) || !{ queues.asked }.all(is_well)
@@ -134,20 +134,21 @@ impl Lease {
         }
     }
 
-    /// Whether too few nodes still have this owner. Of two lists, one is enough: a client with only that list may hold the lock.
+    /// Whether too few nodes still have this owner. With two lists, denial by either suffices, because a client with
+    /// only that list may now hold the lock.
     pub(super) fn is_denied(&self) -> bool {
         !self.terms.quorum.is_reached_without(self.round.denied())
     }
 
-    /// Whether too few nodes of each list still have this owner. A lock from a client with one list can be resumed only by such
-    /// a client, so the nodes of the other list alone do not end it.
+    /// Whether every list denies this owner. This is the test for a resume: a lock taken on one list never existed on
+    /// the other, and a client with the right list can still resume it.
     pub(super) fn is_denied_by_each_list(&self) -> bool {
         let denied = self.round.denied();
         self.terms.quorum.lists().all(|list| (list - denied).len() < majority(list))
     }
 
-    /// A round ends with the vote that decides it, so only a few nodes may show a new holder. There is one if most of the
-    /// nodes that answered "not yours" have it.
+    /// Whether most of the denying nodes have another holder. A quorum cannot be required, because the round ends with
+    /// the deciding vote.
     pub(super) fn looks_taken_over(&self) -> bool {
         2 * self.round.held().len() > self.round.denied().len()
     }

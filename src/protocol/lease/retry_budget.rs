@@ -1,7 +1,7 @@
-//! Asking refusing nodes again within one round, for a claim that has the vote of the queue's node.
+//! Retrying nodes that refuse a waiter's claim, within the same round.
 //!
-//! The last holder has released on all nodes at once, but the release reaches each node at its own time. And newcomers that
-//! are about to fail hold a minority for a moment. So a refusal is not final for two more round trips.
+//! The previous holder's release may reach some nodes after the claim, and newcomers that are about to fail briefly
+//! occupy a minority. So a refusal becomes final only after two more round trips.
 
 use std::time::Duration;
 
@@ -9,29 +9,28 @@ use crate::protocol::message::Reply;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 
-/// How often a node is asked again without a pause: the round trip itself is a pause, and timers are coarse.
-const AT_ONCE: u8 = 2;
+/// Retries per node without a pause. The round trip is a pause in itself, and timers are coarse.
+const IMMEDIATE_RETRIES: u8 = 2;
 
-/// Then after an eighth of a round trip; twice that the next time, and so on.
-const FIRST_PAUSE: u32 = 8;
+/// The first pause is this fraction of a round trip, and doubles from there.
+const FIRST_PAUSE_DIVISOR: u32 = 8;
 
-/// The least pause. A server needs this long for a command or two.
-const LEAST_PAUSE: Duration = Duration::from_micros(50);
+/// About the time that a server needs for a command or two.
+const MIN_PAUSE: Duration = Duration::from_micros(50);
 
-/// The patience lasts for this many round trips of the node that completes a quorum, from the start of the round: the
-/// first one, and two more.
-const ROUND_TRIPS: u32 = 3;
+/// The budget, in round trips of the node that completes a quorum of replies: the first request and two more.
+const BUDGET_ROUND_TRIPS: u32 = 3;
 
-/// The least patience. On a busy machine round trips differ by more than their length.
-const LEAST: Duration = Duration::from_millis(2);
+/// The smallest budget. On a busy machine, round trips vary by more than their own length.
+const MIN_BUDGET: Duration = Duration::from_millis(2);
 
-/// The refusals that are not final yet. Times are the round's.
+/// The refusals of one round that are not final yet.
 #[derive(Clone, Debug)]
 pub(super) struct RetryBudget {
     quorum: Quorum,
     started: Instant,
     answered: NodeSet,
-    /// When it ends: with the round, as long as no quorum has answered.
+    /// The end of the budget. Until a quorum has replied, it is the round's deadline.
     until: Instant,
     nodes: Box<[Node]>,
 }
@@ -46,7 +45,7 @@ struct Node {
 #[derive(Clone, Debug)]
 struct Refused {
     reply: Reply,
-    /// When to ask again; `None` while it is being asked.
+    /// When to retry; `None` while the retry is in flight.
     due: Option<Instant>,
 }
 
@@ -56,14 +55,15 @@ impl RetryBudget {
         Self { quorum, started, answered: NodeSet::EMPTY, until: deadline, nodes }
     }
 
-    /// Takes in an answer. Returns it if it is final, and keeps a refusal that is not.
+    /// Returns the reply if it is final, or holds back a refusal and schedules its retry.
     pub(super) fn take(&mut self, node: NodeId, reply: Reply, now: Instant) -> Option<Reply> {
         let Some(state) = self.nodes.get_mut(node.index()) else { return Some(reply) };
         let elapsed = now.since(self.started);
         if !self.quorum.is_reached_by(self.answered) {
             self.answered.insert(node);
             if self.quorum.is_reached_by(self.answered) {
-                self.until = self.until.min(self.started.after((elapsed * ROUND_TRIPS).max(LEAST)));
+                self.until =
+                    self.until.min(self.started.after((elapsed * BUDGET_ROUND_TRIPS).max(MIN_BUDGET)));
             }
         }
         state.refused = None;
@@ -71,8 +71,8 @@ impl RetryBudget {
             return Some(reply);
         }
         state.refusals = state.refusals.saturating_add(1);
-        if state.refusals > AT_ONCE {
-            let first = (elapsed / FIRST_PAUSE).max(LEAST_PAUSE);
+        if state.refusals > IMMEDIATE_RETRIES {
+            let first = (elapsed / FIRST_PAUSE_DIVISOR).max(MIN_PAUSE);
             state.pause = if state.pause.is_zero() { first } else { state.pause * 2 };
         }
         let due = now.after(state.pause);
@@ -80,7 +80,7 @@ impl RetryBudget {
         None
     }
 
-    /// The next node to ask again now.
+    /// The next node whose retry is due.
     pub(super) fn poll_again(&mut self, now: Instant) -> Option<NodeId> {
         if self.until <= now {
             return None;
@@ -90,8 +90,8 @@ impl RetryBudget {
         Some(NodeId::new(index))
     }
 
-    /// Once the patience is over: the next refusal that has become final. Answers that are still on their way are taken as
-    /// they come.
+    /// Once the budget has ended, the next held-back refusal. Retries in flight are not included; their replies are
+    /// final.
     pub(super) fn poll_final(&mut self, now: Instant) -> Option<(NodeId, Reply)> {
         if now < self.until {
             return None;
@@ -102,7 +102,7 @@ impl RetryBudget {
         })
     }
 
-    /// When something is due.
+    /// When the next retry is due, or the budget ends.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let dues = self.nodes.iter().filter_map(|node| node.refused.as_ref()?.due);
         dues.min().map(|due| due.min(self.until))
@@ -122,9 +122,9 @@ mod tests {
         Reply::Held(Holder::UNNAMED)
     }
 
-    /// A refusal is final after two more round trips of the node that completes a quorum. Until then the node is asked again.
+    /// A refusing node is retried for two more round trips of the node that completes a quorum.
     #[test]
-    fn refusals_are_asked_again_for_two_round_trips() {
+    fn refusals_are_retried_for_two_round_trips() {
         let mut retry_budget = RetryBudget::new(Quorum::of(3).unwrap(), at(0), at(50_000));
         assert_eq!(retry_budget.take(NodeId::new(0), Reply::Granted, at(800)), Some(Reply::Granted));
         assert_eq!(retry_budget.take(NodeId::new(1), held(), at(1_000)), None);
@@ -151,9 +151,9 @@ mod tests {
         assert_eq!(retry_budget.take(NodeId::new(1), held(), at(3_100)), Some(held()));
     }
 
-    /// A node that changes its mind is a grant like any other.
+    /// A grant on a retry counts like any other.
     #[test]
-    fn granted_after_all_is_granted() {
+    fn a_grant_on_retry_counts() {
         let mut retry_budget = RetryBudget::new(Quorum::of(1).unwrap(), at(0), at(50_000));
         assert_eq!(retry_budget.take(NodeId::new(0), held(), at(1_000)), None);
         assert_eq!(retry_budget.poll_again(at(1_200)), Some(NodeId::new(0)));

@@ -1,4 +1,4 @@
-//! The life of a lease, step by step: one invariant each.
+//! Step-by-step tests of a lease, one invariant each.
 
 use super::*;
 use crate::protocol::fixtures::{at, ttl};
@@ -30,7 +30,7 @@ fn lease(nodes: usize) -> Lease {
     lease_with(nodes, Options::default())
 }
 
-/// A lease of so many nodes, about to be acquired.
+/// A new lease on `nodes` nodes.
 fn lease_with(nodes: usize, options: Options) -> Lease {
     Lease::acquire(terms(nodes), key(), OWNER, Asking::Set, options, at(0))
 }
@@ -49,7 +49,7 @@ fn answer(lease: &mut Lease, send: &ToSend, reply: Reply, now: Instant) {
     weighed_answer(lease, send, reply, Eligibility::COUNTS, now);
 }
 
-/// The same from a node of this standing.
+/// Delivers a reply from a node with this vote eligibility.
 fn weighed_answer(lease: &mut Lease, send: &ToSend, reply: Reply, eligibility: Eligibility, now: Instant) {
     let (node, call, creates) = (send.node, send.call, send.operation.creates());
     lease.handle_answer(Answer { node, call, connection: C1, creates, reply, eligibility, read: now }, now);
@@ -79,7 +79,7 @@ fn held_lease(nodes: usize) -> Lease {
     lease
 }
 
-/// The same with an extension under way since `now`, and what it sent.
+/// A held lease with an extension started at `now`, and the extension's sends.
 fn extending(nodes: usize, now: Instant) -> (Lease, Vec<ToSend>) {
     let mut lease = held_lease(nodes);
     lease.extend(ttl(10_000), now);
@@ -108,7 +108,7 @@ fn held_at_the_qth_grant() {
     assert_eq!(lease.poll_timeout(), None);
 }
 
-/// Rule 1: enough grants, but too late, are no lock, and are undone everywhere.
+/// Rule 1: a quorum that comes too late fails the acquire, which is undone everywhere.
 #[test]
 fn late_quorum_is_exhausted_and_undone() {
     let mut lease = lease(3);
@@ -120,10 +120,9 @@ fn late_quorum_is_exhausted_and_undone() {
     assert_eq!(names(&drain(&mut lease, at(9_000))), [(0, "release"), (1, "release"), (2, "release")]);
 }
 
-/// A lock that ends early because its user says so was not granted too late: a maximum hold just above the minimum validity
-/// leaves room for replies.
+/// A `max_hold` just above the minimum validity does not make a timely grant look too slow.
 #[test]
-fn a_short_maximum_hold_is_no_slow_grant() {
+fn a_short_max_hold_is_not_a_slow_grant() {
     let longest = terms(3).min_validity + Duration::from_millis(5);
     let mut lease = lease_with(3, Options { longest: Some(longest), ..Options::default() });
     round_trip(&mut lease, at(0), &Reply::Granted, at(6));
@@ -132,8 +131,8 @@ fn a_short_maximum_hold_is_no_slow_grant() {
     );
 }
 
-/// Rule 3: the undo goes to every node that was written to, the silent and the refusing ones included; a cleanup
-/// travels along wherever something of ours may be.
+/// Rule 3: the undo goes to every node that was written to, including silent and refusing ones. It carries a cleanup
+/// wherever the key may exist.
 #[test]
 fn undo_reaches_every_node_written_to() {
     let mut lease = lease(5);
@@ -156,9 +155,9 @@ fn undo_reaches_every_node_written_to() {
     assert!(undo.iter().all(|send| send.operation.owner() == sends[0].operation.owner()));
 }
 
-/// Answers to the undo do not rewrite the report of the round that failed.
+/// Replies to the undo do not overwrite the report of the failed round.
 #[test]
-fn undo_answers_are_no_votes() {
+fn undo_replies_are_not_votes() {
     let mut lease = lease(1);
     let sends = drain(&mut lease, at(0));
     lease.handle_timeout(at(200));
@@ -174,7 +173,7 @@ fn undo_answers_are_no_votes() {
     assert_eq!((lease.poll_event(), lease.validity()), (None, None));
 }
 
-/// Nodes that are down at the door decide a round without waiting for a timeout.
+/// If too many nodes reject the call at admission, the round fails without waiting for a timeout.
 #[test]
 fn nodes_known_to_be_down_fail_at_once() {
     let mut lease = lease(3);
@@ -185,7 +184,7 @@ fn nodes_known_to_be_down_fail_at_once() {
     assert!(lease.poll_send().is_none(), "nothing was written, nothing is undone");
 }
 
-/// Rule 7: an extension counts only answers that still held this owner, and never shortens.
+/// Rule 7: an extension never shortens the validity.
 #[test]
 fn extension_takes_the_longer_validity() {
     let mut lease = held_lease(3);
@@ -197,8 +196,7 @@ fn extension_takes_the_longer_validity() {
     assert_eq!(validity.until(), at(9_898), "a shorter extension leaves the longer validity");
 }
 
-/// Rule 7: no node is asked for less than the rest of the validity, neither to extend the key nor to set it again. And never
-/// for more than before.
+/// Rule 7: extensions and healing request at least the remaining validity, and no more than the longest TTL so far.
 #[test]
 fn nothing_asks_for_less_than_what_is_left() {
     let life = |send: &ToSend| match send.operation {
@@ -233,7 +231,7 @@ fn nothing_asks_for_less_than_what_is_left() {
     assert!(drain(&mut lease, at(52_000)).iter().all(|send| life(send) == ttl(10_000)), "little is left");
 }
 
-/// Rule 7: a node that lost the key is set again, after a quorum confirmed, and late answers too.
+/// Rule 7: a node that lost the key is healed after a quorum has confirmed, even if it replies late.
 #[test]
 fn missing_nodes_are_healed_after_the_quorum() {
     let (mut lease, sends) = extending(5, at(100));
@@ -266,7 +264,7 @@ fn unconfirmed_extension_keeps_the_old_validity() {
     assert!(matches!(lease.poll_event(), Some(Event::Extended(v)) if v.until() == at(301 + 9_898)));
 }
 
-/// Rule 7: the Q-th answer after the old deadline extends nothing; the lease is over and released.
+/// Rule 7: if the Q-th reply comes after the old deadline, the lease ends and is released.
 #[test]
 fn extension_confirmed_too_late_is_a_loss() {
     let (mut lease, sends) = extending(3, at(9_897));
@@ -291,7 +289,7 @@ fn expired_lease_is_not_revived() {
     assert!(lease.poll_send().is_none());
 }
 
-/// A majority that does not carry our owner is a loss, told at once.
+/// Denial by a majority is reported as a loss immediately.
 #[test]
 fn majority_without_our_owner_is_a_loss() {
     let (mut lease, sends) = extending(3, at(100));
@@ -302,7 +300,7 @@ fn majority_without_our_owner_is_a_loss() {
     assert_eq!(drain(&mut lease, at(101)).len(), 3);
 }
 
-/// A release says which it was.
+/// A release distinguishes confirmed, expired, taken over and unconfirmed.
 #[test]
 fn release_tells_how_it_ended() {
     let cases = [
@@ -343,7 +341,7 @@ fn abandoned_lease_releases_once() {
     assert!(untouched.poll_send().is_none());
 }
 
-/// A set that is still unanswered when the lease ends is a cleanup; one answered "held" is none.
+/// A node ID outside the quorum is ignored.
 #[test]
 fn calls_to_unknown_nodes_are_ignored() {
     let mut lease = lease(1);
@@ -388,7 +386,7 @@ fn late_denials_are_a_loss() {
     assert_eq!(drain(&mut lease, at(150)).len(), 5, "and it is released");
 }
 
-/// A lease that may be held for so long ends then, whatever extensions confirm, and says why.
+/// `max_hold` caps the validity whatever extensions confirm, and is reported as the reason for the end.
 #[test]
 fn maximum_hold_caps_every_validity() {
     let longest = Some(Duration::from_secs(12));
@@ -418,7 +416,7 @@ fn resumed(before: Instant, now: Instant) -> (Lease, Vec<ToSend>) {
     (lease, sends)
 }
 
-/// Rule 7: a lease from elsewhere is held once Q nodes still carried it, before its old deadline; then it heals.
+/// Rule 7: a resumed lease is held once Q nodes confirm it before its original deadline, and then heals.
 #[test]
 fn resumed_lease_is_held_when_confirmed() {
     let (mut lease, sends) = resumed(at(1_000), at(500));
@@ -433,7 +431,7 @@ fn resumed_lease_is_held_when_confirmed() {
     assert_eq!(drain(&mut lease, at(600)).len(), 3, "released everywhere, even without a command from here");
 }
 
-/// Rule 7: confirmed after its old deadline, it is not held; denied or unconfirmed neither, and nothing is sent unasked.
+/// Rule 7: a resume that is late, denied or unconfirmed fails, and releases nothing.
 #[test]
 fn resumed_lease_is_not_revived() {
     let (mut lease, sends) = resumed(at(1_000), at(900));
@@ -455,8 +453,8 @@ fn resumed_lease_is_not_revived() {
     assert!(lease.poll_send().is_none(), "handed on, it is nobody's to release here");
 }
 
-/// A client with two lists is given a lock that was taken on one of them. The nodes of the other list never had its key. That
-/// does not end the lock: a client with the right list can still resume it.
+/// A client with two lists cannot resume a lock that was taken on one of them, but must not end it either: a client
+/// with the right list still can.
 #[test]
 fn a_lock_of_one_list_survives_a_client_with_two() {
     let lists = Quorum::joint(NodeSet::first(3), NodeSet::first(6) - NodeSet::first(3)).unwrap();
@@ -469,7 +467,7 @@ fn a_lock_of_one_list_survives_a_client_with_two() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)));
 }
 
-/// What may still be on its way is known when a lease is handed on.
+/// A lease knows whether a write is in flight, which a transfer needs.
 #[test]
 fn unanswered_sets_are_known() {
     let mut lease = lease(3);
@@ -481,10 +479,9 @@ fn unanswered_sets_are_known() {
     assert!(held_lease(3).is_answered());
 }
 
-/// A grant that does not count is no grant for the verdict, is undone like any other, and names the moment from which
-/// enough of them count.
+/// Grants from nodes in their restart delay do not count, are undone, and yield the time at which a quorum will vote.
 #[test]
-fn guarded_grants_do_not_count_and_are_undone() {
+fn grants_in_the_restart_delay_do_not_count_and_are_undone() {
     let mut lease = lease(3);
     let sends = drain(&mut lease, at(0));
     let eligibility = |node: usize| match node {
@@ -499,9 +496,9 @@ fn guarded_grants_do_not_count_and_are_undone() {
     assert_eq!(drain(&mut lease, at(1)).len(), 3, "released on each of them");
 }
 
-/// Extending asks whether the key is still there, which a node without an old memory knows as well as any.
+/// A node in its restart delay confirms extensions of a key that it has had all along.
 #[test]
-fn guarded_nodes_count_for_extensions() {
+fn nodes_in_the_restart_delay_confirm_extensions() {
     let mut lease = held_lease(3);
     lease.extend(ttl(10_000), at(2));
     for send in drain(&mut lease, at(2)) {
@@ -511,8 +508,8 @@ fn guarded_nodes_count_for_extensions() {
     assert!(matches!(lease.poll_event(), Some(Event::Extended(_))));
 }
 
-/// A server that answers for two nodes confirms an extension once, and a replica confirms none: another client may hold the
-/// lock on the other nodes. The old validity stays, and nothing is lost.
+/// One server behind two nodes confirms an extension once, and a replica not at all, since another client may hold the
+/// lock on the other nodes. The old validity remains.
 #[test]
 fn extensions_count_each_server_once() {
     for eligibility in [Eligibility::SameAs(NodeId::new(0)), Eligibility::Replica, Eligibility::Several] {
@@ -536,8 +533,8 @@ fn extensions_count_each_server_once() {
     }
 }
 
-/// A node forgot this lock, and the client set it again. The node may also have forgotten a vote for another client, whose
-/// round is still open. So it counts for extensions when it is old enough, as for an acquire.
+/// A node that lost this lock may also have lost a grant to another client whose round is still open. So after healing,
+/// it confirms extensions only once its restart delay has passed.
 #[test]
 fn a_healed_node_counts_when_it_is_old_enough() {
     let young = Eligibility::CountsFrom(at(5_000));
@@ -554,7 +551,7 @@ fn a_healed_node_counts_when_it_is_old_enough() {
         let sends = drain(&mut lease, at(now));
         answer(&mut lease, &sends[0], Reply::Granted, at(now));
         answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(now));
-        // Once it has counted, a late look does not matter.
+        // Once it has counted, a late probe does not matter.
         let eligibility = if now > 5_000 { Eligibility::UNSEEN } else { young };
         weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(now));
         let extended = matches!(lease.poll_event(), Some(Event::Extended(_)));
@@ -562,9 +559,9 @@ fn a_healed_node_counts_when_it_is_old_enough() {
     }
 }
 
-/// An answer to a release counts whatever the node has forgotten. One to an earlier set is a grant like any other.
+/// A reply to a release counts regardless of vote eligibility. A late reply to a set does not.
 #[test]
-fn only_answers_to_releases_count_without_a_vote() {
+fn only_releases_count_on_ineligible_nodes() {
     let young = Eligibility::CountsFrom(at(5_000));
     let mut lease = lease(3);
     let set = drain(&mut lease, at(0)).remove(0);
@@ -596,10 +593,10 @@ fn a_list_denies_what_no_quorum_can_have() {
     assert!(lease.is_denied_by_each_list());
 }
 
-/// The obstacle is the restart delay if the young nodes would be enough, and contention if the refusing ones would be. It is
-/// the delay again if missing answers may make it so. Otherwise it is an outage.
+/// A failure is `TooYoung` if the delayed nodes would complete a quorum, `Contended` if the refusing ones would,
+/// `TooYoung` again if pending replies could make it so, and `Unavailable` otherwise.
 #[test]
-fn refusals_name_what_stands_in_the_way() {
+fn failures_are_classified_by_cause() {
     let (granted, unknown) = (Reply::Granted, Reply::Unknown(Unknown::ConnectionLost("gone".into())));
     let young = |until: u64| Reply::Uncounted(Uncounted::TooYoung { until: at(until) });
     let cases: [(&[Reply], Failure); 5] = [
@@ -617,7 +614,7 @@ fn refusals_name_what_stands_in_the_way() {
         assert_eq!(lease.poll_event(), Some(Event::Failed(expected)), "{replies:?}");
     }
 
-    // The missing answers could no longer make it enough.
+    // The pending replies could no longer complete a quorum.
     let mut lease = lease(5);
     let sends = drain(&mut lease, at(0));
     answer(&mut lease, &sends[0], young(70), at(1));
@@ -625,9 +622,9 @@ fn refusals_name_what_stands_in_the_way() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)));
 }
 
-/// A lock with exactly the least validity is one; a millisecond later it is none, and the error says what was left.
+/// Exactly the minimum validity suffices. A millisecond less fails, and the error has what was left.
 #[test]
-fn least_validity_is_enough() {
+fn the_minimum_validity_suffices() {
     for (answered, left) in [(8_898, 1_000), (8_899, 999)] {
         let terms = Terms { timeouts: Timeouts::fixed(Duration::from_secs(9)), ..terms(1) };
         let mut lease = Lease::acquire(terms, key(), OWNER, Asking::Set, Options::default(), at(0));
@@ -643,7 +640,7 @@ fn least_validity_is_enough() {
     }
 }
 
-/// A release without a driver ends at once. One that was sent may leave a cleanup at each node.
+/// Releasing a lease that sent nothing completes immediately. Otherwise each node may get a cleanup.
 #[test]
 fn release_of_what_was_never_sent_ends_at_once() {
     let mut unsent = lease(3);
@@ -660,10 +657,10 @@ fn release_of_what_was_never_sent_ends_at_once() {
     }
 }
 
-/// After a confirmed extension only a missing key is set again. An answer after an unconfirmed one proves no loss by itself.
-/// And a lease that ended by its TTL has expired; it did not reach its maximum hold.
+/// After a confirmed extension, a late reply heals only a missing key. After an unconfirmed one, a single late reply
+/// proves no loss. Expiry by TTL is not reported as `max_hold`.
 #[test]
-fn stragglers_prove_what_they_say() {
+fn late_replies_heal_but_prove_no_loss_alone() {
     let (mut lease, sends) = extending(5, at(2));
     answer_all(&mut lease, &sends[..3], &Reply::Granted, at(3));
     assert!(matches!(lease.poll_event(), Some(Event::Extended(_))));

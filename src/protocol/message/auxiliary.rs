@@ -1,4 +1,4 @@
-//! Keys beside a lock, and the operations that belong to no lease. None of them can grant or free a lock.
+//! Auxiliary keys, and operations outside any lease. None of them can grant or free a lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +15,13 @@ pub const TOMBSTONE: &[u8] = b"revoked:";
 /// The most readers of one key.
 pub const MAX_READERS: usize = 10_000;
 
-/// The most bytes that are read of a record.
+/// The most bytes of a record that are read.
 pub const MAX_RECORD: usize = 640;
 
-/// Ends the name of the lock that orders the readers and writers of a key.
+/// Suffix of the gate: the lock that orders a key's readers and writers.
 pub const GATE_SUFFIX: &[u8] = b":redquorum:gate";
 
-/// Ends the name of the record that describes a key's holder.
+/// Suffix of the record that holds the holder's metadata.
 pub const HOLDER_SUFFIX: &[u8] = b":redquorum:holder";
 
 /// A request outside any lease. It needs no cleanup if its reply is lost.
@@ -93,8 +93,9 @@ pub fn auxiliary_key(key: &Key, prefix: &[u8], suffix: &[u8]) -> Key {
     Key::new(name)
 }
 
-/// The same in parts. The name begins with the client's prefix, so that an ACL pattern covers it. It shares the cluster
-/// slot of `key`, unless that has a `}` but no hash tag. `scan.lua` derives the same names.
+/// Writes the name of an auxiliary key in pieces, without allocating. The name begins with the client's prefix, so that
+/// an ACL pattern covers it. It shares the cluster slot of `key`, unless that has a `}` but no hash tag. `scan.lua`
+/// derives the same names.
 pub fn write_auxiliary_key(key: &[u8], prefix: &[u8], suffix: &[u8], mut write: impl FnMut(&[u8])) {
     if has_tag(key) {
         write(key);

@@ -1,7 +1,7 @@
-//! What goes to a node and what comes back: operations, replies, and the names in them.
+//! The operations that a node executes, their replies, and the identifiers in them.
 //!
-//! One request and one reply type serve every kind of node. A reply is decoded by the operation that was *sent*,
-//! which is the node's business; here it only has a meaning.
+//! These types are independent of the wire format. The node layer encodes an operation, and decodes the reply according
+//! to the operation that was sent.
 
 mod auxiliary;
 mod names;

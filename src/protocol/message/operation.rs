@@ -1,4 +1,4 @@
-//! What goes to a node: one operation about one key, or one extension of many.
+//! The operations that a node executes.
 
 use std::sync::Arc;
 
@@ -7,14 +7,14 @@ use crate::protocol::validity::Ttl;
 
 use super::{Auxiliary, ClientId, Key, Owner};
 
-/// One lease's part in an extension of many.
+/// One lease's entry in a batched extension.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Extension {
     /// The key.
     pub key: Key,
-    /// The value it must carry.
+    /// The owner that the key must have.
     pub owner: Owner,
-    /// Its life from execution on.
+    /// The TTL, counted from execution.
     pub ttl: Ttl,
     /// The fencing token that goes with it, if the lease has one.
     pub carry: Option<Carry>,
@@ -26,16 +26,15 @@ impl From<Extension> for Operation {
     }
 }
 
-/// Most leases in one extension of many. A server does nothing else while it executes one, which takes some 0.2 ms for a
-/// hundred.
+/// The most leases in one batched extension. It blocks the server, for about 0.2 ms at this size.
 pub const MOST_EXTENSIONS: usize = 100;
 
-/// The leases of one extension of many: from two to [`MOST_EXTENSIONS`]. One alone is an [`Operation::Extend`].
+/// A batch of 2 to [`MOST_EXTENSIONS`] extensions. A single one is sent as [`Operation::Extend`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Extensions(Arc<[Extension]>);
 
 impl Extensions {
-    /// These leases; `None` if there are too few, or too many.
+    /// `None` if the batch has too few or too many entries.
     pub fn new(extensions: Vec<Extension>) -> Option<Self> {
         (2..=MOST_EXTENSIONS).contains(&extensions.len()).then(|| Self(extensions.into()))
     }
@@ -55,14 +54,14 @@ impl Extensions {
 pub enum ReaderAction {
     /// Join the readers, unless the key has another value. The key is created or lengthened.
     Claim {
-        /// How long the reader stays.
+        /// The reader's TTL.
         ttl: Ttl,
         /// Refuse if a writer holds this gate.
         gate: Option<Key>,
     },
-    /// Stay longer, if the owner is still a reader.
+    /// Extend the reader's membership, if it still exists.
     Extend {
-        /// How long the reader stays.
+        /// The reader's TTL.
         ttl: Ttl,
     },
     /// Leave. The last reader deletes the key.
@@ -81,59 +80,58 @@ pub enum Operation {
         key: Key,
         /// The value.
         owner: Owner,
-        /// Its life from execution on.
+        /// The TTL, counted from execution.
         ttl: Ttl,
     },
-    /// Set the key to this owner if it is absent, and raise its fencing counter to the candidate if that is lower. Both are
-    /// done in plain commands, so the counter also rises if the key is refused. If the key is set, and the counter was not
-    /// raised, a claim follows that advances it. A grant is a [`Reply::Fenced`](super::Reply::Fenced).
+    /// `SET NX`, and raise the fencing counter to the candidate. These are separate plain commands, so the counter
+    /// rises even if the set is refused. If the set succeeds but the counter did not rise, the node follows up with a
+    /// claim. A grant is a [`Reply::Fenced`](super::Reply::Fenced).
     SetFenced {
         /// The key.
         key: Key,
         /// The value.
         owner: Owner,
-        /// Its life from execution on.
+        /// The TTL, counted from execution.
         ttl: Ttl,
-        /// What [`candidate`](crate::protocol::fencing::candidate) suggests. No node's clock may be far behind it: see
+        /// The proposed token, from [`candidate`](crate::protocol::fencing::candidate). It must satisfy
         /// [`is_near`](crate::protocol::fencing::is_near).
         candidate: u64,
         /// How long the counter is kept.
         retention: Retention,
     },
-    /// Set the key if it is absent; if it already carries this owner, lengthen its life to the full TTL.
+    /// Set the key if it is absent, or extend it to the full TTL if it already has this owner.
     Claim {
         /// The key.
         key: Key,
         /// The value.
         owner: Owner,
-        /// Its life from execution on.
+        /// The TTL, counted from execution.
         ttl: Ttl,
-        /// What happens to the key's fencing counter, in the same step. A grant is then a
+        /// An atomic update of the key's fencing counter. With it, a grant is a
         /// [`Reply::Fenced`](super::Reply::Fenced).
         fence: Option<Fence>,
     },
-    /// If the key still carries this owner, lengthen its life, never shorten it.
+    /// If the key still has this owner, extend its TTL. The TTL is never shortened.
     Extend {
         /// The key.
         key: Key,
-        /// The value it must carry.
+        /// The owner that the key must have.
         owner: Owner,
-        /// Its life from execution on.
+        /// The TTL, counted from execution.
         ttl: Ttl,
-        /// A token that the key's fencing counter is lifted to, in the same step.
+        /// A token to which the key's fencing counter is raised atomically.
         carry: Option<Carry>,
     },
-    /// If the key still carries this owner, lift its fencing counter to at least a token.
+    /// If the key still has this owner, raise its fencing counter to at least the token.
     Raise {
         /// The key.
         key: Key,
-        /// The value it must carry.
+        /// The owner that the key must have.
         owner: Owner,
         /// The token.
         carry: Carry,
     },
-    /// As [`Operation::Extend`], for many leases at once: each is answered for itself, in
-    /// [`Reply::Each`](super::Reply::Each).
+    /// A batch of [`Operation::Extend`], with one reply per lease in [`Reply::Each`](super::Reply::Each).
     ExtendAll {
         /// The leases.
         extensions: Extensions,
@@ -142,40 +140,39 @@ pub enum Operation {
     Release {
         /// The key.
         key: Key,
-        /// The value it must carry.
+        /// The owner that the key must have.
         owner: Owner,
-        /// Ask after the deletion whether a client waits, on a node that may keep a queue for the key. Then the answer is
-        /// [`Reply::Awaited`](super::Reply::Awaited), and an [`Operation::HandOver`] has to follow.
+        /// Check for waiters after the deletion. If there may be one, the reply is
+        /// [`Reply::Awaited`](super::Reply::Awaited), and an [`Operation::HandOver`] must follow.
         asks: bool,
     },
-    /// The release on a node that may keep a queue for the key. Takes the owner's entry out of the queue. If the key has
-    /// this owner or is absent, gives it to the first live waiter, or deletes it if there is none.
+    /// Release on a queue node: remove the owner's queue entry and, if the key is this owner's or absent, reserve it
+    /// for the first live waiter. With no waiter, delete it.
     HandOver {
         /// The key.
         key: Key,
-        /// The value it must carry.
+        /// The owner that the key must have.
         owner: Owner,
-        /// Whose owner it is.
+        /// The client that the owner belongs to.
         client: ClientId,
-        /// The life of the vote that the next waiter gets, in which it has to claim.
+        /// The TTL of the next waiter's reservation, within which it must claim.
         hand_over: Ttl,
     },
-    /// Stand in the queue for the key, or look again. If the key is free and there is no live waiter before it, the owner
-    /// gets the node's vote for the length of a hand-over.
+    /// Enter or poll the key's queue. If the key is free and no live waiter is ahead, reserve it for the owner.
     Queue {
         /// The key.
         key: Key,
         /// The owner that waits in the queue.
         owner: Owner,
-        /// Whose owner it is.
+        /// The client that the owner belongs to.
         client: ClientId,
-        /// Whether this client cannot be woken and looks by itself.
+        /// Whether the client cannot receive wake-ups and relies on polling.
         polls: bool,
-        /// Take over the entry and the vote of this owner, which is never sent again.
+        /// An earlier owner of this waiter, whose entry and reservation move to `owner` (rule 2).
         rename_from: Option<Owner>,
-        /// The earlier place on this same node, in case the node has dropped it.
+        /// The waiter's earlier position, to restore if the node has no entry for it.
         score: Option<u64>,
-        /// The life of the vote.
+        /// The TTL of the reservation.
         hand_over: Ttl,
     },
     /// A command of a reader's lease.
@@ -191,10 +188,10 @@ pub enum Operation {
     Auxiliary {
         /// The key.
         key: Key,
-        /// What is asked.
+        /// The request.
         request: Auxiliary,
     },
-    /// Who holds the key, and how many wait for it.
+    /// Read the key's holder and queue length.
     Inspect {
         /// The key.
         key: Key,
@@ -202,7 +199,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether this operation can create a key, so that a lost reply leaves a doubt.
+    /// Whether the operation can create a key, which a lost reply would leave in doubt.
     pub fn creates(&self) -> bool {
         matches!(
             self,
@@ -220,7 +217,7 @@ impl Operation {
         matches!(self, Self::Extend { .. } | Self::Reader { action: ReaderAction::Extend { .. }, .. })
     }
 
-    /// The key it is about: the first of several.
+    /// The operation's key; for a batch, the first.
     pub fn key(&self) -> &Key {
         match self {
             Self::Set { key, .. }
@@ -238,7 +235,7 @@ impl Operation {
         }
     }
 
-    /// The owner of the operation; `None` for an inspection, and for many leases.
+    /// The operation's owner; `None` for inspections, auxiliary requests and batches.
     pub fn owner(&self) -> Option<Owner> {
         match self {
             Self::Set { owner, .. }
@@ -254,7 +251,7 @@ impl Operation {
         }
     }
 
-    /// How many keys it is about, by which a node measures its work.
+    /// The number of keys, which is the operation's weight against the node's admission limit.
     pub fn keys(&self) -> usize {
         match self {
             Self::ExtendAll { extensions } => extensions.as_slice().len(),
@@ -262,7 +259,7 @@ impl Operation {
         }
     }
 
-    /// Whether it removes its owner from the node. After it, no command that creates a key may be sent for that owner.
+    /// Whether the operation removes its owner from the node. No write of that owner may follow it (rule 2).
     pub fn releases(&self) -> bool {
         matches!(
             self,
@@ -272,7 +269,7 @@ impl Operation {
         )
     }
 
-    /// Its name in logs.
+    /// The operation's name in logs and metrics.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Set { .. } => "set",

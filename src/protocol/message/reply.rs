@@ -1,4 +1,4 @@
-//! What comes back from a node: its answer, or why there is none.
+//! A node's reply to an operation, or why there is none.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use super::{Data, Owner, READERS, TOMBSTONE};
 
 /// How one operation ended on one node. In a round this is the node's vote (rule 5).
 ///
-/// If that is in doubt, it is [`Reply::Unknown`], which counts neither as a grant nor as "did not happen".
+/// An uncertain outcome is [`Reply::Unknown`], which is neither a grant nor proof that nothing was written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
     /// The node did what was asked: set, extended, raised or deleted.
     Granted,
-    /// The same for a fenced claim; the key's counter now has this number.
+    /// A fenced acquire was granted, and the key's counter now has this value.
     Fenced(FencingToken),
     /// The node did what was asked, but its grant does not count in this round.
     Uncounted(Uncounted),
-    /// The key's fencing counter is at its end, or the counter's name has other data (fenced claim). A fenced set may have
-    /// set the key before.
+    /// The key's fencing counter has reached its limit or is corrupt. A fenced set may have written the key
+    /// nevertheless.
     CounterExhausted,
     /// The key has another owner's value. Nothing was changed.
     Held(Holder),
@@ -30,39 +30,39 @@ pub enum Reply {
     Absent,
     /// The key is absent or another owner's; the server did not say which (native compare-and-delete).
     NotOurs,
-    /// The key is deleted, and a client may wait for it: a hand-over has to follow (release that asks).
+    /// A release deleted the key and found that a client may be waiting, so a hand-over must follow.
     Awaited,
-    /// The key was given to the first waiter (hand over). For this owner that is as good as deleted.
+    /// A hand-over gave the key to the first waiter. For the releasing owner this equals a deletion.
     HandedOver,
-    /// The node's vote for the length of a hand-over (queue). Never counted as a grant: it must be claimed (rule 1).
+    /// The queue node reserved the key for this waiter. This is not a grant: the waiter must still claim it (rule 1).
     Voted,
     /// The outcome for each lease, in the order of the request (extend all).
     Each(Arc<[Reply]>),
-    /// In queue (queue).
+    /// The waiter is in the queue.
     Queued(Place),
-    /// Too many wait in the queue already (queue).
+    /// The queue is at its size limit.
     QueueFull,
     /// The state of the key (inspect).
     Found(Found),
     /// The result of an auxiliary request.
     Data(Data),
-    /// The server refused *before* executing, for now: it is busy, loading, or a replica.
+    /// The server refused *before* executing, temporarily: it is busy, loading, or a replica.
     Refused(ServerMessage),
-    /// The server refused *before* executing, and will refuse again: the user lacks the right, or there is no such command.
+    /// The server refused *before* executing, permanently: an ACL permission or the command is missing.
     Forbidden(ServerMessage),
     /// Nothing was written to the node.
     NotSent(NotSent),
-    /// It was sent, and no usable answer came back.
+    /// The operation was sent, but no usable reply came back.
     Unknown(Unknown),
 }
 
 impl Reply {
-    /// Whether the node itself said so.
+    /// Whether the reply came from the server, rather than standing in for a missing one.
     pub fn is_an_answer(&self) -> bool {
         !matches!(self, Self::NotSent(_) | Self::Unknown(_))
     }
 
-    /// Whether, as the answer to a release, it says that the node has executed it.
+    /// Whether this reply to a release shows that the node executed it.
     pub fn answers_release(&self) -> bool {
         matches!(self, Self::Granted | Self::Awaited | Self::HandedOver) || self.denies_ownership()
     }
@@ -78,7 +78,6 @@ impl Reply {
     }
 }
 
-/// In a few words, for logs.
 impl fmt::Display for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -108,9 +107,9 @@ impl fmt::Display for Reply {
 /// Why a grant does not count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Uncounted {
-    /// The node may have forgotten a lock that is still held, until then at the latest.
+    /// The node is in its restart delay.
     TooYoung {
-        /// From then on it counts; the end of time if that is not known.
+        /// When it votes again; [`Instant::FAR_FUTURE`] if unknown.
         until: Instant,
     },
     /// The node is a replica.
@@ -137,24 +136,24 @@ impl fmt::Display for Uncounted {
     }
 }
 
-/// A place in the queue for a key, as its node tells it.
+/// A waiter's position in a queue, as the queue node reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Place {
     /// The number of entries before this one. Some of them may be dead.
     pub before: u32,
-    /// The lasting place: sent to the same node again, it restores the place.
+    /// The entry's sort key, which is its arrival time. Sending it again restores the position.
     pub score: u64,
-    /// Whether the node had dropped the entry and took it back at its old place, or never had it.
+    /// Whether this poll created the entry, because it is new or the node had dropped it.
     pub entered: bool,
     /// The node's own time, in milliseconds since 1970.
     pub time: u64,
-    /// The holder of the key, and for how much longer. `None` if the key is free, but a live waiter is before this one.
+    /// The key's holder. `None` if the key is free but a live waiter is ahead.
     pub holder: Option<Holder>,
-    /// The key is free, but there may be more dead entries before this one than one look may skip. The next look goes on.
+    /// The key is free, but the poll hit its limit for skipping dead entries. The next poll continues.
     pub unfinished: bool,
 }
 
-/// What one node knows of a key.
+/// The result of inspecting a key on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Found {
     /// Who holds it, and how much longer.
@@ -163,8 +162,8 @@ pub struct Found {
     pub waiting: u32,
 }
 
-/// The text of a server or network error in a form that may be shown: one line of bounded length, without secrets. It may
-/// repeat the key and the owner, which servers quote in some errors.
+/// A server or network error, sanitized for display: one line of bounded length, without secrets. It may contain the
+/// key and the owner, which servers quote in some errors.
 pub type ServerMessage = Arc<str>;
 
 /// Who holds a key on one node, as far as the reply told.
@@ -172,19 +171,19 @@ pub type ServerMessage = Arc<str>;
 pub struct Holder {
     /// The value found.
     pub value: HolderValue,
-    /// The rest of the key's life, if the operation told it. `None` also for a key that never expires.
+    /// The key's remaining TTL, if the operation reports it and the key has one.
     pub remaining: Option<Duration>,
 }
 
 impl Holder {
-    /// Another client, with nothing else known.
+    /// A holder about which nothing is known.
     pub const UNNAMED: Holder = Holder { value: HolderValue::Unnamed, remaining: None };
 }
 
 /// The value found under a held key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HolderValue {
-    /// An owner of this client's form.
+    /// A value in redquorum's format.
     Owner(Owner),
     /// Another client's value, cut to 64 bytes.
     Foreign(Arc<[u8]>),
@@ -197,10 +196,10 @@ pub enum HolderValue {
 impl HolderValue {
     /// Reads the value found under a key.
     pub fn read(value: &[u8]) -> Self {
-        const KEPT: usize = 64;
+        const MAX_FOREIGN_BYTES: usize = 64;
         match Owner::from_hex(value) {
             Some(owner) => Self::Owner(owner),
-            None => Self::Foreign(value[..value.len().min(KEPT)].into()),
+            None => Self::Foreign(value[..value.len().min(MAX_FOREIGN_BYTES)].into()),
         }
     }
 
@@ -215,7 +214,7 @@ impl HolderValue {
         value.strip_prefix(TOMBSTONE).map(Self::read)
     }
 
-    /// The value with all digits of an owner, which `Display` cuts.
+    /// The value as text, without the abbreviation that `Display` applies to owners.
     pub fn whole(&self) -> String {
         match self {
             Self::Owner(owner) => owner.whole(),
@@ -239,11 +238,11 @@ impl fmt::Display for HolderValue {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum NotSent {
-    /// There is no connection; the last trouble with it, if any.
+    /// There is no connection, because of this error.
     Down(ServerMessage),
-    /// The node has been silent for some time; one probe watches it.
+    /// The node has stopped replying, and gets no new calls until it does.
     Suspect,
-    /// Too much work is waiting for the node already.
+    /// The node's admission limit is reached.
     Backlog,
     /// The client is closed.
     Closed,
@@ -267,15 +266,15 @@ impl fmt::Display for NotSent {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Unknown {
-    /// No answer within the reply timeout.
+    /// No reply came within the timeout.
     Timeout(Duration),
-    /// The connection ended before the answer; the trouble with it.
+    /// The connection ended before the reply, with this error.
     ConnectionLost(ServerMessage),
-    /// The server answered with an error that does not prove that nothing was executed.
+    /// The server replied with an error that does not prove that nothing was executed.
     Error(ServerMessage),
-    /// The server answered with something that is no answer to this operation.
+    /// The reply does not fit the operation.
     Garbled(ServerMessage),
-    /// The client was closed or dropped before the answer.
+    /// The client was closed or dropped before the reply.
     Closed,
 }
 

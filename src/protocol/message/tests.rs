@@ -5,7 +5,7 @@ use crate::protocol::validity::Ttl;
 
 use super::*;
 
-/// A key is its bytes, and compares with what people write: texts, slices and arrays.
+/// A key compares equal to strings, slices and arrays with the same bytes.
 #[test]
 fn a_key_compares_with_bytes_and_texts() {
     let key = Key::new(*b"k:1");
@@ -43,7 +43,7 @@ fn ttl() -> Ttl {
     Ttl::unchecked(Duration::from_secs(10))
 }
 
-/// Names and bytes come out as they went in.
+/// Identifiers round-trip unchanged.
 #[test]
 fn names_are_kept() {
     assert_eq!(Key::new(*b"a\xffb").as_bytes(), b"a\xffb");
@@ -55,7 +55,7 @@ fn names_are_kept() {
     }
 }
 
-/// What each operation is about, and which of them can bring a key into being or take its owner off the node.
+/// Each operation reports its key, and whether it creates or releases it.
 #[test]
 fn operations_say_what_they_do() {
     let (key, owner, client, hand_over) =
@@ -98,7 +98,7 @@ fn operations_say_what_they_do() {
     }
 }
 
-/// What each reply counts for: as an answer, as that of a release, as a grant, and against our owner.
+/// Each reply is classified correctly by the `Reply` predicates.
 #[test]
 fn replies_say_what_they_count_for() {
     let place = Place { before: 0, score: 1, entered: true, time: 0, holder: None, unfinished: false };

@@ -1,4 +1,4 @@
-//! Fenced leases: from the numbers that nodes gave to the token.
+//! Tests of how a fenced lease derives its token.
 
 use super::*;
 use crate::protocol::fencing::{Carry, Fence, FencingToken, Retention};
@@ -11,7 +11,7 @@ fn fenced(nodes: usize) -> Lease {
     lease_with(nodes, advancing())
 }
 
-/// A token is wanted, with 100 for a candidate.
+/// Options for a fenced acquire with the candidate 100.
 fn advancing() -> Options {
     let fence = Some(Fence::Advance { candidate: 100, retention: week() });
     Options { fence, ..Options::default() }
@@ -25,7 +25,7 @@ fn carry(token: u64) -> Carry {
     Carry { token: FencingToken::new(token), retention: week() }
 }
 
-/// A lease of three nodes that gave these numbers at 10 ms.
+/// A lease on three nodes that returned these counters at 10 ms.
 fn claimed(numbers: [u64; 3]) -> Lease {
     let mut lease = fenced(3);
     let sends = drain(&mut lease, at(0));
@@ -43,7 +43,7 @@ fn fences(sends: &[ToSend]) -> Vec<Option<Fence>> {
     sends.iter().map(fence).collect()
 }
 
-/// The usual: all nodes get the same candidate and give it back. One round, without waiting for the third node.
+/// Usually all nodes return the candidate, and the acquire ends after one round, without the third node.
 #[test]
 fn agreed_numbers_need_one_round() {
     let mut lease = fenced(3);
@@ -60,7 +60,7 @@ fn agreed_numbers_need_one_round() {
     assert!(drain(&mut lease, at(11)).is_empty());
 }
 
-/// If the client's clock is near the nodes', the first attempt asks with fenced sets. Claims ask for the queue as well.
+/// With clocks close together, the first attempt uses fenced sets instead of claims.
 #[test]
 fn plain_commands_serve_for_the_first_attempt() {
     for (near, asking, name) in
@@ -72,7 +72,7 @@ fn plain_commands_serve_for_the_first_attempt() {
     }
 }
 
-/// A token rests on nodes that may vote, also if they granted the lock before.
+/// A raise counts only on an eligible node, even if that node granted the lock before.
 #[test]
 fn a_node_without_a_vote_raises_no_token() {
     let mut lease = claimed([100, 120, 100]);
@@ -83,8 +83,8 @@ fn a_node_without_a_vote_raises_no_token() {
     assert_eq!(lease.weighed(&answer), Reply::Uncounted(Uncounted::TooYoung { until: at(5_000) }));
 }
 
-/// Numbers that differ are raised on all nodes; the lock is handed out when Q of them stand at the highest. Validity counts
-/// from before the first round.
+/// Differing counters are raised on all nodes, and the lock is held once Q have the highest. Validity counts from
+/// before the first round.
 #[test]
 fn numbers_that_differ_are_raised() {
     let mut lease = claimed([100, 120, 100]);
@@ -106,8 +106,8 @@ fn numbers_that_differ_are_raised() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(120)));
 }
 
-/// A raise counts only on a node that granted a claim. Elsewhere the lock may be this owner's by a vote of the queue, which
-/// ends long before the validity.
+/// A raise counts only on a node that granted a claim. Elsewhere the key may be a reservation of the queue, which
+/// expires long before the validity ends.
 #[test]
 fn raises_count_only_where_a_claim_was_granted() {
     let mut lease = fenced(3);
@@ -151,7 +151,7 @@ fn silent_raise_is_undone() {
     assert_eq!(drain(&mut lease, at(210)).len(), 3);
 }
 
-/// Rule 1: a raise that used the validity up is no lock.
+/// Rule 1: a raise that uses up the validity fails the acquire.
 #[test]
 fn late_raise_is_exhausted() {
     let mut lease = claimed([100, 120, 100]);
@@ -209,9 +209,9 @@ fn resumed_lease_keeps_its_token() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(120)));
 }
 
-/// Counters at their end are refusals, and no contention.
+/// Exhausted counters are refusals, not contention.
 #[test]
-fn spent_counters_are_no_contention() {
+fn exhausted_counters_are_not_contention() {
     let mut lease = fenced(3);
     let sends = drain(&mut lease, at(0));
     answer_all(&mut lease, &sends[..2], &Reply::CounterExhausted, at(1));
@@ -220,10 +220,10 @@ fn spent_counters_are_no_contention() {
     assert!(lease.round().is_spent());
 }
 
-/// A node whose grant does not count may remember a greater number than those whose grants do: the others are raised to it. It
-/// counts for the raise no more than for the claim.
+/// An ineligible node may have a higher counter than the eligible ones, which are then raised to it. It counts neither
+/// for the claim nor for the raise.
 #[test]
-fn uncounted_grants_count_for_the_number() {
+fn uncounted_grants_raise_the_token() {
     let mut lease = fenced(3);
     let sends = drain(&mut lease, at(0));
     let too_young = Eligibility::CountsFrom(Instant::FAR_FUTURE);
@@ -241,7 +241,7 @@ fn uncounted_grants_count_for_the_number() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(900)));
 }
 
-/// Rule 1: the validity of a fenced lock counts from the start of its clock, whatever that shows.
+/// Rule 1: the validity of a fenced lock counts from the start of the acquire, whatever the clock's origin.
 #[test]
 fn validity_counts_from_the_start_of_the_clock() {
     let mut lease = Lease::acquire(terms(3), key(), OWNER, Asking::Set, advancing(), at(1_000));
@@ -249,16 +249,16 @@ fn validity_counts_from_the_start_of_the_clock() {
     assert!(matches!(lease.poll_event(), Some(Event::Held(validity)) if validity.until() == at(10_898)));
 }
 
-/// A token is wanted; clocks explain numbers up to 1 000.
+/// A fenced lease for which counters up to 1,000 are plausible.
 fn careful(nodes: usize) -> Lease {
     lease_with(nodes, Options { expected: Some(1_000), ..advancing() })
 }
 
 const FAR: u64 = 8_000_000_000_000_000;
 
-/// One node at a number that nothing explains is no vote, and its number goes nowhere.
+/// A single implausible counter costs its node the vote, and does not affect the token.
 #[test]
-fn a_number_that_nothing_explains_is_no_vote() {
+fn an_implausible_counter_is_not_a_vote() {
     let mut lease = careful(5);
     let sends = drain(&mut lease, at(0));
     for (node, given) in [(4, FAR), (0, 100), (1, 100)] {
@@ -271,9 +271,9 @@ fn a_number_that_nothing_explains_is_no_vote() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(100)));
 }
 
-/// Two nodes at such numbers confirm the lower one of them: clocks may be wrong, and the token is what it is.
+/// Two implausible counters corroborate the lower one, because the clocks may be what is wrong.
 #[test]
-fn two_nodes_confirm_what_no_clock_explains() {
+fn two_nodes_corroborate_an_implausible_counter() {
     let mut lease = careful(3);
     let sends = drain(&mut lease, at(0));
     answer_all(&mut lease, &sends[..2], &number(FAR), at(10));
@@ -293,9 +293,9 @@ fn two_nodes_confirm_what_no_clock_explains() {
     }
 }
 
-/// The attempt fails as soon as no node is left that could confirm it, or the time is over; and the report tells why.
+/// The attempt fails once no node is left to corroborate the counter, or on timeout, and the report says why.
 #[test]
-fn without_another_word_the_number_is_no_vote() {
+fn an_uncorroborated_counter_fails_the_attempt() {
     let told = |lease: &Lease| lease.round().vote(NodeId::new(0)).and_then(|vote| vote.reply.cloned());
     let implausible = Some(Reply::Uncounted(Uncounted::Implausible));
     for late in [false, true] {
@@ -318,7 +318,7 @@ fn without_another_word_the_number_is_no_vote() {
     }
 }
 
-/// Of one or two nodes none can contradict the other, so that any number is taken.
+/// With one or two nodes, any counter is accepted.
 #[test]
 fn few_nodes_are_believed() {
     let mut lease = careful(1);
@@ -328,9 +328,9 @@ fn few_nodes_are_believed() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(FAR)));
 }
 
-/// A node whose grant does not count confirms a number all the same, and its own is doubted like any other.
+/// An ineligible node can corroborate a counter, and its own is checked like any other.
 #[test]
-fn uncounted_grants_are_heard_and_doubted() {
+fn uncounted_grants_corroborate_and_are_checked() {
     let young = Eligibility::CountsFrom(at(60_000));
     let mut lease = careful(3);
     let sends = drain(&mut lease, at(0));

@@ -29,7 +29,7 @@ fn held_by_a_majority_of_each_list() {
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
 }
 
-/// A majority of one list is no lock, and one list out of reach ends the attempt.
+/// A majority of only one list is not enough, and the attempt fails once either list is out of reach.
 #[test]
 fn one_list_out_of_reach_is_a_failure() {
     let (mut lease, sends) = acquire(Options::default());
@@ -55,9 +55,9 @@ fn one_list_that_denies_is_a_loss() {
     assert_eq!(lease.end(), Some(End::Lost));
 }
 
-/// A token stands at a majority of each list before it is handed out.
+/// A majority of each list has the token before the lock is held.
 #[test]
-fn a_token_stands_at_each_list() {
+fn a_token_reaches_a_majority_of_each_list() {
     let retention = Retention::new(Duration::from_secs(3_600));
     let fence = Some(Fence::Advance { candidate: 10, retention });
     let (mut lease, sends) = acquire(Options { fence, ..Options::default() });

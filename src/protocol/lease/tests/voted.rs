@@ -1,4 +1,4 @@
-//! Claims that a queue node's vote stands behind.
+//! Tests of a waiter's claim, which has a reservation on the queue node (the voter).
 
 use super::*;
 use crate::protocol::message::{ClientId, HolderValue};
@@ -17,7 +17,7 @@ fn client() -> ClientId {
     ClientId::from_bytes([3; 16])
 }
 
-/// QueueNodes on the first three of five nodes, the voter's the best.
+/// The first three of five nodes may keep the queue, and the voter ranks first.
 fn lines() -> QueueNodes {
     QueueNodes {
         client: client(),
@@ -28,7 +28,7 @@ fn lines() -> QueueNodes {
     }
 }
 
-/// What a waiter knows that waited in the queue at the voter and was given its vote.
+/// The doubt of a waiter that queued on the voter and got its reservation.
 fn doubt() -> Doubt {
     let mut doubt = Doubt::default();
     doubt.polled(C1, at(0), ttl(500), Duration::from_secs(60));
@@ -36,22 +36,21 @@ fn doubt() -> Doubt {
     doubt
 }
 
-/// A claim of five nodes under the vote.
+/// A claim on five nodes, with the reservation.
 fn claim(patient: bool) -> Lease {
     claim_with(Some(QueueVote { node: NodeId::new(VOTER), doubt: doubt(), patient }))
 }
 
-/// A claim of five nodes that knows its queues.
+/// A claim on five nodes, with known queue nodes.
 fn claim_with(vote: Option<QueueVote>) -> Lease {
     let options = Options { queues: Some(lines()), vote, ..Options::default() };
     Lease::acquire(terms(5), key(), OWNER, Asking::Claim, options, at(0))
 }
 
-/// A wake-up can overtake the answer to a look, which goes to the waiter then. An answer to the claim on the same connection
-/// shows that the node executed the look before, so nothing is on its way. What the look left may be there, if the claim was
-/// refused. On another connection, or without an answer, it says nothing.
+/// A wake-up can overtake the reply to a poll. A reply to the claim on the same connection proves that the poll was
+/// executed, although its key may remain if the claim was refused. Another connection, or no reply, proves nothing.
 #[test]
-fn a_look_that_the_claim_followed_is_executed() {
+fn a_reply_to_the_claim_proves_earlier_polls_executed() {
     let mut looking = Doubt::default();
     looking.polled(C1, at(0), ttl(500), Duration::from_secs(60));
     let unknown = || Reply::Unknown(Unknown::Timeout(Duration::from_millis(1)));
@@ -79,8 +78,8 @@ fn other() -> Reply {
     Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes([9; 16])), remaining: None })
 }
 
-/// Claims go out in the order of releases, a quorum that ends with the voter first. A patient claim sends plain sets to
-/// nodes on which it expects the key to be free, and a claim to the node with the vote. Any other sends claims.
+/// Claims go out in the order of releases, starting with a quorum that ends with the voter. A patient claim sends plain
+/// sets to all nodes but the voter; any other sends claims everywhere.
 #[test]
 fn claims_go_in_the_order_of_releases() {
     let sends = drain(&mut claim(true), at(0));
@@ -91,14 +90,14 @@ fn claims_go_in_the_order_of_releases() {
     assert_eq!(names(&sends)[..3], [(0, "claim"), (2, "claim"), (1, "claim")]);
     assert!(sends.iter().all(|send| send.operation.name() == "claim"));
 
-    // Without a vote nothing is expected of any node, and the order is of no matter.
+    // Without a reservation, no node is expected to be free and the order does not matter.
     let sends = drain(&mut claim_with(None), at(0));
     assert!(sends.iter().all(|send| send.operation.name() == "claim"));
     assert_ne!(names(&sends)[..2], [(0, "claim"), (2, "claim")]);
 }
 
-/// A refusal is not the last word of a node that is asked patiently: it is asked again, by a claim, and counts only once the
-/// patience is over. An answer after the decision counts as it is.
+/// A patient claim retries a refusing node, and counts the refusal only when the retry budget ends. A reply after the
+/// verdict is final.
 #[test]
 fn refusals_are_not_final_for_a_patient_claim() {
     let mut lease = claim(true);
@@ -118,7 +117,7 @@ fn refusals_are_not_final_for_a_patient_claim() {
     assert_eq!(straggler, Some(other()));
 }
 
-/// Who refuses to the end of the patience, has refused.
+/// A node that refuses until the budget ends counts as refusing.
 #[test]
 fn retry_budget_ends() {
     let mut lease = claim(true);
@@ -129,8 +128,8 @@ fn retry_budget_ends() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Contended)));
 }
 
-/// The undo of a failed claim spares the voter: what is open there is the waiter's once it takes it, and it takes it once. A
-/// lease that is dropped before that releases there too.
+/// The undo of a failed claim skips the voter, whose doubt the waiter takes back exactly once. If the lease is dropped
+/// first, it releases there too.
 #[test]
 fn a_failed_claim_hands_the_vote_back() {
     for taken in [true, false] {
@@ -187,7 +186,7 @@ fn a_hand_over_allows_for_the_slowest_grant() {
     assert_eq!(hand_overs, [rank::hand_over(Duration::from_millis(191), ttl(10_000)); 3]);
 }
 
-/// How a lease that these nodes granted is released on each: the operation, and whether it asks for those who wait.
+/// Each node's release operation, and whether it checks for waiters, for a lease that these nodes granted.
 fn released(options: Options, asking: Asking, granted: &[usize]) -> Vec<(usize, &'static str, bool)> {
     let options = Options { queues: Some(lines()), ..options };
     let mut lease = Lease::acquire(terms(5), key(), OWNER, asking, options, at(0));
@@ -206,8 +205,8 @@ fn released(options: Options, asking: Asking, granted: &[usize]) -> Vec<(usize, 
     sends
 }
 
-/// Without a known waiter, a release asks the best node of the queue. If that did not grant, it asks all that may keep the
-/// queue. A client that waited, or whose last release found a waiter, hands over at once. So does the undo of an attempt.
+/// Without known waiters, a release checks the best-ranked queue node or, if that did not grant, all of them. With
+/// known waiters, and in an undo, it hands over directly.
 #[test]
 fn a_release_asks_unless_a_waiter_is_known() {
     let asking =
@@ -224,7 +223,8 @@ fn a_release_asks_unless_a_waiter_is_known() {
     assert_eq!(released(Options { vote, ..Options::default() }, Asking::Claim, &[0, 1, 2]), hands_over);
 }
 
-/// The nodes that a release asks for waiters, after this node refused and the others granted. Since then `now` are the queues.
+/// The nodes that a release checks for waiters if only `refused` did not grant, and the queue nodes changed from
+/// `before` to `now`.
 fn asked(before: QueueNodes, refused: usize, now: QueueNodes) -> NodeSet {
     let mut lease = lease_with(5, Options { queues: Some(before), ..Options::default() });
     for send in drain(&mut lease, at(0)) {
@@ -244,7 +244,7 @@ fn one(node: usize) -> QueueNodes {
     QueueNodes { nodes: kept, best, asked: kept, early: nodes(&[]), ..lines() }
 }
 
-/// The best node may have refused since a waiter has its vote, or the node has left the queue to another one.
+/// The best-ranked node may have refused because of a waiter's reservation, or because the queue has moved elsewhere.
 #[test]
 fn a_release_asks_where_waiters_may_be() {
     assert_eq!(asked(lines(), 4, lines()), nodes(&[VOTER]));
@@ -252,7 +252,7 @@ fn a_release_asks_where_waiters_may_be() {
     assert_eq!(asked(one(3), 0, one(4)), nodes(&[3, 4]), "another node ranks best");
 }
 
-/// Since the claim, another node ranks best. Waiters may be there, and still in the queue that the lock came from.
+/// If the ranking has changed since the claim, waiters may be in the old queue and in the new one.
 #[test]
 fn a_release_hands_over_in_old_and_new_queues() {
     let vote = QueueVote { node: NodeId::new(VOTER), doubt: doubt(), patient: false };
@@ -268,7 +268,7 @@ fn a_release_hands_over_in_old_and_new_queues() {
 
 /// A node that found a waiter has deleted the key: it confirms the release.
 #[test]
-fn a_key_that_is_awaited_is_released() {
+fn a_release_that_finds_a_waiter_is_confirmed() {
     let mut lease = lease_with(1, Options { queues: Some(lines()), ..Options::default() });
     round_trip(&mut lease, at(0), &Reply::Granted, at(1));
     lease.release(at(2));
