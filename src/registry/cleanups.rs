@@ -1,4 +1,4 @@
-//! The channel of open outcomes, from the nodes to the task that settles them.
+//! The channel from the node tasks to the janitor.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,22 +8,21 @@ use crate::protocol::message::ConnectionId;
 use crate::protocol::quorum::NodeId;
 use crate::sync::{AtomicBool, AtomicUsize, mpsc};
 
-/// What a node tells the task that settles cleanups.
+/// A node task's message to the janitor.
 #[derive(Debug)]
 pub(crate) enum Notice {
-    /// A release was not settled by its answer, or could not be sent.
+    /// A release could not be sent, or its reply did not settle it.
     Owed(Cleanup),
-    /// A node takes work again.
+    /// The node accepts calls again.
     Usable(NodeId),
-    /// A node has forgotten the connections before this one.
+    /// The server has closed this client's connections older than this one.
     Forgotten(NodeId, ConnectionId),
-    /// No process listens at a node's address.
+    /// Nothing listens at the node's address.
     Gone(NodeId),
 }
 
-/// The channel of cleanups and other notices to the task that settles them.
-///
-/// It counts notices on their way. Otherwise a client would seem idle while a cleanup is in the channel.
+/// The sender of notices to the janitor. It counts those in transit, or the client would seem idle while a cleanup is
+/// still in the channel.
 #[derive(Debug)]
 pub(crate) struct CleanupChannel {
     notices: mpsc::UnboundedSender<Notice>,
@@ -32,32 +31,31 @@ pub(crate) struct CleanupChannel {
 }
 
 impl CleanupChannel {
-    /// The way, and its end.
+    /// Creates the sender and the janitor's receiver.
     pub(crate) fn channel() -> (Arc<Self>, mpsc::UnboundedReceiver<Notice>) {
         let (notices, receiver) = mpsc::unbounded_channel();
         (Arc::new(Self { notices, under_way: AtomicUsize::new(0), left: AtomicBool::new(false) }), receiver)
     }
 
-    /// How many notices are on their way.
+    /// The number of notices that the janitor has not processed yet.
     pub(crate) fn under_way(&self) -> usize {
         self.under_way.load(Ordering::SeqCst)
     }
 
-    /// Whether a cleanup was left to its TTL, because the task that settles cleanups has ended.
+    /// Whether a cleanup was discarded because the janitor had ended.
     pub(crate) fn were_left(&self) -> bool {
         self.left.load(Ordering::SeqCst)
     }
 
-    /// These notices were taken, and are now counted by the cleanup queue.
+    /// Called by the janitor once the cleanup queue accounts for these notices.
     pub(crate) fn arrived(&self, count: usize) {
         self.under_way.fetch_sub(count, Ordering::SeqCst);
     }
 
-    /// Tells it.
     pub(crate) fn send(&self, notice: Notice) {
         self.under_way.fetch_add(1, Ordering::SeqCst);
         if let Err(refused) = self.notices.send(notice) {
-            // The client is gone; the TTL clears what it leaves.
+            // The janitor has ended, so the key is left to expire.
             if matches!(refused.0, Notice::Owed(_)) {
                 self.left.store(true, Ordering::SeqCst);
             }

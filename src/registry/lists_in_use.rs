@@ -1,6 +1,6 @@
-//! What the clients' record on each node says of their lists, and what this client has to write there.
+//! Each node's record of the node lists in use, as this client last read it.
 //!
-//! Each node's task writes what it read. The decisions are in [`lists_in_use`](crate::protocol::lists_in_use).
+//! The node tasks store their readings here. The decisions are in [`lists_in_use`](crate::protocol::lists_in_use).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,42 +16,42 @@ use crate::protocol::wait_queue::rank::NodeName;
 pub(crate) struct ListsInUse {
     quorum: Quorum,
     addresses: Box<[Arc<str>]>,
-    /// Whether other clients are to go by the start of this one. Not if it was started in spite of theirs.
+    /// Whether this client records its start. It does not with `allow_other_lists`, so as not to lock out the others.
     announces: bool,
-    /// The client takes locks. One that only looks at the nodes does not matter to others.
+    /// Whether the client has tried to take a lock. One that only inspects the nodes cannot conflict with others.
     takes_locks: AtomicBool,
-    /// The log says that other lists are in use.
-    told: AtomicBool,
-    /// Clients with only the next list take locks.
+    /// Whether the warning about conflicting lists has been logged.
+    has_warned: AtomicBool,
+    /// Whether clients with only the next list are running.
     next_in_use: AtomicBool,
     seen: Mutex<Box<[Seen]>>,
 }
 
-/// What one node told.
+/// The latest readings from one node.
 #[derive(Clone, Debug, Default)]
 struct Seen {
-    /// Its name, and when that was read.
+    /// The node's name, and when it was read.
     name: Option<(NodeName, Instant)>,
     record: Option<Arc<Record>>,
-    /// This client has written there.
+    /// Whether this client has written to the node's record.
     written: bool,
-    /// The record was read again after this client began to take locks.
+    /// Whether the record was read after this client began to take locks.
     reread: bool,
 }
 
-/// The record of each node, as far as they were read.
+/// Each node's record, if it has been read.
 pub(crate) type Records = Vec<Option<Arc<Record>>>;
 
 impl ListsInUse {
     pub(crate) fn new(quorum: Quorum, addresses: Vec<Arc<str>>, announces: bool) -> Arc<Self> {
         let seen = vec![Seen::default(); quorum.places()].into_boxed_slice();
-        let (takes_locks, told) = Default::default();
+        let (takes_locks, has_warned) = Default::default();
         Arc::new(Self {
             quorum,
             addresses: addresses.into(),
             announces,
             takes_locks,
-            told,
+            has_warned,
             next_in_use: AtomicBool::new(false),
             seen: Mutex::new(seen),
         })
@@ -63,19 +63,19 @@ impl ListsInUse {
         if self.next_in_use.load(Ordering::Relaxed) { self.quorum.reversed() } else { self.quorum }
     }
 
-    /// A command that may take a lock goes out.
+    /// Notes that the client is sending a command that may take a lock.
     pub(crate) fn note_lock(&self) {
         if !self.takes_locks.load(Ordering::Relaxed) {
             self.takes_locks.store(true, Ordering::Relaxed);
         }
     }
 
-    /// A node told its name and its record. Tells the log once if clients run that this one does not exclude.
+    /// Stores the name and record from a probe. Warns once if conflicting clients are running.
     pub(crate) fn saw(&self, node: NodeId, name: Option<NodeName>, record: Option<Record>, now: Instant) {
         let mut seen = self.lock();
         let Some(place) = seen.get_mut(node.index()) else { return };
         place.name = name.map(|name| (name, now));
-        // Not every look asks for it.
+        // Not every probe reads the record.
         let Some(record) = record.map(Arc::new) else { return };
         place.reread = self.takes_locks.load(Ordering::Relaxed);
         let before = place.record.replace(record.clone());
@@ -85,13 +85,13 @@ impl ListsInUse {
             self.next_in_use.store(in_use, Ordering::Relaxed);
         }
         let Some(before) = before else { return };
-        if self.told.load(Ordering::Relaxed) {
+        if self.has_warned.load(Ordering::Relaxed) {
             return;
         }
         let mine = self.mine(&seen, now);
         drop(seen);
         if let Some(lists) = record.stranger(&mine, &before)
-            && !self.told.swap(true, Ordering::Relaxed)
+            && !self.has_warned.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
                 safety = true, %node, nodes = %mine, others = %lists,
@@ -100,7 +100,7 @@ impl ListsInUse {
         }
     }
 
-    /// What this client has to write into the record of a node that was just read.
+    /// The update to write to a node whose record was just read.
     pub(crate) fn change(&self, node: NodeId, now: Instant) -> Option<Change> {
         if !self.takes_locks.load(Ordering::Relaxed) {
             return None;
@@ -108,7 +108,8 @@ impl ListsInUse {
         let mut seen = self.lock();
         let mine = self.mine(&seen, now);
         let place = seen.get_mut(node.index())?;
-        // A client that knowingly has other lists, such as a health check of one node, is recorded only if it stays.
+        // A client with `allow_other_lists`, such as a health check of one node, is recorded only if it outlives a
+        // probe.
         if !self.announces && !place.reread {
             return None;
         }
@@ -117,13 +118,13 @@ impl ListsInUse {
         Some(change)
     }
 
-    /// The record of each node, as it was read last.
+    /// The latest reading of each node's record.
     pub(crate) fn records(&self) -> Records {
         self.lock().iter().map(|seen| seen.record.clone()).collect()
     }
 
-    /// What the records say about this client, which starts. `first` are the first ones that it read. A majority of all
-    /// nodes has to say so: one hostile node can keep no client away.
+    /// Judges this starting client. `first` are its first readings. A majority of the nodes must agree on a conflict,
+    /// so that one hostile node cannot lock clients out.
     pub(crate) fn compatibility(&self, first: &Records, now: Instant) -> Compatibility {
         let seen = self.lock();
         let mine = self.mine(&seen, now);
@@ -144,19 +145,19 @@ impl ListsInUse {
         }
     }
 
-    /// The lists from which the last clients of these nodes may have gone on, without this client.
+    /// The lists of a reconfiguration that this client may have missed entirely.
     pub(crate) fn gone_on(&self, now: Instant) -> Option<NodeLists> {
         let seen = self.lock();
         let mine = self.mine(&seen, now);
         seen.iter().find_map(|seen| seen.record.as_ref()?.gone_on(&mine).cloned())
     }
 
-    /// This client's lists, for people.
+    /// This client's lists, for messages.
     pub(crate) fn given(&self) -> String {
         self.mine(&[], Instant::FAR_FUTURE).to_string()
     }
 
-    /// This client's lists, with the names of the nodes that it has looked at of late.
+    /// This client's lists, with the names of recently probed nodes.
     fn mine(&self, seen: &[Seen], now: Instant) -> NodeLists {
         NodeLists::of(self.quorum, |node| {
             let name = seen.get(node.index()).and_then(|seen| seen.name);
@@ -174,8 +175,8 @@ impl ListsInUse {
 mod tests {
     use super::*;
 
-    /// Invariant: a client waits if a majority of the nodes may serve clients that it does not exclude. It is left behind if a
-    /// majority does.
+    /// A client waits if a majority of the nodes shows a possible conflict, and is rejected if a majority shows a
+    /// certain one.
     #[test]
     fn a_majority_says_who_is_behind() {
         let quorum = Quorum::of(3).unwrap();

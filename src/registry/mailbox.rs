@@ -1,4 +1,4 @@
-//! The mailbox for the answers to all calls of one driver.
+//! The mailbox that collects the replies to all calls of one driver.
 //!
 //! One allocation and one wake-up serve a whole lease, for any number of nodes. A channel per call would cost both once per
 //! node and command.
@@ -12,11 +12,11 @@ use crate::protocol::answer::{Answer, DeferrableGrants};
 use crate::protocol::wait_queue::signal::{Signal, Signals};
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
-/// As many nodes as most clients have.
+/// The initial capacity, which fits one round of most clients.
 const USUAL_NODES: usize = 5;
 
-/// Answers that wait for their driver. Bounded by the calls that the driver has made. Small while there are none: every held
-/// lock has one.
+/// The replies that a driver has not taken yet, bounded by the calls that it has made. Every held lock has a mailbox,
+/// so an empty one must be small.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
     state: Mutex<State>,
@@ -26,13 +26,13 @@ pub(crate) struct Mailbox {
 #[derive(Debug, Default)]
 struct State {
     news: News,
-    /// Taken by the wake-up.
+    /// `None` once the driver has been woken.
     waker: Option<Waker>,
     /// The grants that need no wake-up.
     deferrable: Option<DeferrableGrants>,
 }
 
-/// What has come since the last look.
+/// What has arrived since the last poll.
 #[derive(Debug, Default)]
 pub(crate) struct News {
     pub(crate) answers: Vec<Answer>,
@@ -44,7 +44,7 @@ impl Mailbox {
         Arc::default()
     }
 
-    /// Puts a reply in, and wakes the driver if it may have to act.
+    /// Adds a reply, and wakes the driver unless it is a deferrable grant.
     pub(crate) fn deliver(&self, answer: Answer) {
         let mut state = self.lock();
         let wakes = match state.deferrable.as_mut().filter(|_| answer.reply.is_granted()) {
@@ -64,24 +64,24 @@ impl Mailbox {
         }
     }
 
-    /// Tells the waiter something and wakes it.
+    /// Adds a signal for a waiter, and wakes it.
     pub(crate) fn signal(&self, signal: Signal) {
         let mut state = self.lock();
         state.news.signals.get_or_insert_default().add(signal);
         wake(state);
     }
 
-    /// Takes answers and signals out; pending while there is none. Only one task may poll at a time.
+    /// Takes the replies and signals; pending while there are none. Only one task may poll a mailbox.
     pub(crate) fn poll_news(&self, cx: &mut Context<'_>) -> Poll<News> {
         self.poll(cx, None, |news| (!news.answers.is_empty() || news.signals.is_some()).then(|| take(news)))
     }
 
-    /// Takes all answers out, in exchange for an empty list; pending while there is none. Only one task may poll at a time.
+    /// Swaps the replies into the empty vector `into`; pending while there are none. Only one task may poll a mailbox.
     pub(crate) fn poll_take(&self, cx: &mut Context<'_>, into: &mut Vec<Answer>) -> Poll<()> {
         self.poll_round(cx, None, into)
     }
 
-    /// The same, but the task sleeps through the deferrable grants.
+    /// Like [`Mailbox::poll_take`], but the task is not woken for the `deferrable` grants.
     pub(crate) fn poll_round(
         &self,
         cx: &mut Context<'_>,
@@ -91,7 +91,7 @@ impl Mailbox {
         self.poll(cx, deferrable, |news| (!news.answers.is_empty()).then(|| swap(&mut news.answers, into)))
     }
 
-    /// Pending while there is no answer. Only one task may poll at a time.
+    /// Pending while there is no reply. Only one task may poll a mailbox.
     pub(crate) fn poll_any(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.poll(cx, None, |news| (!news.answers.is_empty()).then_some(()))
     }
@@ -112,19 +112,18 @@ impl Mailbox {
         ready.map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Takes all answers that are there.
+    /// Takes all replies that have arrived.
     pub(crate) fn take(&self) -> Vec<Answer> {
         take(&mut self.lock().news.answers)
     }
 
-    /// Looks at the answers that are there, and leaves them.
+    /// Visits the replies without taking them.
     pub(crate) fn look(&self, mut look: impl FnMut(&Answer)) {
         self.lock().news.answers.iter().for_each(&mut look);
     }
 
-    /// From now on no command that creates a key may be sent again for this driver. Called before its first release is
-    /// handed to a node. A node may have to send a command in a second form, and must not send a set after the release (rule
-    /// 2).
+    /// Forbids further writes for this driver; call it before its first release is handed to a node. A node task that
+    /// falls back to another form of a command checks this, so that no set follows the release (rule 2).
     pub(crate) fn end(&self) {
         self.over.store(true, Ordering::SeqCst);
     }
@@ -135,7 +134,7 @@ impl Mailbox {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Pushing and taking cannot leave the list half changed, so a panic elsewhere does not spoil it.
+        // No operation leaves the state half-updated, so poisoning can be ignored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

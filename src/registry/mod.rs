@@ -1,16 +1,15 @@
-//! What one client knows beside its nodes: shared by all of them, and by all who call them.
+//! State that a client's node tasks and callers share.
 //!
-//! | part | what it knows |
+//! | Type | Content |
 //! | --- | --- |
-//! | [`NodeTable`] | the nodes together: which of them are one server, and what their grants are worth |
-//! | [`ContendedKeys`] | which keys were contended of late |
-//! | [`Wakeups`] | who waits, and to whom a wake-up goes |
-//! | [`CleanupChannel`] | the way of open outcomes to the task that settles them |
-//! | [`ListsInUse`] | which lists of nodes other clients use |
-//! | [`Mailbox`] | the answers to one caller |
+//! | [`NodeTable`] | Each node's server info and vote eligibility |
+//! | [`ContendedKeys`] | Recently contended keys |
+//! | [`Wakeups`] | The client's waiters, and the routing of wake-ups to them |
+//! | [`CleanupChannel`] | Unsettled releases on their way to the janitor |
+//! | [`ListsInUse`] | The node lists that other clients use |
+//! | [`Mailbox`] | The replies for one caller |
 //!
-//! Nothing here decides. The decisions about waiting are in [`wait_queue`](crate::protocol::wait_queue); here they are
-//! behind a lock.
+//! These types add synchronization to the state machines of [`protocol`](crate::protocol), which make the decisions.
 
 mod cleanups;
 mod contended_keys;

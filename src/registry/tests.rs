@@ -1,4 +1,4 @@
-//! What waiters of one client share.
+//! Tests of the state that a client's waiters and drivers share.
 
 use futures::FutureExt;
 
@@ -10,7 +10,7 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
-/// Invariant: the task that lets waiters enter in turn learns of the first one that has to wait.
+/// The task that paces queue entries is notified of the first waiter that must wait for its turn.
 #[tokio::test(start_paused = true)]
 async fn who_waits_for_its_turn_is_noticed() {
     let clock = Clock::Tokio(tokio::time::Instant::now());
@@ -33,7 +33,7 @@ async fn who_waits_for_its_turn_is_noticed() {
     assert!(wakeups.poll_timeout().is_some());
 }
 
-/// Most clients have five nodes or fewer, so the answers of a round need memory once.
+/// With up to five nodes, the replies of a round need a single allocation.
 #[test]
 fn a_mailbox_has_room_for_a_round() {
     let mailbox = Mailbox::new();

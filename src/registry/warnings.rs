@@ -1,4 +1,4 @@
-//! The log as unit tests read it.
+//! Log capture for unit tests.
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -8,13 +8,13 @@ use tracing::subscriber::{DefaultGuard, set_default};
 use tracing::{Dispatch, Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-/// The warnings of this thread, a line each.
+/// The warnings logged on this thread, one per line.
 #[derive(Clone, Default)]
 pub(crate) struct Warnings(Arc<Mutex<String>>);
 
 impl Warnings {
-    /// Listens until the second value is dropped. While there is only one subscriber, `tracing` asks the thread that reaches a
-    /// log line first whether it has one, and another test's has none. So there are two.
+    /// Captures warnings until the second value is dropped. A dummy second subscriber is needed: with only one,
+    /// `tracing` caches a call site's interest from the first thread that reaches it, which may belong to another test.
     pub(crate) fn listen() -> (Self, (DefaultGuard, Dispatch)) {
         let warnings = Self::default();
         let another = Dispatch::new(tracing_subscriber::registry().with(Self::default()));
@@ -22,7 +22,7 @@ impl Warnings {
         (warnings, (listening, another))
     }
 
-    /// How many have this text in them.
+    /// The number of warnings that contain `text`.
     pub(crate) fn count(&self, text: &str) -> usize {
         self.0.lock().unwrap().lines().filter(|line| line.contains(text)).count()
     }

@@ -1,8 +1,8 @@
 //! Wakes tasks at the end of a lease's validity.
 //!
-//! Rule 8: the holder is told no later than the end of validity. Tokio's timers end 1 to 4 ms late and stand still in
-//! suspend, so on Linux one timer on the boot clock (timerfd) serves all leases of a client. Elsewhere tokio's timer
-//! looks at the clock at least every 250 ms. Both aim early.
+//! Rule 8 requires that the holder learns of expiry in time. Tokio's timers fire 1 to 4 ms late and stop during
+//! suspend, so on Linux one `timerfd` on the boot clock serves all leases of a client. Elsewhere a Tokio timer rereads
+//! the clock at least every 250 ms.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::protocol::time::Instant;
 #[cfg(any(target_os = "linux", target_os = "android"))]
 use crate::runtime::boot_alarm::BootAlarm;
 
-/// How much before the end of validity the holder is told. Waking a thousand tasks on a busy machine takes some
-/// milliseconds. With a lead of 2 ms, 1 % of 1000 holders were told too late.
+/// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine takes milliseconds; with
+/// 2 ms, 1 % of them were late.
 pub(crate) const EARLY: Duration = Duration::from_millis(4);
 
 /// Wakes tasks that wait for a deadline. It costs nothing before the first wait.
@@ -32,7 +32,7 @@ impl Alarm {
         }
     }
 
-    /// Waits until shortly before `deadline`: [`EARLY`] before it.
+    /// Waits until [`EARLY`] before `deadline`.
     pub(crate) async fn wait(&self, deadline: Instant) {
         let aim = deadline.before(EARLY);
         #[cfg(any(target_os = "linux", target_os = "android"))]
@@ -42,14 +42,14 @@ impl Alarm {
                 let woken = tokio::select! {
                     biased;
                     woken = self.boot.wait(self.clock.to_machine(aim), &self.clock) => woken,
-                    // The clock was put forward, so the moment comes sooner on the machine's clock. The sender lives in
-                    // `self`.
+                    // The client's clock was corrected forward, so recompute the deadline on the machine's clock. The
+                    // sender lives in `self`, so this cannot fail.
                     _ = corrections.changed() => continue,
                 };
                 if woken {
                     return;
                 }
-                // Without a kernel timer (no descriptors left) the general way still works, but less exactly.
+                // No kernel timer is available (no file descriptors left), so fall back to the less precise sleep.
                 break;
             }
         }
@@ -68,8 +68,7 @@ mod tests {
 
     use super::*;
 
-    /// Invariant: holders are woken by the kernel's timer. A wait that is dropped leaves nothing behind, however far away its moment
-    /// was.
+    /// Holders are woken by the kernel timer, and a dropped wait leaves no entry behind, however distant its deadline.
     #[tokio::test]
     async fn a_dropped_wait_leaves_nothing() {
         let alarm = Alarm::new(Clock::system(Handle::current()));
@@ -82,7 +81,7 @@ mod tests {
         assert!(left.contains("by_deadline: {}"), "{left}");
     }
 
-    /// Invariant: an executor may do anything when a holder is woken, and the others are woken all the same.
+    /// A waker that panics or drops another wait does not keep the other holders from being woken.
     #[tokio::test]
     async fn foreign_wakers_do_not_stop_the_alarm() {
         type Watch = Pin<Box<dyn Future<Output = bool> + Send>>;

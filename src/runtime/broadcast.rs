@@ -17,17 +17,17 @@ pub(crate) struct Broadcast<'a> {
     shared: &'a Shared,
     mailbox: std::sync::Arc<Mailbox>,
     pending: NodeSet,
-    /// One for each node. It is a timeout until the node has replied.
+    /// One per node; a timeout until the node has replied.
     replies: Vec<Reply>,
     timeouts: Timeouts,
-    /// Whether the replies of nodes that never vote count as refusals.
+    /// Whether replies from replicas and duplicate servers count as refusals.
     voters_only: bool,
 }
 
 impl<'a> Broadcast<'a> {
     /// Sends an auxiliary request to these nodes.
     pub(crate) fn send(shared: &'a Shared, nodes: NodeSet, key: &Key, request: Auxiliary) -> Self {
-        // No validity runs out meanwhile, and a step of a scan takes a server longer than a lock does.
+        // A scan step takes a server longer than a lock does, and no validity depends on it.
         let least = Duration::from_secs(if matches!(request, Auxiliary::Scan { .. }) { 2 } else { 0 });
         let Timeouts { reply, limit } = shared.timeouts();
         let timeouts = Timeouts { reply: reply.max(least), limit: limit.map(|limit| limit.max(least)) };
@@ -61,7 +61,7 @@ impl<'a> Broadcast<'a> {
         self.until(|_| false).await
     }
 
-    /// The same, but returns as soon as the replies are `enough`.
+    /// Waits until the replies are `enough`, all have arrived, or the timeout has passed.
     pub(crate) async fn until(mut self, enough: impl Fn(&[Reply]) -> bool) -> Vec<Reply> {
         consume_budget().await;
         let clock = &self.shared.clock;

@@ -1,11 +1,10 @@
-//! Looking at a key on all nodes, without touching it.
+//! Reading a key's state from all nodes.
 
 use crate::protocol::message::{Found, Key, Reply};
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::shared::Shared;
 
-/// Asks every node once, and waits for their answers as long as a round would. Returns what each of them told, in the order
-/// of the nodes.
+/// Asks every node once, with the timeouts of a round. Returns the replies in node order.
 ///
 /// # Cancellation safety
 ///

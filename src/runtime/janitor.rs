@@ -1,5 +1,5 @@
-//! The task that settles cleanups: it repeats compare-and-deletes whose outcome is open, until an answer or the key's
-//! expiry settles them. One per client; asleep while nothing is owed.
+//! The janitor: one task per client that drives the cleanup queue. It retries unconfirmed deletions until a reply or
+//! the key's expiry settles them, and sleeps while there are none.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::protocol::message::{CallId, ConnectionId, Reply};
 use crate::protocol::time::Instant;
 use crate::registry::{CleanupChannel, Mailbox, Notice, Wakeups};
 
-/// Settles cleanups until the client is gone. What is open then is left to the TTL.
+/// Runs until the client shuts down. Keys whose cleanup is still pending then are left to expire.
 pub(crate) async fn run(
     nodes: Arc<[Node]>,
     mut notices: mpsc::UnboundedReceiver<Notice>,
@@ -29,7 +29,7 @@ pub(crate) async fn run(
     let mut queue = CleanupQueue::default();
     let mailbox = Mailbox::new();
     loop {
-        // All that has happened first, so that one look at the cleanup queue serves for it.
+        // Drain all input first, so that one pass over the cleanup queue covers it.
         while let Ok(notice) = notices.try_recv() {
             take(&mut queue, &wakeups, notice, clock.now());
             taken += 1;
@@ -39,7 +39,7 @@ pub(crate) async fn run(
         }
         settle(&mut queue, &nodes, &mailbox, clock.now());
         publish(&balance, &queue);
-        // Only now do they show in the balance.
+        // Only after publishing, so that a cleanup is always counted in the channel or in the queue.
         cleanups.arrived(std::mem::take(&mut taken));
 
         let wake = queue.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
@@ -89,8 +89,8 @@ fn settle(queue: &mut CleanupQueue, nodes: &[Node], mailbox: &Arc<Mailbox>, now:
     }
 }
 
-/// The balance as the client and the metrics have it. All clients of a process share the metrics, so what is left to the TTL
-/// no longer counts there.
+/// Publishes the cleanup counts. On drop it subtracts the pending cleanups from the gauge, which all clients of the
+/// process share.
 struct Published(watch::Sender<Balance>);
 
 impl Drop for Published {
@@ -137,7 +137,7 @@ mod tests {
         )
     }
 
-    /// Invariant: what is owed to a node that took nothing is sent as soon as the node can be used again.
+    /// A node's pending cleanups are sent as soon as it accepts calls again.
     #[tokio::test(start_paused = true)]
     async fn a_node_that_returns_is_asked_at_once() {
         let (clock, (cleanups, _notices)) =
@@ -155,9 +155,9 @@ mod tests {
         assert_eq!(queue.poll_send(now), Some(first));
     }
 
-    /// Outcomes that are given up for want of room are told once, and show in the balance.
+    /// Cleanups dropped on overflow are counted, and logged once.
     #[test]
-    fn what_is_given_up_is_told_once() {
+    fn dropped_cleanups_are_logged_once() {
         let (warnings, _listening) = Warnings::listen();
         let (balance, seen) = watch::channel(Balance::default());
         let balance = Published(balance);

@@ -1,8 +1,8 @@
-//! How long a holder may act, as its watchers see it.
+//! A lease's validity as its guard and the futures of `lost()` see it.
 //!
-//! The driver of the lease keeps it, and reports every change before it hands anything to a node. So watchers learn of a
-//! loss before the first byte of the release leaves (rule 8). The guard of a kept lease shares it. If the guard says that
-//! the lease is over, that holds at once, whatever the renewal hears afterwards.
+//! The driver publishes each change before it hands anything to a node, so watchers learn of a loss before the release
+//! is sent (rule 8). The guard of an auto-renewed lease can also end it. A reported end is final, whatever the renewal
+//! hears afterwards.
 
 use std::fmt;
 use std::future::Future;
@@ -14,7 +14,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::Validity;
 use crate::sync::{Mutex, MutexGuard, watch};
 
-/// Why a holder may no longer act.
+/// Why a lock is no longer held. Whatever the reason, the holder must stop working.
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -34,11 +34,11 @@ use crate::sync::{Mutex, MutexGuard, watch};
 pub enum Lost {
     /// The validity ended without an extension.
     Expired,
-    /// Too few nodes still hold this lock's key.
+    /// Too few nodes still have this lock's key, for example after a flush, a restart or an eviction.
     Forgotten,
-    /// As [`Lost::Forgotten`], and most of the other nodes have another holder's key, or a revoked one.
+    /// The lock was revoked, or the nodes lost it and another client has taken it.
     TakenOver,
-    /// The lock was held for its longest time (`max_hold`).
+    /// The lock reached its `max_hold` limit.
     MaxHoldReached,
     /// The client was closed.
     Closed,
@@ -61,16 +61,16 @@ impl fmt::Display for Lost {
 
 impl std::error::Error for Lost {}
 
-/// What a watcher knows.
+/// The published state of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum LeaseState {
-    /// The holder may act until then, and this is the reason after that time.
+    /// Valid until the deadline, and then lost for this reason.
     Until(Validity, Lost),
     Over(Lost),
 }
 
 impl LeaseState {
-    /// The term of a lease; `None` before it is held.
+    /// `None` before the lease is held.
     fn of(lease: &Lease) -> Option<Self> {
         let over = |end| match end {
             End::Released | End::NotAcquired | End::HandedOn => Lost::Released,
@@ -87,84 +87,84 @@ impl LeaseState {
     }
 }
 
-/// The term of one lease, and those who watch it. There is no channel before the first of them: most leases are never
-/// watched.
+/// The published state of one lease. The channel is created for the first watcher, since most leases have none.
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
-    term: Mutex<Option<LeaseState>>,
+    state: Mutex<Option<LeaseState>>,
     watchers: OnceLock<watch::Sender<Option<LeaseState>>>,
 }
 
 impl Watched {
-    /// Tells how the lease stands now.
+    /// Publishes the lease's current state.
     pub(crate) fn tell(&self, lease: &Lease) {
-        if let Some(term) = LeaseState::of(lease) {
-            self.set(term);
+        if let Some(state) = LeaseState::of(lease) {
+            self.set(state);
         }
     }
 
-    /// Tells that the holder may no longer act.
+    /// Ends the validity now, for this reason.
     pub(crate) fn over(&self, lost: Lost) {
         self.set(LeaseState::Over(lost));
     }
 
-    /// Ends the term, unless it now lasts beyond `deadline`. Returns why the holder may no longer act.
+    /// Ends the validity, unless it has been extended beyond `deadline`. Returns the reason if it is over.
     ///
-    /// A holder that was told of the loss must not get the lock back, so a later extension does not change this.
+    /// The holder is about to be told of the loss, so a later extension must not revive the lock.
     fn end_at(&self, deadline: Instant, lost: Lost) -> Option<Lost> {
-        let term = self.change(|current| match current {
+        let state = self.change(|current| match current {
             Some(LeaseState::Until(validity, _)) if validity.until() > deadline => current,
             _ => Some(LeaseState::Over(lost)),
         });
-        match term {
+        match state {
             Some(LeaseState::Over(lost)) => Some(lost),
             _ => None,
         }
     }
 
-    /// Whether the lock is over at `now`, although its guard neither released it nor handed it on. Then it stays over,
-    /// whatever the nodes say later.
+    /// Whether the lock has been lost by `now`, as opposed to released or transferred. An expiry seen here becomes
+    /// final.
     pub(crate) fn has_ended(&self, now: Instant) -> bool {
-        let term = self.change(|current| match current {
+        let state = self.change(|current| match current {
             Some(LeaseState::Until(validity, lost)) if !validity.holds_at(now) => {
                 Some(LeaseState::Over(lost))
             }
             current => current,
         });
-        matches!(term, Some(LeaseState::Over(lost)) if lost != Lost::Released)
+        matches!(state, Some(LeaseState::Over(lost)) if lost != Lost::Released)
     }
 
-    /// Whether the holder was told that its time is over, although the lease is still valid.
+    /// Whether the holder has been told that the lock expired or reached `max_hold`. The lease may still consider
+    /// itself valid.
     pub(crate) fn ran_out(&self) -> bool {
         matches!(*self.lock(), Some(LeaseState::Over(Lost::Expired | Lost::MaxHoldReached)))
     }
 
-    fn set(&self, term: LeaseState) {
-        self.change(|_| Some(term));
+    fn set(&self, state: LeaseState) {
+        self.change(|_| Some(state));
     }
 
-    /// Changes the term, and informs the watchers. A term that is over stays over, with the first reason. Returns the
-    /// resulting term.
+    /// Updates the state, notifies the watchers, and returns the result. Once the state is `Over`, it and its reason
+    /// never change.
     fn change(&self, next: impl FnOnce(Option<LeaseState>) -> Option<LeaseState>) -> Option<LeaseState> {
-        let term = {
+        let state = {
             let mut current = self.lock();
             if !matches!(*current, Some(LeaseState::Over(_))) {
                 *current = next(*current);
             }
             *current
         };
-        // Without the lock, because a watcher may use the guard as soon as it is woken. Each caller makes sure that the watchers
-        // know the latest term, also if another thread has just changed it.
+        // Notify without holding the mutex, because a woken watcher may use the guard immediately. Send the latest
+        // state rather than this call's, in case another thread has changed it since.
         if let Some(watchers) = self.watchers.get() {
             watchers.send_if_modified(|seen| {
                 let latest = *self.lock();
                 std::mem::replace(seen, latest) != latest
             });
         }
-        term
+        state
     }
 
-    /// Until when the holder may act, as far as is known now; `None` once it is over.
+    /// The current validity; `None` once the lease is over.
     pub(crate) fn validity(&self) -> Option<Validity> {
         match *self.lock() {
             Some(LeaseState::Until(validity, _)) => Some(validity),
@@ -172,7 +172,7 @@ impl Watched {
         }
     }
 
-    /// Why the holder may not act at `now`; `None` if it may.
+    /// Why the lock is lost at `now`, or `None` if it is valid.
     pub(crate) fn lost_by(&self, now: Instant) -> Option<Lost> {
         match *self.lock() {
             Some(LeaseState::Until(validity, _)) if validity.holds_at(now) => None,
@@ -181,28 +181,28 @@ impl Watched {
         }
     }
 
-    /// Resolves when the holder may no longer act. From then on it may not, whatever the nodes say later.
+    /// Resolves when the holder must stop working, and makes that loss final.
     pub(crate) fn lost(
         self: &Arc<Self>,
         alarm: Arc<Alarm>,
     ) -> impl Future<Output = Lost> + Send + Sync + use<> + 'static {
-        // The future keeps nothing of the guard alive.
+        // A weak reference, so that the future does not keep the guard's state alive.
         let watched = Arc::downgrade(self);
         let watchers = {
             let current = self.lock();
             self.watchers.get_or_init(|| watch::Sender::new(*current))
         };
-        let mut term = watchers.subscribe();
+        let mut state = watchers.subscribe();
         async move {
             loop {
-                let (deadline, lost) = match *term.borrow_and_update() {
+                let (deadline, lost) = match *state.borrow_and_update() {
                     None => return Lost::Released,
                     Some(LeaseState::Over(lost)) => return lost,
                     Some(LeaseState::Until(validity, lost)) => (validity.until(), lost),
                 };
                 tokio::select! {
                     biased;
-                    changed = term.changed() => if changed.is_err() {
+                    changed = state.changed() => if changed.is_err() {
                         return Lost::Released;
                     },
                     () = alarm.wait(deadline) => {
@@ -217,7 +217,7 @@ impl Watched {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<LeaseState>> {
-        // A term is replaced as a whole, so a panic elsewhere does not spoil it.
-        self.term.lock().unwrap_or_else(PoisonError::into_inner)
+        // The state is replaced as a whole, so poisoning can be ignored.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

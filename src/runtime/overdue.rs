@@ -1,8 +1,5 @@
-//! The task that helps waiters whose own tasks may not be polled. It takes the lead from waiters that do not look, and tells
-//! a crowd of waiters, one after the other, that it is their turn. One per client. It sleeps while no waiter depends on
-//! another.
-//!
-//! The waiters do not do this themselves, because each would need a timer.
+//! One task per client that runs the timers of its waiters, which would otherwise need one each. It replaces a group's
+//! leader that has stopped polling, and paces waiters into the queue. It sleeps while no waiter depends on another.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +10,9 @@ use crate::clock::Clock;
 use crate::registry::Wakeups;
 
 /// A wake-up can make a leader overdue earlier than expected, so the groups are checked this often.
-const TICK: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Acts for waiters that are due, until the client ends. When `_alive` is dropped, waiters learn that this task has ended.
+/// Runs until the client shuts down. Dropping `_alive` tells the waiters that this task has ended.
 pub(crate) async fn run(wakeups: Arc<Wakeups>, clock: Clock, shutdown: CancellationToken, _alive: DropGuard) {
     let watch = async {
         loop {
@@ -26,7 +23,7 @@ pub(crate) async fn run(wakeups: Arc<Wakeups>, clock: Clock, shutdown: Cancellat
             let now = clock.now();
             tokio::select! {
                 biased;
-                () = clock.doze_until(due.max(now).min(now.after(TICK))) => wakeups.handle_timeout(),
+                () = clock.doze_until(due.max(now).min(now.after(CHECK_INTERVAL))) => wakeups.handle_timeout(),
                 () = wakeups.notified() => {}
             }
         }

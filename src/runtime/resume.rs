@@ -10,39 +10,39 @@ use crate::protocol::message::{Key, Owner};
 use crate::protocol::round::Round;
 use crate::runtime::shared::{Counted, Shared};
 
-/// One request, checked.
+/// A validated request to resume a lock.
 pub(crate) struct Request {
     pub(crate) key: Key,
     pub(crate) owner: Owner,
     pub(crate) terms: Terms,
     pub(crate) keeping: KeepAlive,
-    /// The fencing token that it has.
+    /// The lock's fencing token, if it has one.
     pub(crate) carry: Option<Carry>,
-    /// What is known of the lock; `None` if nothing can prove that it was held all the time.
+    /// `None` if the parts are from another machine and not portable.
     pub(crate) resumed: Option<Resumed>,
 }
 
 /// Why a lock was not resumed.
 pub(crate) enum NotResumed {
-    /// The client closes.
+    /// The client is closing.
     Closed,
     /// The client's runtime has ended.
     RuntimeEnded,
-    /// Nothing can prove that the lock was held all the time.
+    /// The parts cannot prove that the lock was held continuously.
     Unknowable,
     /// Its validity ended before it was resumed.
     Expired,
-    /// Too few nodes answered. Nothing was released or set, so the lock is as before.
+    /// Too few nodes replied. Nothing was released, so the lock is unchanged.
     Unconfirmed(Round),
     /// Too few nodes still hold its key. The remaining keys are released.
     Lost(Round),
 }
 
-/// Asks all nodes to lengthen the life of the key, if they still have it with this owner.
+/// Extends the key on all nodes that still have this owner, and returns the held lease.
 ///
 /// # Cancellation safety
 ///
-/// Dropping the future releases the lock: the driver does.
+/// Dropping the future drops the driver, which releases the lock.
 pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<(Driver, Counted), NotResumed> {
     let counted = Counted::new(shared.clone());
     if shared.closing.is_cancelled() {

@@ -1,4 +1,4 @@
-//! Starting a client: its tasks, and what they and its callers share.
+//! Starting a client's background tasks and building their shared state.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -27,8 +27,8 @@ use crate::runtime::renewal::{self, Renewal};
 use crate::runtime::shared::{Held, Shared};
 use crate::runtime::worst_round_trip::WorstRoundTrip;
 
-/// A task of a client. The tasks call code of others: what keeps the log and the metrics, and wakers. If that panics, the client
-/// closes. Otherwise it would go on without this task, look well, and get no lock or keep none.
+/// Spawns a background task, and closes the client if it panics. Tasks call foreign code (log subscribers, metrics
+/// recorders and wakers), and a client without one of them would look healthy while failing to acquire or renew.
 fn spawn(
     (closing, shutdown): &(CancellationToken, CancellationToken),
     task: impl Future<Output = ()> + Send + 'static,
@@ -38,7 +38,7 @@ fn spawn(
         if AssertUnwindSafe(task).catch_unwind().await.is_err() {
             closing.cancel();
             shutdown.cancel();
-            // The log may be what panicked.
+            // The log subscriber may be what panicked.
             let _ = catch_unwind(|| {
                 tracing::error!("a task of the client panicked, so the client is closed: build another one")
             });
@@ -46,7 +46,7 @@ fn spawn(
     });
 }
 
-/// Starts the tasks of a client: one per node, the janitor, the renewal, and the one that replaces overdue leaders.
+/// Starts one task per node, the janitor, the renewal task and the waiters' timer task.
 pub(crate) fn start(
     nodes: Vec<Address>,
     node_table: Arc<NodeTable>,
@@ -66,10 +66,10 @@ pub(crate) fn start(
     let quorum = node_table.quorum();
     let addresses = nodes.iter().map(Address::name).collect();
     let lists_in_use = ListsInUse::new(quorum, addresses, !config.allow_other_lists);
-    let mut doors = Vec::with_capacity(nodes.len());
+    let mut handles = Vec::with_capacity(nodes.len());
     for (index, address) in nodes.into_iter().enumerate() {
         let id = NodeId::new(index);
-        let (door, inbox) = node::node(
+        let (handle, inbox) = node::node(
             id,
             address.name(),
             limits,
@@ -77,7 +77,7 @@ pub(crate) fn start(
             contended_keys.clone(),
             node_table.clone(),
         );
-        doors.push(door);
+        handles.push(handle);
         let (clock, shutdown) = (clock.clone(), shutdown.clone());
         let timeouts = config.timeouts(config.ttl);
         match address {
@@ -108,9 +108,9 @@ pub(crate) fn start(
             }
         }
     }
-    let nodes: Arc<[Node]> = doors.into();
+    let nodes: Arc<[Node]> = handles.into();
     let (balance, balance_seen) = watch::channel(Balance::default());
-    let tidying = janitor::run(
+    let janitor_task = janitor::run(
         nodes.clone(),
         from_nodes,
         cleanups.clone(),
@@ -119,7 +119,7 @@ pub(crate) fn start(
         balance,
         wakeups.clone(),
     );
-    spawn(&ends, tidying);
+    spawn(&ends, janitor_task);
     let no_use = closing.child_token();
     // Dropped with the task, if the runtime ends.
     let alive = no_use.clone().drop_guard();

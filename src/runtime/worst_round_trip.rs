@@ -1,22 +1,22 @@
-//! The worst round trip of late, which a hand-over must allow for.
+//! The slowest recent round trip, which sizes a waiter's reservation.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::protocol::wait_queue::rank::worst_of_late;
 
-/// The worst round trip of late, in nanoseconds.
+/// A decaying maximum of round trips, in nanoseconds.
 #[derive(Debug, Default)]
 pub(crate) struct WorstRoundTrip(AtomicU64);
 
 impl WorstRoundTrip {
-    /// A round trip took this long. Of two at the same time one may be missed, which does no harm.
+    /// Adds a sample. Of two concurrent samples one may be lost, which is harmless.
     pub(crate) fn note(&self, round_trip: Duration) {
         let worst = worst_of_late(self.worst(), round_trip);
         self.0.store(u64::try_from(worst.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// The worst of late; zero if none is known.
+    /// Zero before the first sample.
     pub(crate) fn worst(&self) -> Duration {
         Duration::from_nanos(self.0.load(Ordering::Relaxed))
     }
