@@ -116,7 +116,11 @@ impl Memory {
 
     fn bar(&mut self, doubts: &Doubts, now: Instant) -> Option<Evidence> {
         let (delay, age) = (self.delay?, doubts.least?);
-        let from = now.after(delay.least.saturating_sub(age));
+        // An age beyond the delay was reached before this probe, so a round that waited for the connection counts too.
+        let excess = age.saturating_sub(delay.least);
+        let from = now
+            .after(delay.least.saturating_sub(age))
+            .before(excess.saturating_sub(delay.drift.share(excess)));
         let later = from > self.from && from > now;
         self.from = self.from.max(from);
         later.then_some(doubts.cause)

@@ -95,6 +95,20 @@ fn a_young_node_is_guarded_for_what_its_uptime_lacks() {
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
+/// A round that began before a reconnect counts if the node was old enough then, and only then.
+#[test]
+fn a_reconnect_does_not_bar_an_old_node() {
+    let mut memory = known(false);
+    assert_eq!(memory.handle_reading(&connect(20_000, b"run", LONG + Duration::from_secs(20), false)), None);
+    assert_eq!(memory.eligibility().objection(at(19_000)), None);
+
+    // 13 s less the rounding are 1,898 ms more than the delay, of which 1 % may be drift.
+    let mut memory = Memory::new(Some(delay()));
+    assert_eq!(memory.handle_reading(&connect(5_000, b"run", Duration::from_secs(13), false)), None);
+    assert_eq!(memory.eligibility().objection(at(5_000 - 1_879)), None);
+    assert!(memory.eligibility().objection(at(5_000 - 1_880)).is_some());
+}
+
 /// A marker younger than the server says that its memory was lost while it ran; one from its future dates nothing, and
 /// own time counts instead, once.
 #[test]
