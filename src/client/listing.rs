@@ -12,8 +12,9 @@ use crate::client::error::{InvalidRequest, ListError, NodeTroubles};
 use crate::client::holder::HolderInfo;
 use crate::client::inspect::inspection;
 use crate::client::report::Inspection;
-use crate::config::RESERVED_SUFFIXES;
-use crate::protocol::message::{Auxiliary, Data, Found, GATE_SUFFIX, Key, Reply, Scanned, auxiliary_key};
+use crate::protocol::message::{
+    Auxiliary, Data, Found, GATE_SUFFIX, Key, RESERVED_SUFFIXES, Reply, Scanned, auxiliary_key,
+};
 use crate::protocol::primitives::holder::value_in;
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::quorum::NodeId;
@@ -193,10 +194,10 @@ impl ListRequest {
 
 impl Findings {
     fn add(&mut self, Scanned { key, found, record }: &Scanned, node: usize, nodes: usize, limit: usize) {
-        if RESERVED_SUFFIXES.iter().any(|suffix| key.ends_with(suffix.as_bytes())) {
+        let is_gate = key.ends_with(GATE_SUFFIX);
+        if !is_gate && RESERVED_SUFFIXES.iter().any(|suffix| key.ends_with(suffix.as_bytes())) {
             return;
         }
-        let is_gate = key.ends_with(GATE_SUFFIX);
         let map = if is_gate { &mut self.gates } else { &mut self.locks };
         let free = || Candidate {
             replies: vec![Reply::Found(Found { holder: None, waiting: 0 }); nodes],

@@ -241,6 +241,15 @@ pub enum InvalidRequest {
         /// The upper limit.
         maximum: usize,
     },
+    /// The prefix leaves no room for a lock's name.
+    #[error("the prefix has {length} bytes, at most {maximum} are allowed")]
+    #[non_exhaustive]
+    PrefixTooLong {
+        /// Its length in bytes.
+        length: usize,
+        /// What is allowed.
+        maximum: usize,
+    },
 }
 
 impl InvalidRequest {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::protocol::acquire::Wait;
 use crate::protocol::fencing::Retention;
 use crate::protocol::lease::Terms;
-use crate::protocol::message::Key;
+use crate::protocol::message::{Key, RESERVED_SUFFIXES};
 use crate::protocol::quorum::Quorum;
 use crate::protocol::renewal;
 use crate::protocol::restart::RestartDelay;
@@ -54,16 +54,6 @@ pub(crate) const MAX_KEY_LENGTH: usize = 64 * 1024;
 
 /// The most calls in flight per node: twice what 500 tasks with a set and a release each need.
 pub(crate) const BACKLOG: usize = 2_048;
-
-/// Suffixes of auxiliary keys. A lock with such a name could collide with another lock's queue or counter.
-pub(crate) const RESERVED_SUFFIXES: [&str; 6] = [
-    ":redquorum:line",
-    ":redquorum:lives",
-    ":redquorum:fence",
-    "redquorum:node",
-    "redquorum:beat",
-    "redquorum:lists",
-];
 
 /// The settings of a client.
 #[derive(Clone, Debug)]
@@ -187,6 +177,12 @@ impl Config {
                 return Err(InvalidRequest::ZeroTimeout { name });
             }
         }
+        if self.prefix.len() >= MAX_KEY_LENGTH {
+            return Err(InvalidRequest::PrefixTooLong {
+                length: self.prefix.len(),
+                maximum: MAX_KEY_LENGTH - 1,
+            });
+        }
         self.delay()?;
         let (retention, least, most) = (self.fencing_retention, self.max_ttl(), Retention::LONGEST);
         if retention < least || retention > most {
@@ -273,7 +269,7 @@ impl Config {
         let key =
             if self.prefix.is_empty() { Key::new(name) } else { Key::new([&self.prefix, name].concat()) };
         let reserved = |suffix: &&str| key.as_bytes().ends_with(suffix.as_bytes());
-        match RESERVED_SUFFIXES.into_iter().find(reserved) {
+        match RESERVED_SUFFIXES.iter().copied().find(reserved) {
             Some(suffix) => Err(InvalidRequest::ReservedKey { suffix }),
             None => Ok(key),
         }
@@ -364,6 +360,33 @@ mod tests {
         assert!(config.key(&vec![b'x'; MAX_KEY_LENGTH - 4]).is_ok());
         let error = config.key(&vec![b'x'; MAX_KEY_LENGTH - 3]).unwrap_err();
         assert_eq!(error, InvalidRequest::KeyTooLong { length: MAX_KEY_LENGTH + 1, maximum: MAX_KEY_LENGTH });
-        assert!(matches!(config.key(b"a:redquorum:line"), Err(InvalidRequest::ReservedKey { .. })));
+    }
+
+    /// No lock can have the name of a helper key that the manual lists.
+    #[test]
+    fn every_helper_key_is_reserved() {
+        let rows =
+            include_str!("../../docs/operations.md").lines().filter(|line| !line.contains("| Channel |"));
+        let names = rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0));
+        let helpers: Vec<_> = names.filter(|name| name.contains("redquorum:")).collect();
+        for name in &helpers {
+            let key = Config::default().key(name.as_bytes());
+            assert!(matches!(key, Err(InvalidRequest::ReservedKey { .. })), "{name}");
+        }
+        for suffix in RESERVED_SUFFIXES {
+            assert!(
+                helpers.iter().any(|name| name.ends_with(suffix)),
+                "{suffix} is not in docs/operations.md"
+            );
+        }
+    }
+
+    /// A prefix must leave room for a name, and is checked before anything is built from it.
+    #[test]
+    fn a_long_prefix_is_refused() {
+        let check = |length| Config { prefix: vec![b'x'; length], ..Config::default() }.check(three());
+        assert_eq!(check(MAX_KEY_LENGTH - 1), Ok(()));
+        let (length, maximum) = (MAX_KEY_LENGTH, MAX_KEY_LENGTH - 1);
+        assert_eq!(check(length), Err(InvalidRequest::PrefixTooLong { length, maximum }));
     }
 }

@@ -6,30 +6,24 @@
 
 use smallvec::SmallVec;
 
-use crate::protocol::message::write_auxiliary_key;
-
-/// Ends the name of the sorted set that is the line for a key.
-const LINE: &[u8] = b":redquorum:line";
-
-/// Ends the name of the hash of last looks that belongs to a line.
-pub(super) const LIVES: &[u8] = b":redquorum:lives";
-
-/// Ends the name of a key's fencing counter.
-const COUNTER: &[u8] = b":redquorum:fence";
+use crate::protocol::message::{
+    ABSENT_KEY, COUNTER_SUFFIX, LISTS_KEY, MARKER_KEY, POLLS_SUFFIX, PROBE_COUNTERS_KEY, QUEUE_SUFFIX,
+    write_auxiliary_key,
+};
 
 /// The name of a key's fencing counter. A fenced acquire makes it for each node, so short ones take no allocation.
 pub(super) fn counter(key: &[u8], prefix: &[u8]) -> SmallVec<[u8; 96]> {
     let mut name = SmallVec::new();
-    push(&mut name, key, prefix, COUNTER);
+    push(&mut name, key, prefix, COUNTER_SUFFIX);
     name
 }
 
 /// Calls `with` the names of the line for a key and of the hash that belongs to it. One buffer serves for both.
 pub(super) fn with_queue(key: &[u8], prefix: &[u8], with: impl FnOnce(&[u8], &[u8])) {
     let mut names = SmallVec::<[u8; 128]>::new();
-    push(&mut names, key, prefix, LINE);
+    push(&mut names, key, prefix, QUEUE_SUFFIX);
     let middle = names.len();
-    push(&mut names, key, prefix, LIVES);
+    push(&mut names, key, prefix, POLLS_SUFFIX);
     let (line, lives) = names.split_at(middle);
     with(line, lives);
 }
@@ -46,22 +40,22 @@ pub(super) fn channels(prefix: &[u8]) -> SmallVec<[u8; 64]> {
 
 /// The key that names the node.
 pub(super) fn marker(prefix: &[u8]) -> Vec<u8> {
-    [prefix, b"redquorum:node"].concat()
+    [prefix, MARKER_KEY].concat()
 }
 
 /// The sorted set of the lists that clients use.
 pub(super) fn lists(prefix: &[u8]) -> Vec<u8> {
-    [prefix, b"redquorum:lists"].concat()
+    [prefix, LISTS_KEY].concat()
 }
 
 /// A key that never exists, to ask for rights with.
 pub(super) fn none(prefix: &[u8]) -> Vec<u8> {
-    [prefix, b"redquorum:none"].concat()
+    [prefix, ABSENT_KEY].concat()
 }
 
 /// The hash of counts, one for each run of the server, that looks raise.
 pub(super) fn probe_counters(prefix: &[u8]) -> Vec<u8> {
-    [prefix, b"redquorum:beat"].concat()
+    [prefix, PROBE_COUNTERS_KEY].concat()
 }
 
 #[cfg(test)]

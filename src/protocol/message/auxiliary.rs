@@ -18,12 +18,6 @@ pub const MAX_READERS: usize = 10_000;
 /// The most bytes of a record that are read.
 pub const MAX_RECORD: usize = 640;
 
-/// Suffix of the gate: the lock that orders a key's readers and writers.
-pub const GATE_SUFFIX: &[u8] = b":redquorum:gate";
-
-/// Suffix of the record that holds the holder's metadata.
-pub const HOLDER_SUFFIX: &[u8] = b":redquorum:holder";
-
 /// A request outside any lease. It needs no cleanup if its reply is lost.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Auxiliary {

@@ -11,9 +11,8 @@ mod reply;
 mod tests;
 
 pub use auxiliary::{
-    Auxiliary, Data, GATE_SUFFIX, HOLDER_SUFFIX, MAX_READERS, MAX_RECORD, READERS, Scanned, TOMBSTONE,
-    auxiliary_key, write_auxiliary_key,
+    Auxiliary, Data, MAX_READERS, MAX_RECORD, READERS, Scanned, TOMBSTONE, auxiliary_key, write_auxiliary_key,
 };
-pub use names::{CallId, ClientId, ConnectionId, Key, Owner, OwnerHex};
+pub use names::*;
 pub use operation::{Extension, Extensions, MOST_EXTENSIONS, Operation, ReaderAction};
 pub use reply::{Found, Holder, HolderValue, NotSent, Place, Reply, ServerMessage, Uncounted, Unknown};

@@ -4,6 +4,42 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+/// Defines a constant for each kind of helper key, and [`RESERVED_SUFFIXES`] with all of them.
+macro_rules! helper_keys {
+    ($($(#[$doc:meta])* $name:ident = $suffix:literal;)*) => {
+        $($(#[$doc])* pub const $name: &[u8] = $suffix.as_bytes();)*
+
+        /// How the client's own keys end. A lock with such a name could be overwritten or deleted while it is held.
+        pub const RESERVED_SUFFIXES: &[&str] = &[$($suffix),*];
+    };
+}
+
+// Every helper key takes its name from this list. Clients of earlier releases use the same names.
+helper_keys! {
+    /// The sorted set that is a key's wait queue.
+    QUEUE_SUFFIX = ":redquorum:line";
+    /// The hash with the last poll of each client in that queue.
+    POLLS_SUFFIX = ":redquorum:lives";
+    /// A key's fencing counter.
+    COUNTER_SUFFIX = ":redquorum:fence";
+    /// The sorted set of a key's readers.
+    READERS_SUFFIX = ":redquorum:readers";
+    /// The lock that orders the readers and writers of a key.
+    GATE_SUFFIX = ":redquorum:gate";
+    /// The record that describes a key's holder.
+    HOLDER_SUFFIX = ":redquorum:holder";
+    /// The record of a finished period of `once`.
+    DONE_SUFFIX = ":redquorum:done";
+    /// After the prefix: the node's marker.
+    MARKER_KEY = "redquorum:node";
+    /// After the prefix: the hash of probe counters, one for each run of the server.
+    PROBE_COUNTERS_KEY = "redquorum:beat";
+    /// After the prefix: the sorted set of the node lists in use.
+    LISTS_KEY = "redquorum:lists";
+    /// After the prefix: a key that never exists, on which permissions are tested.
+    ABSENT_KEY = "redquorum:none";
+}
+
 /// The name of a lock, exactly as on the servers: any bytes, prefix included.
 ///
 /// `Display` escapes all bytes that cannot be printed. It derefs to its bytes.

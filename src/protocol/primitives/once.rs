@@ -4,7 +4,7 @@
 //! quorum, and the two quorums share a node.
 
 use super::nodes_where;
-use crate::protocol::message::{Data, Key, Reply, auxiliary_key};
+use crate::protocol::message::{DONE_SUFFIX, Data, Key, Reply, auxiliary_key};
 use crate::protocol::quorum::{NodeSet, Quorum};
 
 /// The most bytes of a period's id.
@@ -13,7 +13,7 @@ pub const MAX_PERIOD: usize = 128;
 /// The record of a period. The id is in hex, so that no two pairs of key and id share a record.
 pub fn record_key(key: &Key, prefix: &[u8], period: &[u8]) -> Key {
     let hex: String = period.iter().map(|byte| format!("{byte:02x}")).collect();
-    auxiliary_key(key, prefix, format!(":{hex}:redquorum:done").as_bytes())
+    auxiliary_key(key, prefix, &[b":", hex.as_bytes(), DONE_SUFFIX].concat())
 }
 
 /// What the nodes know of a period.

@@ -8,10 +8,9 @@ use redis::{Cmd, Value};
 
 use super::scripts::{Source, script};
 use super::values::{holder, remaining};
-use crate::node::redis::names;
 use crate::protocol::message::{
-    Auxiliary, Data, Found, Key, MAX_READERS, MAX_RECORD, OwnerHex, ReaderAction, Reply, Scanned,
-    auxiliary_key,
+    Auxiliary, Data, Found, Key, MAX_READERS, MAX_RECORD, OwnerHex, POLLS_SUFFIX, READERS_SUFFIX,
+    ReaderAction, Reply, Scanned, auxiliary_key,
 };
 
 pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "primitives/reader");
@@ -42,14 +41,14 @@ pub(super) fn encode_reader(
         ReaderAction::Claim { ttl, gate } => ("claim", ttl.as_millis(), gate.clone()),
         ReaderAction::Extend { ttl } => ("extend", ttl.as_millis(), None),
         ReaderAction::Release { asks } => {
-            ("release", 0, asks.then(|| auxiliary_key(key, prefix, names::LIVES)))
+            ("release", 0, asks.then(|| auxiliary_key(key, prefix, POLLS_SUFFIX)))
         }
     };
     reader_keys(cmd, key, third.as_deref(), prefix).arg(name).arg(&owner[..]).arg(ttl).arg(MAX_READERS);
 }
 
 fn reader_keys<'c>(cmd: &'c mut Cmd, key: &Key, third: Option<&[u8]>, prefix: &[u8]) -> &'c mut Cmd {
-    let readers = auxiliary_key(key, prefix, b":redquorum:readers");
+    let readers = auxiliary_key(key, prefix, READERS_SUFFIX);
     cmd.arg(2 + usize::from(third.is_some())).arg(key.as_bytes()).arg(readers.as_bytes()).arg(third)
 }
 
