@@ -9,6 +9,7 @@ use redquorum::{AcquireError, Redlock};
 
 const TTL: Duration = Duration::from_secs(3);
 const EVICTS: Quirk = Reports("maxmemory_policy", "volatile-lru");
+const DRAGONFLY: [Quirk; 4] = [Omits("run_id"), BareHelloDowngrades, IntegerTime, DeclaredKeysOnly];
 
 /// What a server supports beyond plain locks and waiting.
 #[derive(Clone, Copy)]
@@ -76,11 +77,28 @@ profiles! {
     elasticache: [EVICTS, Lacks("CONFIG")], ALL;
     memorystore: [EVICTS, Lacks("CONFIG"), Lacks("CLIENT")], ALL;
     azure_cache: [EVICTS, Lacks("CONFIG"), Reports("redis_version", "6.0.14"), Omits("valkey_version")], ALL;
-    dragonfly: [Omits("run_id"), BareHelloDowngrades], ALL;
+    dragonfly: DRAGONFLY, ALL;
     upstash: [Omits("run_id"), Omits("uptime"), Lacks("CONFIG")], Supports { uptime: false, ..ALL };
     elasticache_serverless:
         [Reports("run_id", "0"), Omits("uptime"), Omits("maxmemory"), Lacks("CONFIG"), NoTimeInScripts, ScriptsNeedKeys],
         Supports { uptime: false, fencing: false };
+}
+
+/// A flush does not free a held lock for a second client, and a listing fails rather than omit that lock.
+#[tokio::test]
+async fn dragonfly_gets_a_marker_and_no_empty_listing() {
+    let node = StandIn::start(&DRAGONFLY);
+    let connect = async || Redlock::builder().node(node.url()).ttl(TTL).build().await.expect("connected");
+    let first = connect().await;
+    let _held = first.acquire("k").await.expect("granted");
+    assert!(node.server.exists("redquorum:node"));
+
+    let error = first.list("*").await.expect_err("the script may not read the keys");
+    assert!(format!("{error:?}").contains("undeclared key"), "{error:?}");
+
+    node.server.command(&["FLUSHALL"]);
+    let refused = connect().await.try_acquire("k").await;
+    assert!(matches!(refused, Err(AcquireError::NodesTooYoung { .. })), "{refused:?}");
 }
 
 #[tokio::test]

@@ -62,6 +62,8 @@ async fn the_documented_acl_suffices_for_all_but_listing() {
 
     assert!(matches!(redlock.list("*").await, Err(ListError::Forbidden { .. })));
     assert!(restricted(&cluster, &["+scan"]).await.list("e").await.unwrap().locks[0].is_revoked());
+    let narrow = restricted(&cluster, &["+scan", "resetkeys", "~app:redquorum:*"]).await;
+    assert!(narrow.list("*").await.expect("keys outside the pattern are skipped").locks.is_empty());
 }
 
 #[tokio::test]

@@ -34,12 +34,7 @@ impl Permissions {
         let none = names::none(prefix);
         let called = if in_queue { &CALLED[..] } else { &CALLED[..OF_LOCKS] };
         let mut commands = Vec::from(script_probes(&none));
-        commands.push(command!(
-            "EVAL",
-            "return type(redis.pcall('TIME')[1]) == 'string' and 1 or 0",
-            1,
-            &none
-        ));
+        commands.push(command!("EVAL", "return tonumber(redis.pcall('TIME')[1] or '') and 1 or 0", 1, &none));
         commands.push(command!("PEXPIRE", &none, 1000, "GT"));
         commands.push(command!("MGET", &none));
         commands.extend(called.iter().map(|(name, arguments)| command!(name, &none, *arguments)));

@@ -29,6 +29,10 @@ pub enum Quirk {
     NoTimeInScripts,
     /// Scripts without a key are refused.
     ScriptsNeedKeys,
+    /// `TIME` replies with integers, in scripts too.
+    IntegerTime,
+    /// The script that scans may not read the keys that it finds, because they were not passed to it.
+    DeclaredKeysOnly,
 }
 
 /// A real server with a profile of quirks.
@@ -115,6 +119,9 @@ fn read_command(from: &mut impl BufRead) -> Option<Vec<String>> {
         .collect()
 }
 
+const INTEGER_TIME: &str =
+    r#"(function(t) return { tonumber(t[1]), tonumber(t[2]) } end)(redis.call("TIME"))"#;
+
 fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
     let eval = |code: String| vec!["EVAL".into(), code, "0".into()];
     let (name, mut edits) = (command[0].to_uppercase(), String::new());
@@ -132,6 +139,16 @@ fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
             }
             (Quirk::ScriptsNeedKeys, "EVAL" | "EVALSHA") if command[2] == "0" => {
                 *command = eval("return redis.error_reply('ERR scripts need a key')".into());
+            }
+            (Quirk::IntegerTime, "TIME") => *command = eval(format!("return {INTEGER_TIME}")),
+            (Quirk::IntegerTime, "EVAL" | "SCRIPT") => {
+                for call in ["redis.pcall('TIME')", "redis.call('TIME')", "call('TIME')"] {
+                    command.iter_mut().for_each(|word| *word = word.replace(call, INTEGER_TIME));
+                }
+            }
+            (Quirk::DeclaredKeysOnly, "EVAL") if command[1].contains("'SCAN'") => {
+                let refusal = "function() return { err = 'ERR script tried accessing undeclared key' } end";
+                command[1] = command[1].replace("redis.pcall", refusal);
             }
             _ => {}
         }

@@ -112,6 +112,9 @@ impl Health {
         let has_jumped = cause == Some(Evidence::ClockSet) && self.memory.jump().is_some();
         let earlier = std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
         self.log.note_missing(&probe.forbidden);
+        if self.delays && !self.is_replica() {
+            self.log.marker(probe);
+        }
         self.log.state(
             &self.server_info,
             self.memory.eligibility(),
@@ -360,6 +363,28 @@ mod tests {
             ["two addresses lead to one server", "this node is a replica", "several servers answer in turn"]
         {
             assert_eq!(warnings.count(what), 1, "{what}");
+        }
+    }
+
+    /// A node that stays without a marker is reported once. One that is about to get a marker is not.
+    #[test]
+    fn a_node_without_a_marker_is_reported() {
+        let (warnings, _listening) = Warnings::listen();
+        let ttl = crate::protocol::validity::Ttl::unchecked(std::time::Duration::from_secs(10));
+        let (delay, table) =
+            (RestartDelay::new(ttl, Default::default()), NodeTable::new(Quorum::of(1).unwrap()));
+        let clock = Clock::Tokio(tokio::time::Instant::now());
+        let mut health = Health::new(NodeId::new(0), "node".into(), table, Some(delay), clock);
+        for (marker, follows_write, count) in [
+            (MarkerValue::Absent, false, 0),
+            (MarkerValue::Unread, false, 1),
+            (MarkerValue::Absent, false, 1),
+            (MarkerValue::Unread, false, 1),
+            (MarkerValue::Found(b"x:0"[..].into()), true, 1),
+            (MarkerValue::Absent, true, 2),
+        ] {
+            health.handle_probe(&Probe { marker, follows_write, ..probe("a", "master", "") });
+            assert_eq!(warnings.count("this node has no marker"), count);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::reading::{MarkerValue, Probe};
 use crate::metrics;
 use crate::node::redis::permissions::lost;
 use crate::protocol::message::ServerMessage;
@@ -20,12 +21,13 @@ pub(crate) struct Log {
     evicts: Option<Arc<str>>,
     eligibility: Eligibility,
     polls: bool,
+    unmarked: bool,
 }
 
 impl Log {
     pub(super) fn new(node: NodeId, address: Arc<str>) -> Self {
-        let (episode, missing, evicts, polls) = Default::default();
-        Self { node, address, episode, missing, evicts, eligibility: Eligibility::COUNTS, polls }
+        let (episode, missing, evicts, polls, unmarked) = Default::default();
+        Self { node, address, episode, missing, evicts, eligibility: Eligibility::COUNTS, polls, unmarked }
     }
 
     /// A handshake has ended. `polls` is why wake-ups do not arrive.
@@ -56,6 +58,21 @@ impl Log {
         let (node, address) = (self.node, &self.address);
         if !forbidden.is_empty() {
             tracing::warn!(%node, %address, forbidden, "this node forbids commands; the client works without them");
+        }
+    }
+
+    /// Warns if the node has ended up without a marker, whatever the cause.
+    pub(super) fn marker(&mut self, probe: &Probe) {
+        let effect = match probe.marker {
+            MarkerValue::Found(_) => None,
+            MarkerValue::Absent if !probe.follows_write => return,
+            MarkerValue::Absent => Some("it refuses to store one, and does not vote until it does"),
+            MarkerValue::Unread => Some(
+                "a flush goes unnoticed and can give a lock two holders; it must allow TIME, and GET and SET of redquorum:node",
+            ),
+        };
+        if let (Some(effect), false) = (effect, std::mem::replace(&mut self.unmarked, effect.is_some())) {
+            tracing::warn!(safety = true, node = %self.node, address = %self.address, "this node has no marker: {effect}");
         }
     }
 

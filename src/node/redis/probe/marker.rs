@@ -37,7 +37,7 @@ pub(crate) async fn set(
     let value = format!("{}:{}", Uuid::new_v4().simple(), marker_date(now, age, plan.replaces.is_some()));
     let written = write(connection, &name, &value, plan.replaces.as_deref()).await?;
     let [tracked, marker] = query_some(connection, [plan.track_next(), Some(command!("GET", &name))]).await?;
-    let mut probe = Probe { time: Some(now), ..Probe::received(plan, sent, clock) };
+    let mut probe = Probe { time: Some(now), follows_write: true, ..Probe::received(plan, sent, clock) };
     probe.take_marker(tracked, marker)?;
     if written.as_ref().is_err_and(is_forbidden) || probe.marker == MarkerValue::Unread {
         probe.forbidden.push(SET_MARKER);

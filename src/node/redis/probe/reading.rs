@@ -46,6 +46,8 @@ pub(crate) struct Probe {
     /// The server's time, in microseconds.
     pub(crate) time: Option<u64>,
     pub(crate) marker: MarkerValue,
+    /// Whether the client has just tried to set the marker.
+    pub(crate) follows_write: bool,
     /// Whether the server tells when the marker goes; `None` if it was not asked to.
     pub(crate) tracked: Option<bool>,
     /// The count of the last known run, as the server has it now.
@@ -181,6 +183,8 @@ pub(crate) fn micros(time: &Value) -> Option<u64> {
     let Value::Array(parts) = time else { return None };
     let number = |value: &Value| match value {
         Value::BulkString(bytes) => std::str::from_utf8(bytes).ok()?.parse::<u64>().ok(),
+        // Dragonfly sends integers.
+        Value::Int(number) => u64::try_from(*number).ok(),
         _ => None,
     };
     let [seconds, micros] = parts.as_slice() else { return None };

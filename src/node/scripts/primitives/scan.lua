@@ -12,7 +12,9 @@ for _, key in ipairs(page[2]) do
     local value = call('GETRANGE', key, '0', '63')
     if type(value) == 'table' then
         -- SCAN also names keys outside this user's ACL pattern.
-        if not find(value.err, 'access') then return value end
+        if not (find(value.err, '[Nn]o permissions to access') or find(value.err, "can't access at least one of the keys")) then
+            return value
+        end
     elseif #value == 32 and find(value, '^[0-9A-F]+$') or value == 'redquorum:readers' or find(value, '^revoked:') then
         local base = ARGV[4] .. '{' .. key .. '}'
         if find(key, '^[^{]*{[^}]+}') then base = find(key, '}:*$') and key .. ':' or key end
