@@ -180,3 +180,28 @@ async fn a_semaphore_finds_its_last_slot_without_probes() {
     let _held = redlock.lock_all((1..20).map(|slot| format!("s:slot:{slot}"))).await.unwrap();
     assert_eq!(redlock.semaphore("s", 20).try_acquire().await.unwrap().slot(), 0);
 }
+
+/// A full node refuses new locks, and nothing else: what is held stays held, visible and revocable.
+#[tokio::test]
+async fn a_full_node_keeps_readers_leaders_and_records() {
+    let cluster = Cluster::start(1);
+    let redlock = client(cluster.urls()).await;
+    let mut reader = redlock.rw_lock("rw").read().await.unwrap();
+    let election = redlock.election("e");
+    let mut leadership = election.campaign("me").await.unwrap();
+    let revoked = redlock.acquire("k").await.unwrap();
+
+    let fill = async |_: &_| Ok::<_, ()>(cluster.command(&["CONFIG", "SET", "maxmemory", "1"]));
+    let ran = redlock.lock("job").once("1", TTL, fill).await.unwrap();
+    assert!(matches!(ran, Once::Ran { recorded: true, .. }), "{ran:?}");
+    assert!(redlock.try_acquire("new").await.is_err());
+
+    reader.extend(2 * TTL).await.unwrap();
+    cluster.command(&["DEL", "{e}:redquorum:holder"]);
+    leadership.extend(2 * TTL).await.unwrap();
+    eventually(SOON, "the record is written", || cluster[0].exists("{e}:redquorum:holder")).await;
+    assert_eq!(election.leader().await.unwrap().unwrap().term, leadership.term());
+    redlock.revoke("k", &revoked.value().unwrap()).await.unwrap();
+    assert!(cluster[0].get("k").unwrap().starts_with("revoked:"));
+    assert!(cluster[0].pttl("k").is_some_and(|left| revoked.remaining() <= left && left <= TTL));
+}

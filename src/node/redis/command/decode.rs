@@ -51,7 +51,7 @@ pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
             let holder = Holder { value: HolderValue::read(found), remaining: None };
             Reply::Found(Found { holder: Some(holder), waiting: 0 })
         }
-        (Form::Digest | Form::Text | Form::ReleaseAlone | Form::Record, value) => {
+        (Form::Digest | Form::Text | Form::ReleaseAlone | Form::Record | Form::RecordWhenFull, value) => {
             decode_script(operation, value)
         }
         _ => garbled(value),
@@ -220,7 +220,7 @@ pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
             let faulty = error.code == "ERR" && known.iter().any(|text| error.detail.contains(text));
             refused(error, faulty, false)
         }
-        Form::Digest | Form::Text | Form::ReleaseAlone => {
+        Form::Digest | Form::Text | Form::ReleaseAlone | Form::RecordWhenFull => {
             // A script may have written before it failed; servers mark such errors with the script's name. If the lock's key
             // is of another type, scripts answer so. As an error, it is about another key, a counter or a queue.
             let unknown_command = error.code == "ERR" && error.detail.starts_with("unknown command");

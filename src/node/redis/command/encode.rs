@@ -39,6 +39,7 @@ pub(crate) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &
         }
         Form::Get => drop(cmd.arg("GET").arg(key)),
         Form::ReleaseAlone => encode_script_delete(cmd, key, &owner[..]),
+        Form::RecordWhenFull => primitives::encode_record_script(cmd, operation),
         Form::Digest | Form::Text | Form::Record => {
             if let Some(source) = source(operation) {
                 match form {

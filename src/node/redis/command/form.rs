@@ -29,6 +29,8 @@ pub(crate) enum Form {
     Get,
     /// `SET … PX` or `GETRANGE` of a record.
     Record,
+    /// The script that writes a record on a full server, by its text.
+    RecordWhenFull,
     /// A script by its digest.
     Digest,
     /// A script by its text.
@@ -59,7 +61,7 @@ impl Form {
 
     /// Whether it is a script.
     pub(super) fn is_script(self) -> bool {
-        matches!(self, Self::Digest | Self::Text | Self::ReleaseAlone)
+        matches!(self, Self::Digest | Self::Text | Self::ReleaseAlone | Self::RecordWhenFull)
     }
 }
 
@@ -118,6 +120,9 @@ pub(crate) fn other_form(form: Form, error: &ServerError, capabilities: &mut Cap
             } else {
                 Form::Digest
             })
+        }
+        Form::Record if error.code == "OOM" && capabilities.no_scripts.is_none() => {
+            Some(Form::RecordWhenFull)
         }
         Form::Digest if error.code == "NOSCRIPT" || unknown || error.forbids("evalsha") => Some(Form::Text),
         _ => None,

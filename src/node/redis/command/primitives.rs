@@ -9,7 +9,7 @@ use redis::{Cmd, Value};
 use super::scripts::{Source, script};
 use super::values::{holder, remaining};
 use crate::protocol::message::{
-    Auxiliary, Data, Found, Key, MAX_READERS, MAX_RECORD, OwnerHex, POLLS_SUFFIX, READERS_SUFFIX,
+    Auxiliary, Data, Found, Key, MAX_READERS, MAX_RECORD, Operation, OwnerHex, POLLS_SUFFIX, READERS_SUFFIX,
     ReaderAction, Reply, Scanned, auxiliary_key,
 };
 
@@ -69,6 +69,17 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
             cmd.arg(0).arg(cursor).arg(glob).arg(count).arg(key.as_bytes()).arg(MAX_RECORD - 1)
         }
     };
+}
+
+/// Adds the whole command that writes a record on a full server.
+pub(super) fn encode_record_script(cmd: &mut Cmd, operation: &Operation) {
+    cmd.arg("EVAL")
+        .arg(include_str!("../../scripts/primitives/record.lua"))
+        .arg(1)
+        .arg(operation.key().as_bytes());
+    if let Operation::Auxiliary { request: Auxiliary::WriteRecord { value, ttl }, .. } = operation {
+        cmd.arg(&value[..]).arg(ttl.as_millis());
+    }
 }
 
 fn escaped(text: &[u8], special: &[u8]) -> impl Iterator<Item = u8> {

@@ -247,7 +247,9 @@ fn says(operation: &Operation, form: Form, value: &Value) -> Says {
             },
             _ => Says::Nothing,
         },
-        Form::Set | Form::SetGet | Form::SetIfEq | Form::Get | Form::Record => Says::Nothing,
+        Form::Set | Form::SetGet | Form::SetIfEq | Form::Get | Form::Record | Form::RecordWhenFull => {
+            Says::Nothing
+        }
         Form::Delete(_) => match number {
             Some(1) => Says::Granted,
             Some(0) => Says::NotOurs,

@@ -36,7 +36,10 @@ if action == 'release' then
     return KEYS[3] and redis.pcall('EXISTS', KEYS[3]) == 1 and 2 or 1
 end
 
-if not is_member then
+if is_member then
+    -- A full server refuses ZADD unless the script has written before. This write changes nothing.
+    redis.pcall('ZREM', readers, '')
+else
     -- The first bit of the gate's owner marks a writer.
     local gate = KEYS[3] and found(KEYS[3])
     if type(gate) == 'string' and string.find(gate, '^[89A-F]') then return refuse(KEYS[3], gate) end
