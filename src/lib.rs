@@ -73,7 +73,8 @@
 //! | --- | --- |
 //! | `runtime` (default) | The client |
 //! | `blocking` | The `blocking` module, for synchronous code |
-//! | `tls` | `rediss://` addresses, through rustls |
+//! | `tls` | `rediss://` addresses, through rustls with ring |
+//! | `tls-no-provider` | The same with the [provider](docs::security#tls) that the application installs |
 //! | `serde` | `Settings` for configuration files; serializing [`LockParts`] and [`FencingToken`] |
 //! | `metrics` | Reporting through the `metrics` crate |
 //! | `testing` | The `testing` module: in-memory nodes with fault injection |

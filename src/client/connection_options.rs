@@ -13,9 +13,10 @@ impl RedlockBuilder {
     /// Takes credentials from an async function, for passwords and tokens that expire (IAM, Entra ID, Vault).
     ///
     /// The function gets the node's name as reports show it, such as `10.0.0.1:6379` or `tls://cache.example:6380`. It is called
-    /// for each connection attempt, within the attempt's timeout, and once a minute for each open connection, which
-    /// authenticates again if the result has changed. Cache a token that is slow to fetch. An error fails the attempt, and its
-    /// text is shown as the reason, so it must not contain a secret.
+    /// for each connection attempt, and once a minute for each open connection, which authenticates again if the result has
+    /// changed. An attempt waits for it for 10 s, or for the `connect_timeout` if that is set. A slower call is continued by the
+    /// next attempts, for up to a minute. Cache a token that is slow to fetch, because each reconnect waits for it. An error fails
+    /// the attempt, and its text is shown as the reason, so it must not contain a secret.
     ///
     /// ```
     /// use redquorum::{Credentials, Redlock};
@@ -47,7 +48,7 @@ impl RedlockBuilder {
 
     /// Trusts these root certificates, in PEM format, for `rediss://` nodes in place of the platform's. Further calls add more.
     /// [`build`](Self::build) reports malformed input.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub fn tls_root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
         let parsed = self.config.connection.tls.add_roots(&pem.into());
         self.report_at_build(parsed)
@@ -55,13 +56,13 @@ impl RedlockBuilder {
 
     /// Presents this certificate chain and its private key, both in PEM format, to `rediss://` nodes. A Redis with TLS demands
     /// one by default (`tls-auth-clients`). [`build`](Self::build) reports malformed input.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub fn tls_client_certificate(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         let parsed = self.config.connection.tls.set_identity(&chain.into(), &key.into());
         self.report_at_build(parsed)
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     fn report_at_build(mut self, parsed: Result<(), String>) -> Self {
         if let Err(reason) = parsed {
             self.nodes.push(Err(crate::client::error::BuildError::MalformedCertificate { reason }));

@@ -11,7 +11,7 @@ pub(crate) struct ConnectionOptions {
     pub(crate) credentials: Option<CredentialsProvider>,
     /// The time between two probes of a node that gets no requests.
     pub(crate) probe_interval: Duration,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub(crate) tls: super::tls::TlsOptions,
 }
 
@@ -24,7 +24,7 @@ impl Default for ConnectionOptions {
         Self {
             credentials: None,
             probe_interval: PROBE_INTERVAL,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             tls: super::tls::TlsOptions::default(),
         }
     }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use rustls::RootCertStore;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use rustls::{AlertDescription, CertificateError, Error, RootCertStore};
 
 /// The certificates of a client. Errors never quote the input, which may hold a key.
 #[derive(Clone, Debug, Default)]
@@ -29,19 +29,46 @@ impl TlsOptions {
         let chain = certificates(chain).ok_or("the client certificate is not a certificate in PEM format")?;
         let key = PrivateKeyDer::from_pem_slice(key)
             .map_err(|_| "the client key is not an unencrypted private key in PEM format")?;
-        let identity = CertifiedKey::from_der(chain, key, &Self::crypto())
-            .map_err(|error| format!("the client certificate and key cannot be used together: {error}"))?;
+        let identity = CertifiedKey::from_der(chain, key, &*Self::crypto()?).map_err(|error| {
+            match Self::explain(&error) {
+                Some(cause) => format!("the client certificate cannot be used: {cause}"),
+                None => format!("the client certificate and key cannot be used together: {error}"),
+            }
+        })?;
         self.identity = Some(Arc::new(identity));
         Ok(())
     }
 
-    /// The process's cryptography provider; ring unless another was installed. The `redis` crate panics if several are compiled
-    /// in and none is installed.
-    pub(crate) fn crypto() -> Arc<CryptoProvider> {
-        CryptoProvider::get_default().cloned().unwrap_or_else(|| {
-            let _ = ring::default_provider().install_default();
-            Arc::new(ring::default_provider())
+    /// The provider that the application has installed, or else the one of this crate's features. Installs none: that choice is
+    /// the application's.
+    pub(crate) fn crypto() -> Result<Arc<CryptoProvider>, String> {
+        let provider = CryptoProvider::get_default().cloned();
+        #[cfg(feature = "tls")]
+        #[allow(deprecated, reason = "newer rustls discourages ring, but `tls` was released with it")]
+        let provider = provider.or_else(|| Some(Arc::new(rustls::crypto::ring::default_provider())));
+        provider.ok_or_else(|| {
+            "rustls has no cryptography provider: call CryptoProvider::install_default first".into()
         })
+    }
+
+    /// The cause and the fix for certificates that OpenSSL accepts and rustls does not.
+    pub(crate) fn explain(error: &Error) -> Option<&'static str> {
+        match error {
+            // rustls passes these on as an opaque error of its verifier.
+            Error::InvalidCertificate(CertificateError::Other(other)) => match format!("{other:?}") {
+                name if name.contains("UnsupportedCertVersion") => {
+                    Some("the certificate is X.509 version 1; issue one with a subjectAltName extension")
+                }
+                name if name.contains("CaUsedAsEndEntity") => {
+                    Some("the server presents a CA certificate; issue one with basicConstraints CA:FALSE")
+                }
+                _ => None,
+            },
+            Error::AlertReceived(AlertDescription::HandshakeFailure) => Some(
+                "the TLS handshake failed: the server demands a client certificate, or has a key type or cipher suites that the client lacks",
+            ),
+            _ => None,
+        }
     }
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn parse(address: &str) -> Result<ConnectionInfo, AddressError> {
         None => with_scheme(address)?,
         Some((scheme, rest)) => {
             match scheme.to_ascii_lowercase().as_str() {
-                "rediss" | "valkeys" if !cfg!(feature = "tls") => {
+                "rediss" | "valkeys" if !cfg!(feature = "tls-no-provider") => {
                     return Err(AddressError::TlsNotCompiled { url: "rediss://***".into() });
                 }
                 "redis" | "valkey" | "rediss" | "valkeys" => check_authority(rest)?,

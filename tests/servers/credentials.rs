@@ -63,6 +63,30 @@ async fn rotate_passwords(seconds: u64) {
     }
 }
 
+/// A provider that is slower than a stalled connection, or than a whole attempt, is called once and not dropped.
+#[tokio::test]
+async fn a_slow_provider_connects() {
+    let server = Server::builder().args(["--requirepass", "token"]).start();
+    let calls = Arc::<AtomicU64>::default();
+    let counted = calls.clone();
+    let builder = Redlock::builder().node(server.url()).credentials_provider(move |_| {
+        counted.fetch_add(1, Ordering::SeqCst);
+        async {
+            tokio::time::sleep(ms(2_500)).await;
+            Ok::<_, String>(Credentials::password("token"))
+        }
+    });
+
+    let (patient, impatient) =
+        tokio::join!(builder.clone().build(), builder.connect_timeout(ms(2_000)).lazy().build());
+
+    patient.expect("connected with the default timeouts");
+    let impatient = impatient.expect("a lazy client");
+    let is_up = || impatient.nodes()[0].health == redquorum::Health::Up;
+    harness::eventually(clients::SOON, "a later attempt gets the token", is_up).await;
+    assert_eq!(calls.load(Ordering::SeqCst), 2);
+}
+
 /// A provider's error is the node's reason. Its password does not show, even if the server quotes it.
 #[tokio::test]
 async fn providers_fail_clearly_and_keep_their_secret() {
@@ -113,4 +137,8 @@ async fn own_roots_and_client_certificates() {
     ] {
         assert!(matches!(builder.build().await, Err(BuildError::MalformedCertificate { .. })));
     }
+    let old =
+        to(server.url()).tls_client_certificate(include_str!("version1.pem"), pem(&server, "server.key"));
+    let error = old.build().await.expect_err("rustls needs version 3").to_string();
+    assert!(error.contains("X.509 version 1"), "{error}");
 }

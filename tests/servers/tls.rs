@@ -146,6 +146,8 @@ async fn trusts_the_platforms_roots() {
     let redlock = builder([url]).without_restart_delay().build().await.expect("the node");
     redlock.try_acquire("k").await.expect("free").release().await.expect("released");
 
+    assert!(rustls::crypto::CryptoProvider::get_default().is_none(), "that choice is the application's");
+
     let before = clients::resident();
     let mut most = before;
     for _ in 0..3 {
@@ -175,4 +177,36 @@ async fn the_platforms_roots_are_trusted_and_answers_are_bounded() {
     child.env("SSL_CERT_DIR", others.path());
     let ended = tokio::task::spawn_blocking(move || child.status().expect("another process"));
     assert!(ended.await.expect("no panic").success());
+}
+
+/// Certificates that `openssl` makes by default are refused with the cause. The command in the manual makes one that works.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn home_made_certificates_work_or_are_explained() {
+    if !tls_is_there() {
+        return;
+    }
+    let manual = std::fs::read_to_string(harness::top().join("docs/security.md")).expect("the manual");
+    let documented = manual.split("```").find_map(|block| block.strip_prefix("sh\n")).expect("a command");
+    let documented = documented.replace("10.0.0.1", "127.0.0.1");
+    let authority = documented.replace("CA:FALSE", "CA:TRUE");
+    for (command, cause) in [(&documented, None), (&authority, Some("CA:FALSE"))] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let made =
+            std::process::Command::new("sh").args(["-c", command]).current_dir(&folder).output().expect("sh");
+        if made.status.code() == Some(127) {
+            return harness::skip("needs openssl");
+        }
+        assert!(made.status.success(), "{made:?}");
+        let [certificate, key] =
+            ["node.crt", "node.key"].map(|name| folder.path().join(name).display().to_string());
+        let server =
+            Server::builder().tls().args(["--tls-cert-file", &certificate, "--tls-key-file", &key]).start();
+        let roots = std::fs::read(&certificate).expect("the certificate");
+
+        match (clients::builder([server.url()]).tls_root_certificates(roots).build().await, cause) {
+            (Ok(_), None) => {}
+            (Err(error), Some(cause)) => assert!(format!("{error:#}").contains(cause), "{error:#}"),
+            (built, cause) => panic!("{built:?}, expected {cause:?}"),
+        }
+    }
 }

@@ -111,6 +111,11 @@ impl Address {
         matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
     }
 
+    /// Whether it has TLS without certificate verification.
+    pub(crate) fn is_insecure(&self) -> bool {
+        matches!(self.info.addr(), ConnectionAddr::TcpTls { insecure: true, .. })
+    }
+
     /// Bytes of the server's without this node's password, if it is in them.
     pub(crate) fn redact_bytes(&self, bytes: &[u8]) -> Option<Vec<u8>> {
         let password =

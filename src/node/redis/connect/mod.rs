@@ -3,11 +3,12 @@
 //! The crate could do all of this, but puts no bound on replies. It connects by itself only for a `ConnectionInfo` with
 //! certificates, which it keeps private.
 
+mod blocking;
 mod bounded_stream;
 pub(super) mod bounds;
 pub(super) mod dns;
 pub(super) mod io;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 mod tls;
 
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use self::bounded_stream::Bounded;
 use self::bounds::Unread;
 use self::dns::{Peer, Resolver};
 use self::io::Io;
-use super::settings::Settings;
+use crate::config::ConnectionOptions;
 
 /// An open connection, which ends when this is dropped.
 pub(super) struct Connected {
@@ -38,29 +39,19 @@ pub(super) struct Dialer {
     pub(super) resolver: Resolver,
     /// The server's machine accepted the last attempt.
     pub(super) is_accepted: bool,
-    #[cfg(feature = "tls")]
-    warned_of_insecure: bool,
+    #[cfg(feature = "tls-no-provider")]
+    tls: tls::Tls,
 }
 
 impl Dialer {
     pub(super) async fn connect(
         &mut self,
-        #[cfg_attr(not(feature = "tls"), expect(unused_variables))] settings: &Settings,
+        #[cfg_attr(not(feature = "tls-no-provider"), expect(unused_variables))] options: &ConnectionOptions,
         info: ConnectionInfo,
         config: AsyncConnectionConfig,
         unread: &Arc<Unread>,
     ) -> RedisResult<Connected> {
         self.is_accepted = false;
-        #[cfg(feature = "tls")]
-        if let ConnectionAddr::TcpTls { insecure, .. } = info.addr() {
-            crate::config::TlsOptions::crypto();
-            if *insecure && !std::mem::replace(&mut self.warned_of_insecure, true) {
-                tracing::warn!(
-                    safety = true, node = %settings.node, address = %settings.address.name(),
-                    "#insecure: the certificate is not verified, so anyone on the path can read the password and forge grants"
-                );
-            }
-        }
         match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
                 let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).await?;
@@ -72,18 +63,28 @@ impl Dialer {
                 self.is_accepted = true;
                 hello(&info, config, stream, None, unread).await
             }
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             ConnectionAddr::TcpTls { host, port, insecure, tls_params: None } => {
                 let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).await?;
-                let stream = tls::connect(host, stream, &settings.connection.tls, *insecure).await?;
+                let stream = self.tls.connect(host, stream, &options.tls, *insecure).await?;
                 unread.note_progress();
                 hello(&info, config, stream, peer, unread).await
             }
-            _ => {
+            address => {
+                #[cfg(feature = "tls-no-provider")]
+                tls::install_provider()?;
+                // The crate resolves the name again, and does not tell which address it took.
+                let peer = match address {
+                    ConnectionAddr::TcpTls { host, port, .. } => {
+                        Peer::of(host, &self.resolver.resolve(host, *port).await?)
+                    }
+                    _ => None,
+                };
+                unread.note_progress();
                 let connection =
                     Client::open(info)?.get_multiplexed_async_connection_with_config(&config).await?;
                 unread.note_progress();
-                Ok(Connected { connection, io: Io::new(None), peer: None })
+                Ok(Connected { connection, io: Io::new(None), peer })
             }
         }
     }
@@ -109,7 +110,7 @@ impl Dialer {
         #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
         socket.set_tcp_user_timeout(settings.user_timeout())?;
         unread.note_progress();
-        let peer = Peer::of(host, &stream);
+        let peer = Peer::of(host, stream.peer_addr().ok().as_slice());
         Ok((stream, peer))
     }
 }

@@ -12,39 +12,64 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::blocking::Blocking;
 use crate::config::TlsOptions;
 
-/// Begins TLS. Unless `insecure`, the server must prove its name. The platform's roots are read each time, because they may
-/// have been replaced.
-pub(super) async fn connect(
-    host: &str,
-    stream: TcpStream,
-    options: &TlsOptions,
-    insecure: bool,
-) -> io::Result<TlsStream<TcpStream>> {
-    let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
-    let name = ServerName::try_from(host.to_owned())
-        .map_err(|_| wrong("the host is no name that a certificate can have".into()))?;
-    let config = match &options.roots {
-        _ if insecure => {
-            let verifier = AnyCertificate(TlsOptions::crypto().signature_verification_algorithms);
-            ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier))
-        }
-        Some(roots) => ClientConfig::builder().with_root_certificates(roots.clone()),
-        None => ClientConfig::builder().with_root_certificates(roots().map_err(wrong)?),
-    };
-    let config = match options.identity.as_deref() {
-        Some(identity) => {
-            config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.clone())))
-        }
-        None => config.with_no_client_auth(),
-    };
-    TlsConnector::from(Arc::new(config)).connect(name, stream).await
+/// Makes TLS connections to one server.
+#[derive(Debug, Default)]
+pub(super) struct Tls {
+    platform_roots: Blocking<RootCertStore>,
+}
+
+impl Tls {
+    /// Begins TLS. Unless `insecure`, the server must prove its name. The platform's roots are read each time, because they may
+    /// have been replaced.
+    pub(super) async fn connect(
+        &mut self,
+        host: &str,
+        stream: TcpStream,
+        options: &TlsOptions,
+        insecure: bool,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let name = ServerName::try_from(host.to_owned())
+            .map_err(|_| invalid("the host is no name that a certificate can have"))?;
+        let crypto = TlsOptions::crypto().map_err(invalid)?;
+        let verifier = AnyCertificate(crypto.signature_verification_algorithms);
+        let config = ClientConfig::builder_with_provider(crypto)
+            .with_safe_default_protocol_versions()
+            .map_err(invalid)?;
+        let config = match &options.roots {
+            _ if insecure => config.dangerous().with_custom_certificate_verifier(Arc::new(verifier)),
+            Some(roots) => config.with_root_certificates(roots.clone()),
+            None => config.with_root_certificates(self.platform_roots.run("redquorum-roots", roots).await?),
+        };
+        let config = match options.identity.as_deref() {
+            Some(identity) => {
+                config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.clone())))
+            }
+            None => config.with_no_client_auth(),
+        };
+        TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
+            let cause = error.get_ref().and_then(|inner| TlsOptions::explain(inner.downcast_ref()?));
+            cause.map_or(error, invalid)
+        })
+    }
+}
+
+/// Prepares for a connection that the `redis` crate makes. That uses the process-wide provider, and panics if none is installed
+/// and rustls has several or none to choose from.
+pub(super) fn install_provider() -> io::Result<()> {
+    let _already_installed = Arc::unwrap_or_clone(TlsOptions::crypto().map_err(invalid)?).install_default();
+    Ok(())
+}
+
+fn invalid(why: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, why.to_string())
 }
 
 /// The platform's roots, as far as they can be read. Some platforms have old or broken ones among hundreds, and a server that
 /// needs such a root is refused anyway.
-fn roots() -> Result<RootCertStore, String> {
+fn roots() -> io::Result<RootCertStore> {
     static SAID: Once = Once::new();
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
@@ -52,7 +77,7 @@ fn roots() -> Result<RootCertStore, String> {
     let trouble = found.errors.first().map(ToString::to_string);
     if roots.is_empty() {
         let why = trouble.unwrap_or_else(|| "there are none".into());
-        return Err(format!("the platform's root certificates cannot be read: {why}"));
+        return Err(invalid(format!("the platform's root certificates cannot be read: {why}")));
     }
     if unusable > 0 || trouble.is_some() {
         let unread = found.errors.len();

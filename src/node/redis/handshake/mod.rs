@@ -2,6 +2,7 @@
 //!
 //! RESP3 is tried first, for its pushes. If `HELLO` is refused (renamed away, or a proxy), RESP2 follows.
 
+mod credentials;
 mod exchange;
 mod failure;
 pub(super) mod pushes;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use redis::{AsyncConnectionConfig, ProtocolVersion, RedisResult};
 
+use self::credentials::Fetch;
 pub(super) use self::exchange::Negotiated;
 pub(super) use self::failure::Failed;
 pub(crate) use self::failure::REJECTED;
@@ -39,6 +41,8 @@ pub(super) struct Link {
 #[derive(Debug, Default)]
 pub(super) struct Connector {
     dialer: Dialer,
+    credentials: Fetch,
+    warned_of_insecure: bool,
     has_connected: bool,
     /// An error that is not about `HELLO`, since RESP2 got it as well.
     not_about_hello: Option<String>,
@@ -46,11 +50,26 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) async fn connect(&mut self, settings: &Settings, health: &mut Health) -> Result<Link, Failed> {
-        let (unread, mut has_credentials) = (Arc::<Unread>::default(), false);
+        if settings.address.is_insecure() && !std::mem::replace(&mut self.warned_of_insecure, true) {
+            tracing::warn!(
+                safety = true, node = %settings.node, address = %settings.address.name(),
+                "#insecure: the certificate is not verified, so anyone on the path can read the password and forge grants"
+            );
+        }
+        // A provider shows no progress, so only the overall limit applies to it.
+        let overall = settings.connect_timeout.unwrap_or(LONGEST_CONNECT);
+        let deadline = tokio::time::sleep(overall);
+        tokio::pin!(deadline);
+        let address = tokio::select! {
+            biased;
+            address = self.credentials.address(settings) => address.map_err(Failed::refused)?,
+            () = &mut deadline => {
+                let reason = format!("no connection within {overall:?} (the credentials provider has not returned)");
+                return Err(Failed { reason: reason.into(), failure: Failure::Away, nobody_listens: false });
+            }
+        };
+        let unread = Arc::<Unread>::default();
         let attempt = async {
-            let address = settings.current_address().await.map_err(Failed::refused)?;
-            has_credentials = true;
-            unread.note_progress();
             let link = self.negotiate(settings, &address, health, &unread).await;
             link.map_err(|error| match unread.why() {
                 Some(reason) => Failed::refused(reason.clone()),
@@ -60,11 +79,10 @@ impl Connector {
         let limit = tokio::select! {
             biased;
             link = attempt => return link.inspect(|_| (self.has_connected, self.not_about_hello) = (true, None)),
-            limit = timed_out(settings, &unread) => limit,
+            () = deadline => overall,
+            limit = stalled(settings, &unread) => limit,
         };
-        let hint = if !has_credentials {
-            " (the credentials provider has not returned)"
-        } else if settings.address.is_tls() && !self.has_connected {
+        let hint = if settings.address.is_tls() && !self.has_connected {
             // A plain server takes a TLS greeting for the beginning of a command, and never replies.
             " (does this port speak TLS? servers have one of their own for it, tls-port)"
         } else {
@@ -92,7 +110,7 @@ impl Connector {
             let pushes = hello_error.is_none().then(Arc::<Pushes>::default);
             let protocol = if pushes.is_some() { ProtocolVersion::RESP3 } else { ProtocolVersion::RESP2 };
             let (info, config) = (address.with_protocol(protocol), config(settings, pushes.as_ref()));
-            let mut connected = match self.dialer.connect(settings, info, config, unread).await {
+            let mut connected = match self.dialer.connect(&settings.connection, info, config, unread).await {
                 Ok(connected) => connected,
                 Err(error) => match hello_understood(&error, address.has_password()) {
                     _ if pushes.is_none() => break error,
@@ -147,17 +165,14 @@ fn config(settings: &Settings, pushes: Option<&Arc<Pushes>>) -> AsyncConnectionC
     }
 }
 
-/// Resolves when an attempt has taken too long or, by default, has stalled. Returns the limit that was exceeded.
-async fn timed_out(settings: &Settings, unread: &Unread) -> Duration {
+/// Resolves when an attempt has made no progress for too long. Returns that limit.
+async fn stalled(settings: &Settings, unread: &Unread) -> Duration {
     const CHECKS: u32 = 16;
-    let (stall, overall) = (settings.stall_timeout(), settings.connect_timeout.unwrap_or(LONGEST_CONNECT));
-    let stalled = async {
-        let (mut seen, mut unchanged) = (unread.progress(), 0);
-        while unchanged < CHECKS {
-            tokio::time::sleep(stall / CHECKS).await;
-            let before = std::mem::replace(&mut seen, unread.progress());
-            unchanged = if before == seen { unchanged + 1 } else { 0 };
-        }
-    };
-    tokio::time::timeout(overall, stalled).await.map_or(overall, |()| stall)
+    let (limit, mut seen, mut unchanged) = (settings.stall_timeout(), unread.progress(), 0);
+    while unchanged < CHECKS {
+        tokio::time::sleep(limit / CHECKS).await;
+        let before = std::mem::replace(&mut seen, unread.progress());
+        unchanged = if before == seen { unchanged + 1 } else { 0 };
+    }
+    limit
 }

@@ -369,7 +369,7 @@ async fn a_connection_follows_the_name() {
         let mut stage = Stage::new();
         let (link, server) = link().await;
         tokio::spawn(serve(server, |_| "+PONG\r\n".into()));
-        let peer = Some(Peer { host: "localhost".into(), port: 6379, address: address.into() });
+        let peer = Some(Peer { host: "localhost".into(), port: 6379, addresses: vec![address.into()] });
         let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
         let mut running = pin!(
             Session::new(
