@@ -33,7 +33,7 @@ impl Endpoint {
     }
 
     pub fn with_tls(self, tls: &Tls) -> Self {
-        Self { info: tls.attach(self.info), tls_flags: tls.cli_flags(), ..self }
+        Self { tls_flags: tls.cli_flags(), ..self }
     }
 
     /// Another server, to which the same users lead.

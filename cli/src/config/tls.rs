@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use redis::ConnectionInfo;
 use redquorum::RedlockBuilder;
 
 use super::input::{read_bytes, unusable};
@@ -87,12 +86,6 @@ impl Tls {
         builder
     }
 
-    /// For connections that bypass the library. An address without TLS stays as it is.
-    pub fn attach(&self, info: ConnectionInfo) -> ConnectionInfo {
-        let client = redis::Client::build_with_tls(info.clone(), self.certificates());
-        client.map_or(info, |client| client.get_connection_info().clone())
-    }
-
     fn certificates(&self) -> redis::TlsCertificates {
         let [root_cert, cert, key] =
             [&self.roots, &self.cert, &self.key].map(|file| Some(file.as_ref()?.contents.clone()));
@@ -106,9 +99,5 @@ impl Tls {
 impl Tls {
     pub fn configure(&self, builder: RedlockBuilder) -> RedlockBuilder {
         builder
-    }
-
-    pub fn attach(&self, info: ConnectionInfo) -> ConnectionInfo {
-        info
     }
 }

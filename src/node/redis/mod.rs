@@ -36,8 +36,10 @@ use tokio_util::sync::CancellationToken;
 
 #[cfg(feature = "testing")]
 use self::command::Form;
+pub(crate) use self::connect::diagnostic_connection;
 use self::handshake::Connector;
 pub(crate) use self::handshake::REJECTED;
+pub(crate) use self::permissions::permission_probes;
 pub(crate) use self::session::LINGER;
 use self::session::{Ended, History, Session};
 pub(crate) use self::settings::Settings;

@@ -3,7 +3,7 @@
 //! The form of each operation depends on whether scripts may run, and on the commands that can replace them.
 
 use redis::aio::MultiplexedConnection;
-use redis::{RedisResult, Value};
+use redis::{Cmd, RedisResult, Value};
 
 use super::command::{Capabilities, Form, NativeDelete, RUN_SCRIPTS, delete_if, script_probes};
 use super::names;
@@ -109,6 +109,29 @@ impl Permissions {
     pub(super) fn allow_scripts(&self) -> bool {
         self.no_scripts.is_none()
     }
+}
+
+/// One harmless use of each command that a client sends or a script calls, by the name of its permission. Left out are those
+/// that change how a connection replies: `SELECT`, `SUBSCRIBE` and `CLIENT TRACKING` with `CLIENT CACHING`.
+pub(crate) fn permission_probes(prefix: &[u8], client_name: &str) -> Vec<(&'static str, Cmd)> {
+    let none = names::none(prefix);
+    let [digest, text] = script_probes(&none);
+    let called = CALLED.iter().map(|(name, arguments)| (*name, command!(name, &none, *arguments)));
+    let others = [
+        ("EVAL", text),
+        ("EVALSHA", digest),
+        ("SCRIPT LOAD", command!("SCRIPT", "LOAD", "return 1")),
+        ("MGET", command!("MGET", &none)),
+        // Not a number, so no key is created: the server checks the permission first.
+        ("HINCRBY", command!("HINCRBY", &none, "f", "x")),
+        ("TIME", command!("TIME")),
+        ("INFO", command!("INFO", "server")),
+        ("CONFIG GET", command!("CONFIG", "GET", "appendfsync")),
+        ("CLIENT SETNAME", command!("CLIENT", "SETNAME", client_name)),
+        ("PING", command!("PING")),
+        ("PUBLISH", command!("PUBLISH", &names::channels(prefix)[..], "")),
+    ];
+    called.chain(others).collect()
 }
 
 /// Whether scripts may be used, and what replaces them.
@@ -222,6 +245,22 @@ mod tests {
         }
         assert!(LOST.iter().all(|(name, lost)| !name.is_empty() && lost.len() > 5));
         assert_eq!(lost("something else"), "");
+    }
+
+    /// The ACL in the manual has exactly the commands that are probed, and the four that cannot be.
+    #[test]
+    fn the_documented_acl_is_the_probed_one() {
+        use std::collections::BTreeSet;
+        let acl =
+            include_str!("../../../docs/operations.md").lines().find(|line| line.starts_with("user app "));
+        let documented: BTreeSet<_> = acl
+            .unwrap()
+            .split(' ')
+            .filter_map(|rule| Some(rule.strip_prefix('+')?.replace('|', " ").to_uppercase()))
+            .collect();
+        let probed = permission_probes(b"", "").into_iter().map(|(name, _)| name);
+        let probed = probed.chain(["SELECT", "SUBSCRIBE", "CLIENT TRACKING", "CLIENT CACHING"]);
+        assert_eq!(documented, probed.map(str::to_owned).collect());
     }
 
     /// Only an answer about the command itself says whether the server knows it.

@@ -7,7 +7,6 @@ mod node_checks;
 mod probe;
 mod quorum_checks;
 mod report;
-mod stream;
 
 use std::time::Duration;
 

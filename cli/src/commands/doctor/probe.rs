@@ -1,15 +1,15 @@
-//! What one node tells of itself, asked over a connection of the doctor's own.
+//! What one node tells of itself, asked over a connection that the library makes.
 //!
-//! Judges nothing. Past the library, since that hides what is none of a client's business: settings, denied commands, clocks.
+//! Judges nothing. It sends its own commands, because a client does not read settings, client lists or clock rates.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisError, Value};
+use redis::aio::{ConnectionLike, MultiplexedConnection};
+use redis::{AsyncConnectionConfig, ConnectionInfo, RedisError, Value};
+use redquorum::RedlockBuilder;
 use tokio::time::timeout;
 
-use super::stream::Bounded;
 use crate::client::nodes::OBSERVER_NAME;
 use crate::config::Config;
 use crate::config::endpoint::{Endpoint, is_auth_error};
@@ -33,6 +33,9 @@ const CONNECTIONS: usize = 3;
 /// Names of fencing counters are looked for in so many steps of a scan, of 1 000 names each, and so many counters are read.
 const SCANS: usize = 100;
 const COUNTERS: usize = 1_000;
+
+/// The name of the doctor's connection.
+const CLIENT_NAME: &str = "redquorum-doctor";
 
 /// The end of a counter's name.
 const COUNTER: &[u8] = b":redquorum:fence";
@@ -124,8 +127,7 @@ pub struct Clock {
 /// Asks a node everything. Takes a little longer than `clocks`.
 pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> ServerInfo {
     let mut server = ServerInfo::default();
-    let within = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
-    let mut connection = match connect(&endpoint.info, within).await {
+    let mut connection = match connect(&endpoint.info, config).await {
         Ok(connection) => connection,
         Err(error) => {
             let text = endpoint.redacted(&error);
@@ -169,23 +171,23 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     server.is_shard =
         is_redirected || cluster.get("cluster_size").and_then(|size| size.parse().ok()) > Some(1_u32);
     server.round_trip = round_trip(&mut connection, &marker).await;
-    server.refused = refused(&connection, endpoint, &config.prefix).await;
+    server.refused = refused(&connection, endpoint, &config.settings(), &config.prefix).await;
     let settings = endpoint.info.redis_settings().clone().set_protocol(redis::ProtocolVersion::RESP3);
-    let newer = connect(&endpoint.info.clone().set_redis_settings(settings), within).await;
+    let newer = connect(&endpoint.info.clone().set_redis_settings(settings), config).await;
     server.speaks_resp3 = newer.is_ok();
     server.untracked = match newer {
         Ok(mut newer) => tracking(&mut newer).await.err().map(|error| endpoint.redacted(&error)),
         Err(_) => Some("it speaks RESP2 only".to_owned()),
     };
-    server.administrator = administrator(&mut connection, endpoint, within).await;
+    server.administrator = administrator(&mut connection, endpoint, config).await;
     let list = query::<String>(&mut connection, &["CLIENT", "LIST"]).await;
     // The list is of no use if it omits connections or their names, as it does behind some proxies.
     server.clients =
-        list.ok().filter(|list| list.contains("name=redquorum-doctor")).map(|list| clients(&list));
+        list.ok().filter(|list| list.contains(&format!("name={CLIENT_NAME}"))).map(|list| clients(&list));
     (server.counters, server.has_all_counters) = counters(&mut connection, &config.prefix).await;
     server.runs = server.info.get("run_id").cloned().into_iter().collect();
     for _ in 0..CONNECTIONS {
-        let Ok(mut other) = connect(&endpoint.info, within).await else { continue };
+        let Ok(mut other) = connect(&endpoint.info, config).await else { continue };
         let info: Result<String, _> = query(&mut other, &["INFO", "server"]).await;
         let run = info.as_deref().map(fields).unwrap_or_default().remove("run_id");
         server.runs.extend(run.filter(|run| !server.runs.contains(run)));
@@ -202,47 +204,19 @@ async fn tracking(connection: &mut MultiplexedConnection) -> Result<(), RedisErr
     query::<Value>(connection, &["CLIENT", "CACHING", "YES"]).await.map(drop)
 }
 
-async fn connect(info: &ConnectionInfo, within: Duration) -> Result<MultiplexedConnection, RedisError> {
-    let config = AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(within))
-        .set_response_timeout(Some(REPLY_TIMEOUT));
-    let handshake = async {
-        match info.addr() {
-            ConnectionAddr::Tcp(host, port) => {
-                handshake(info, config, tokio::net::TcpStream::connect((host.as_str(), *port)).await?).await
-            }
-            #[cfg(unix)]
-            ConnectionAddr::Unix(path) => {
-                handshake(info, config, tokio::net::UnixStream::connect(path).await?).await
-            }
-            // With TLS only the time is bounded.
-            _ => Client::open(info.clone())?.get_multiplexed_async_connection_with_config(&config).await,
-        }
-    };
+async fn connect(info: &ConnectionInfo, config: &Config) -> Result<MultiplexedConnection, RedisError> {
+    let options =
+        AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(Some(REPLY_TIMEOUT));
+    let (builder, within) = (config.settings(), config.connect_timeout.unwrap_or(CONNECT_TIMEOUT));
     let late = |_| RedisError::from(std::io::Error::from(std::io::ErrorKind::TimedOut));
-    timeout(within, handshake).await.map_err(late)?
-}
-
-async fn handshake<S>(
-    info: &ConnectionInfo,
-    config: AsyncConnectionConfig,
-    stream: S,
-) -> Result<MultiplexedConnection, RedisError>
-where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
-{
-    let stream = Bounded::new(stream);
-    let (connection, driver) =
-        MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
-    tokio::spawn(driver);
-    Ok(connection)
+    timeout(within, builder.diagnostic_connection(info.clone(), options)).await.map_err(late)?
 }
 
 /// Whether the client's user may change settings. If it may not, or must not ask, another user has to.
 async fn administrator(
     connection: &mut MultiplexedConnection,
     endpoint: &Endpoint,
-    within: Duration,
+    config: &Config,
 ) -> Administrator {
     let mut is_client = true;
     for words in [&["CONFIG", "SET", "timeout", "0"][..], &["ACL", "SETUSER", "nobody"]] {
@@ -260,7 +234,7 @@ async fn administrator(
         return Administrator::Client;
     }
     let settings = redis::RedisConnectionInfo::default();
-    let open = match connect(&endpoint.info.clone().set_redis_settings(settings), within).await {
+    let open = match connect(&endpoint.info.clone().set_redis_settings(settings), config).await {
         Ok(mut open) => query::<String>(&mut open, &["PING"]).await.is_ok(),
         Err(_) => false,
     };
@@ -308,19 +282,33 @@ async fn counters(
 }
 
 /// The number of a counter in the current format or that of the first release. `None` if the key holds other data.
-async fn counter(connection: &mut MultiplexedConnection, name: &[u8]) -> Result<Option<u64>, RedisError> {
-    let is_other_type = |error: &RedisError| error.code() == Some("WRONGTYPE");
-    match redis::cmd("ZSCORE").arg(name).arg("n").query_async::<Option<f64>>(connection).await {
-        Err(error) if is_other_type(&error) => {}
-        score => return Ok(Some(score?.unwrap_or_default() as u64)),
+async fn counter(connection: &mut impl ConnectionLike, name: &[u8]) -> Result<Option<u64>, RedisError> {
+    if let Some(number) = score(connection, name).await? {
+        return Ok(Some(number));
     }
     let text: Vec<u8> = match redis::cmd("GETRANGE").arg(name).arg(0).arg(63).query_async(connection).await {
-        Err(error) if is_other_type(&error) => return Ok(None),
+        Err(error) if error.code() == Some("WRONGTYPE") => Vec::new(),
         text => text?,
     };
     let text = String::from_utf8_lossy(&text);
     let is_owner = |owner: &str| !owner.is_empty() && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
-    Ok(text.split_once(' ').filter(|(_, owner)| is_owner(owner)).and_then(|(number, _)| number.parse().ok()))
+    match text
+        .split_once(' ')
+        .filter(|(_, owner)| is_owner(owner))
+        .and_then(|(number, _)| number.parse().ok())
+    {
+        Some(number) => Ok(Some(number)),
+        // A client may have converted the counter meanwhile, or it has expired.
+        None => score(connection, name).await,
+    }
+}
+
+/// The number of a counter in the current format, or 0 if it is absent. `None` if the key has another type.
+async fn score(connection: &mut impl ConnectionLike, name: &[u8]) -> Result<Option<u64>, RedisError> {
+    match redis::cmd("ZSCORE").arg(name).arg("n").query_async::<Option<f64>>(connection).await {
+        Err(error) if error.code() == Some("WRONGTYPE") => Ok(None),
+        score => Ok(Some(score?.unwrap_or_default() as u64)),
+    }
 }
 
 /// Sends commands one after the other, without waiting for the answer to the one before: a node may be far away.
@@ -404,67 +392,28 @@ fn compare(first: Reading, second: Reading) -> Clock {
     }
 }
 
-/// Every command that a client sends or a script calls, on a key of the doctor's own.
+/// The commands that a client needs and this node refuses, each with the node's reason.
 async fn refused(
     connection: &MultiplexedConnection,
     endpoint: &Endpoint,
+    builder: &RedlockBuilder,
     prefix: &str,
 ) -> Vec<(&'static str, String)> {
-    let key = format!("{prefix}redquorum-doctor:{:016x}", rand::random::<u64>());
-    let (lines, lives) = (format!("{key}:line"), format!("{key}:lives"));
-    let wake = format!("{prefix}redquorum:wake:doctor");
-    let commands: [(&'static str, &[&str]); 33] = [
-        ("SET", &["SET", &key, "doctor", "NX", "PX", "10000"]),
-        ("GET", &["GET", &key]),
-        ("GETRANGE", &["GETRANGE", &key, "0", "63"]),
-        ("PTTL", &["PTTL", &key]),
-        ("PEXPIRE", &["PEXPIRE", &key, "10000"]),
-        ("EXISTS", &["EXISTS", &key]),
-        ("EXPIRE", &["EXPIRE", &key, "10"]),
-        ("EVAL", &["EVAL", "return 1", "1", &key]),
-        ("EVALSHA", &["EVALSHA", "0000000000000000000000000000000000000000", "1", &key]),
-        ("SCRIPT LOAD", &["SCRIPT", "LOAD", "return 1"]),
-        ("ZADD", &["ZADD", &lines, "1", "doctor"]),
-        ("ZCARD", &["ZCARD", &lines]),
-        ("ZRANGE", &["ZRANGE", &lines, "0", "0"]),
-        ("ZREVRANGE", &["ZREVRANGE", &lines, "0", "0"]),
-        ("ZRANK", &["ZRANK", &lines, "doctor"]),
-        ("ZSCORE", &["ZSCORE", &lines, "doctor"]),
-        ("ZREM", &["ZREM", &lines, "doctor"]),
-        ("ZPOPMIN", &["ZPOPMIN", &lines]),
-        ("HSET", &["HSET", &lives, "doctor", "1"]),
-        ("HGET", &["HGET", &lives, "doctor"]),
-        ("HINCRBY", &["HINCRBY", &lives, "doctor", "1"]),
-        ("HKEYS", &["HKEYS", &lives]),
-        ("HDEL", &["HDEL", &lives, "doctor"]),
-        ("TIME", &["TIME"]),
-        ("INFO", &["INFO", "server"]),
-        ("CONFIG GET", &["CONFIG", "GET", "appendfsync"]),
-        ("CLIENT SETNAME", &["CLIENT", "SETNAME", "redquorum-doctor"]),
-        ("PING", &["PING"]),
-        ("PUBLISH", &["PUBLISH", &wake, "doctor"]),
-        ("SUBSCRIBE", &["ACL", "DRYRUN", endpoint.user(), "SUBSCRIBE", &wake]),
-        ("DEL", &["DEL", &key]),
-        ("DEL", &["DEL", &lines]),
-        ("DEL", &["DEL", &lives]),
-    ];
-    let mut refused: Vec<(&'static str, String)> = Vec::new();
-    let replies = pipeline::<Value>(connection, commands.iter().map(|(_, words)| *words)).await;
-    for ((name, _), reply) in commands.into_iter().zip(replies) {
-        let words = match reply {
-            Ok(Value::SimpleString(text) | Value::VerbatimString { text, .. }) => endpoint.sanitize(&text),
-            Ok(Value::BulkString(bytes)) => endpoint.sanitize(&String::from_utf8_lossy(&bytes)),
-            Ok(_) => continue,
-            Err(error) => endpoint.redacted(&error),
-        };
-        // A user without the right to ask learns nothing, and nothing is said.
-        let may_ask = name != "SUBSCRIBE" || words.contains("subscribe") || words.contains("channel");
-        let denied = ["NOPERM", "no permissions", "unknown command", "MISCONF", "NOREPLICAS", "OOM"];
-        let denied = may_ask && denied.iter().any(|word| words.to_lowercase().contains(&word.to_lowercase()));
-        if denied && !refused.iter().any(|(earlier, _)| *earlier == name) {
-            refused.push((name, words));
-        }
+    let probes =
+        builder.permission_probes(CLIENT_NAME).into_iter().map(|(name, command)| {
+            let mut connection = connection.clone();
+            async move {
+                Some((name, endpoint.redacted(&command.query_async::<Value>(&mut connection).await.err()?)))
+            }
+        });
+    let mut refused: Vec<_> = futures::future::join_all(probes).await.into_iter().flatten().collect();
+    // A subscription would change this connection. A user that may not ask for a dry run learns nothing.
+    let dry_run = ["ACL", "DRYRUN", endpoint.user(), "SUBSCRIBE", &format!("{prefix}redquorum:wake:doctor")];
+    if let Ok(reply) = query::<String>(&mut connection.clone(), &dry_run).await {
+        refused.push(("SUBSCRIBE", endpoint.sanitize(&reply)));
     }
+    let denials = ["noperm", "no permissions", "unknown command", "misconf", "noreplicas", "oom"];
+    refused.retain(|(_, why)| denials.iter().any(|denial| why.to_lowercase().contains(denial)));
     refused
 }
 
@@ -480,4 +429,49 @@ pub async fn all(known: &[Endpoint], config: &Config, clocks: Duration) -> Vec<S
         })
     });
     futures::future::join_all(probes).await
+}
+
+#[cfg(test)]
+mod tests {
+    use redis::{Cmd, Pipeline, RedisFuture};
+
+    use super::*;
+
+    /// A server that gives these replies in turn.
+    struct Replies(std::vec::IntoIter<&'static str>);
+
+    impl ConnectionLike for Replies {
+        fn req_packed_command<'a>(&'a mut self, _: &'a Cmd) -> RedisFuture<'a, Value> {
+            let reply = format!("{}\r\n", self.0.next().expect("no further command"));
+            Box::pin(async move { redis::parse_redis_value(reply.as_bytes()) })
+        }
+
+        fn req_packed_commands<'a>(
+            &'a mut self,
+            _: &'a Pipeline,
+            _: usize,
+            _: usize,
+        ) -> RedisFuture<'a, Vec<Value>> {
+            unreachable!("counters are read by single commands")
+        }
+
+        fn get_db(&self) -> i64 {
+            0
+        }
+    }
+
+    /// A counter that is converted or expires between two reads is not taken for other data.
+    #[tokio::test]
+    async fn a_counter_may_change_while_it_is_read() {
+        const OTHER: &str = "-WRONGTYPE another kind of value";
+        for (replies, number) in [
+            (vec![OTHER, "$4\r\n7 AB"], Some(7)),
+            (vec![OTHER, OTHER, "$1\r\n8"], Some(8)),
+            (vec![OTHER, "$0\r\n", "$-1"], Some(0)),
+            (vec![OTHER, OTHER, OTHER], None),
+            (vec![OTHER, "$4\r\ntext", OTHER], None),
+        ] {
+            assert_eq!(counter(&mut Replies(replies.into_iter()), b"k").await.expect("replies"), number);
+        }
+    }
 }

@@ -28,6 +28,25 @@ const HEAVIEST_ANSWER: usize = 256 << 10;
 /// The most that unread answers may weigh together. A handshake needs a tenth of it.
 const MOST_UNREAD: usize = 1 << 20;
 
+/// The size limits of one connection, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    string: usize,
+    reply: usize,
+    unread: usize,
+}
+
+impl Limits {
+    /// For a short connection that examines a server. `CLIENT LIST` takes some 400 bytes for each client.
+    pub(crate) const DIAGNOSTIC: Self = Self { string: 2 << 20, reply: 4 << 20, unread: 4 << 20 };
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { string: LONGEST_STRING, reply: HEAVIEST_ANSWER, unread: MOST_UNREAD }
+    }
+}
+
 /// What a value takes in memory beside its bytes.
 const VALUE: usize = 96;
 
@@ -44,6 +63,7 @@ struct TooHeavy;
 /// Finds the beginning and the end of each answer, and its weight. Cuts strings that are too long.
 #[derive(Debug, Default)]
 struct Scale {
+    limits: Limits,
     /// How many values are to come, on each level that is open.
     open: SmallVec<[u64; 8]>,
     place: Place,
@@ -163,7 +183,8 @@ impl Scale {
 
     /// The first line of a string is there.
     fn begin_string(&mut self, number: Option<i64>, line: &[u8], out: &mut Vec<u8>) -> Result<(), TooHeavy> {
-        let too_long = number.and_then(|length| usize::try_from(length).ok()).filter(|n| *n > LONGEST_STRING);
+        let too_long =
+            number.and_then(|length| usize::try_from(length).ok()).filter(|n| *n > self.limits.string);
         let Some(length) = too_long else {
             out.push(b'$');
             out.extend_from_slice(line);
@@ -180,7 +201,7 @@ impl Scale {
 
     fn add(&mut self, weight: usize) -> Result<(), TooHeavy> {
         self.weight = self.weight.saturating_add(weight);
-        if self.weight > HEAVIEST_ANSWER { Err(TooHeavy) } else { Ok(()) }
+        if self.weight > self.limits.reply { Err(TooHeavy) } else { Ok(()) }
     }
 
     /// The first line of a value is there. What it announces is weighed before it comes.
@@ -212,7 +233,7 @@ impl Scale {
             return Ok(());
         }
         let announced = usize::try_from(values).unwrap_or(usize::MAX).saturating_mul(VALUE);
-        if self.weight.saturating_add(announced) > HEAVIEST_ANSWER {
+        if self.weight.saturating_add(announced) > self.limits.reply {
             return Err(TooHeavy);
         }
         self.open.push(values);
@@ -267,6 +288,7 @@ fn number(line: &[u8]) -> Option<i64> {
 /// What a connection has received, but the session has not read. Ends the connection if the server sends too much.
 #[derive(Debug, Default)]
 pub(crate) struct Unread {
+    limits: Limits,
     weight: AtomicUsize,
     /// Whether there is a session, which reads what there is when it is woken.
     is_served: AtomicBool,
@@ -283,6 +305,10 @@ pub(crate) struct Unread {
 }
 
 impl Unread {
+    pub(crate) fn within(limits: Limits) -> Self {
+        Self { limits, ..Self::default() }
+    }
+
     pub(crate) fn note_progress(&self) {
         self.progress.fetch_add(1, Ordering::Relaxed);
     }
@@ -299,7 +325,7 @@ impl Unread {
 
     /// All that had come was read.
     pub(crate) fn was_read(&self) {
-        if self.weight.swap(0, Ordering::SeqCst) >= MOST_UNREAD {
+        if self.weight.swap(0, Ordering::SeqCst) >= self.limits.unread {
             self.receiver.wake();
         }
     }
@@ -316,12 +342,12 @@ impl Unread {
 
     /// Waits until there is room for more.
     fn poll_room(&self, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        let is_full = || self.weight.load(Ordering::SeqCst) >= MOST_UNREAD;
+        let is_full = || self.weight.load(Ordering::SeqCst) >= self.limits.unread;
         if !is_full() {
             return Poll::Ready(Ok(()));
         }
         if !self.is_served.load(Ordering::SeqCst) {
-            let limit = MOST_UNREAD >> 10;
+            let limit = self.limits.unread >> 10;
             return Poll::Ready(Err(
                 self.give_up(format!("more than {limit} KiB before the connection is ready"))
             ));
@@ -350,7 +376,7 @@ pub(crate) struct Bound {
 
 impl Bound {
     pub(crate) fn new(unread: Arc<Unread>) -> Self {
-        Self { scale: Scale::default(), unread }
+        Self { scale: Scale { limits: unread.limits, ..Scale::default() }, unread }
     }
 
     /// Waits until more may be received. The error of a server that sends too much.
@@ -364,7 +390,7 @@ impl Bound {
         match self.scale.take(bytes, out) {
             Ok(weight) => _ = self.unread.weight.fetch_add(weight, Ordering::SeqCst),
             Err(TooHeavy) => {
-                let limit = HEAVIEST_ANSWER >> 10;
+                let limit = self.unread.limits.reply >> 10;
                 return Err(self.unread.give_up(format!("an answer of more than {limit} KiB")));
             }
         }

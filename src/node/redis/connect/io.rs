@@ -65,6 +65,13 @@ impl Io {
         self.driver.take_if(|driver| driver.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready());
     }
 
+    /// Leaves the connection to a task of its own, which ends with the last handle.
+    pub(crate) fn detach(self) {
+        if let Some(driver) = self.driver {
+            tokio::spawn(driver);
+        }
+    }
+
     /// Runs a future that uses the connection.
     pub(crate) async fn run<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);

@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use self::bounded_stream::Bounded;
-use self::bounds::Unread;
+use self::bounds::{Limits, Unread};
 use self::dns::{Peer, Resolver};
 use self::io::Io;
 use crate::config::ConnectionOptions;
@@ -113,6 +113,18 @@ impl Dialer {
         let peer = Peer::of(host, stream.peer_addr().ok().as_slice());
         Ok((stream, peer))
     }
+}
+
+/// Opens a connection for commands of the caller's own. Everything that it receives counts towards one limit.
+pub(crate) async fn diagnostic_connection(
+    options: &ConnectionOptions,
+    info: ConnectionInfo,
+    config: AsyncConnectionConfig,
+) -> RedisResult<MultiplexedConnection> {
+    let unread = Arc::new(Unread::within(Limits::DIAGNOSTIC));
+    let Connected { connection, io, .. } = Dialer::default().connect(options, info, config, &unread).await?;
+    io.detach();
+    Ok(connection)
 }
 
 async fn hello(
