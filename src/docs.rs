@@ -10,10 +10,8 @@ macro_rules! document {
         ///
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
-        /// [cli.md]: crate::docs::cli
         /// [cli.md#bench]: crate::docs::cli#bench
         /// [defaults.md]: crate::docs::defaults
-        /// [design.md]: crate::docs::design
         /// [design.md#2-rules]: crate::docs::design#2-rules
         /// [design.md#detecting-data-loss]: crate::docs::design#detecting-data-loss
         /// [fencing.md]: crate::docs::fencing
@@ -21,19 +19,20 @@ macro_rules! document {
         /// [fencing.md#exactly-once]: crate::docs::fencing#exactly-once
         /// [fencing.md#implausible-counters]: crate::docs::fencing#implausible-counters
         /// [fencing.md#the-guarantee]: crate::docs::fencing#the-guarantee
-        /// [guide.md]: crate::docs::guide
+        /// [guide.md#addresses]: crate::docs::guide#addresses
+        /// [guide.md#from-a-long-ttl-to-renewal]: crate::docs::guide#from-a-long-ttl-to-renewal
         /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
         /// [migrating.md]: crate::docs::migrating
-        /// [operations.md]: crate::docs::operations
         /// [operations.md#access]: crate::docs::operations#access
         /// [operations.md#alerts]: crate::docs::operations#alerts
         /// [operations.md#change-the-nodes]: crate::docs::operations#change-the-nodes
         /// [operations.md#keys]: crate::docs::operations#keys
-        /// [guide.md#addresses]: crate::docs::guide#addresses
+        /// [operations.md#logs-and-traces]: crate::docs::operations#logs-and-traces
         /// [operations.md#restarts]: crate::docs::operations#restarts
         /// [operations.md#server-settings]: crate::docs::operations#server-settings
         /// [operations.md#without-scripts]: crate::docs::operations#without-scripts
         /// [primitives.md]: crate::docs::primitives
+        /// [primitives.md#run-once]: crate::docs::primitives#run-once
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
         /// [safety.md#cancellation]: crate::docs::safety#cancellation
@@ -41,7 +40,11 @@ macro_rules! document {
         /// [safety.md#transferring-a-lock]: crate::docs::safety#transferring-a-lock
         /// [safety.md#undetected-cases]: crate::docs::safety#undetected-cases
         /// [security.md]: crate::docs::security
+        /// [security.md#tls]: crate::docs::security#tls
+        /// [servers.md]: crate::docs::servers
+        /// [servers.md#expiring-credentials]: crate::docs::servers#expiring-credentials
         /// [testing.md]: crate::docs::testing
+        /// [troubleshooting.md]: crate::docs::troubleshooting
         ///
         #[doc = include_str!($file)]
         pub mod $name {}
@@ -77,4 +80,6 @@ document! {
     servers "../docs/servers.md"
     /// How the project is tested.
     testing "../docs/testing.md"
+    /// Causes and fixes, by symptom.
+    troubleshooting "../docs/troubleshooting.md"
 }

@@ -145,7 +145,7 @@ mod manual {
     #[doc = include_str!("../docs/fencing.md")]
     struct Fencing;
 
-    #[cfg(feature = "testing")]
+    #[cfg(all(feature = "blocking", feature = "serde", feature = "testing", feature = "tls"))]
     #[doc = include_str!("../docs/guide.md")]
     struct Guide;
 

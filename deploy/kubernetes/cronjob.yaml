@@ -19,7 +19,7 @@ spec:
           containers:
             - name: report
               # Replace this with an image that adds your job to deploy/Dockerfile.
-              image: redquorum:0.1.0
+              image: redquorum:0.1.1
               args: [run, --once, $(PERIOD), nightly-report, --, echo, report written]
               env:
                 # A job's name contains its scheduled time, so retries and duplicates share it.

@@ -194,6 +194,13 @@ fn tables_are_whole() {
     none(wrong);
 }
 
+/// Rust blocks have no hidden doctest lines, which a Git host would show.
+#[test]
+fn examples_hide_no_lines() {
+    let hidden = regex(r"(?m)^\s*#( |$)");
+    all(found(r"(?s)```rust[^\n]*\n(.*?)```", |page| page.text.clone()), |code| !hidden.is_match(code));
+}
+
 /// Every `make` command has its target.
 #[test]
 fn targets_exist() {
