@@ -1,16 +1,16 @@
-//! The time, and waiting for a moment: always both from the same clock.
+//! The client's clock, which both tells the time and sleeps.
 //!
-//! | clock | now | sleeping |
+//! | Clock | Time | Sleeping |
 //! | --- | --- | --- |
-//! | System | Linux: `CLOCK_BOOTTIME`, which counts time in suspend; other Unix: `CLOCK_MONOTONIC`, which does so on macOS; elsewhere: `std::time::Instant` | a timer thread of the process, which reads the clock again at least every 250 ms, or every 5 s for waiters in the queue |
-//! | Tokio | tokio's clock | tokio's timer; for tests with a paused clock |
-//! | Manual | set by the test | until the test moves it |
+//! | System | `CLOCK_BOOTTIME` on Linux and `CLOCK_MONOTONIC` on other Unix systems, which include suspend on Linux and macOS; elsewhere `std::time::Instant` | Tokio's timer or a timer thread, rereading the clock every 250 ms (queued waiters every 5 s) |
+//! | Tokio | Tokio's clock, which tests can pause | Tokio's timer |
+//! | Manual | Set by the test | Until the test advances it |
 //!
-//! Never the wall clock for a deadline: administrators and NTP step it (rule 1). It only suggests fencing tokens, and
-//! when to look at the nodes.
+//! Deadlines never use the wall clock, which administrators and NTP step (rule 1). It only proposes fencing tokens and
+//! triggers probes.
 //!
-//! The machine's clock may stand still with the machine: in a paused virtual machine, or a process that is restored from
-//! a snapshot. The nodes' clocks show that, and then this one is [put forward](Clock::put_forward).
+//! The monotonic clock itself stops in a paused virtual machine, or across a restore from a snapshot. The nodes' clocks
+//! reveal that, and the client's is then [put forward](Clock::put_forward).
 
 mod timer;
 
@@ -25,13 +25,13 @@ use tokio::task::AbortHandle;
 
 use crate::protocol::time::Instant;
 
-/// How long a sleep on the system clock may rely on its timer alone, which stands still in suspend.
+/// The longest sleep before the clock is reread, since timers stop during suspend.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// One client's clock.
 #[derive(Clone, Debug)]
 pub(crate) enum Clock {
-    /// The machine's steady clock, with time in suspend if the platform counts it; and the client's runtime.
+    /// The machine's monotonic clock.
     System(Steady),
     /// Tokio's clock, counted from this moment.
     #[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "chosen by the testing builder only"))]
@@ -41,29 +41,30 @@ pub(crate) enum Clock {
     Manual(ManualClock),
 }
 
-/// The machine's steady clock, and by how much it is put forward for a client and all its clones.
+/// The machine's monotonic clock, plus the correction that a client and its clones share.
 #[derive(Clone, Debug)]
 pub(crate) struct Steady {
-    runtime: Arc<Home>,
-    forward: Arc<Forward>,
+    runtime: Arc<RuntimeTimers>,
+    forward: Arc<Correction>,
 }
 
-/// The client's runtime, and whether its timers can be used. A thread in `Handle::block_on` is inside the runtime even after
-/// its end, and tokio's timers panic then. A task tells the end: a runtime drops its tasks before it stops its timers.
+/// The client's runtime, and whether its timers still work. A thread in `Handle::block_on` counts as inside the runtime
+/// even after shutdown, when Tokio's timers panic. A sentinel task detects the shutdown, because a runtime drops its
+/// tasks before it stops its timers.
 #[derive(Debug)]
-struct Home {
+struct RuntimeTimers {
     handle: Handle,
     /// Read-locked while a timer is polled, so the runtime does not stop its timers meanwhile.
     runs: Arc<RwLock<bool>>,
     task: AbortHandle,
 }
 
-struct TellEnd(Arc<RwLock<bool>>);
+struct ShutdownSentinel(Arc<RwLock<bool>>);
 
-impl Home {
+impl RuntimeTimers {
     fn new(handle: Handle) -> Self {
         let runs = Arc::new(RwLock::new(true));
-        let end = TellEnd(runs.clone());
+        let end = ShutdownSentinel(runs.clone());
         let task = handle.spawn(async move {
             let _end = end;
             std::future::pending::<()>().await;
@@ -71,7 +72,7 @@ impl Home {
         Self { handle, runs, task: task.abort_handle() }
     }
 
-    /// Does this with tokio's timers, if the calling thread is inside the runtime and that still runs.
+    /// Runs `poll` if the calling thread is inside the runtime and its timers still work.
     fn inside<T>(&self, poll: impl FnOnce() -> T) -> Option<T> {
         let is_inside = Handle::try_current().is_ok_and(|here| here.id() == self.handle.id());
         let runs = is_inside.then(|| self.runs.read().unwrap_or_else(PoisonError::into_inner))?;
@@ -79,20 +80,20 @@ impl Home {
     }
 }
 
-impl Drop for Home {
+impl Drop for RuntimeTimers {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Drop for TellEnd {
+impl Drop for ShutdownSentinel {
     fn drop(&mut self) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = false;
     }
 }
 
 #[derive(Debug)]
-struct Forward {
+struct Correction {
     nanos: AtomicU64,
     times: AtomicU64,
     changed: watch::Sender<()>,
@@ -108,34 +109,33 @@ impl Steady {
     }
 }
 
-/// The clocks of tests begin in November 2023. Fencing tokens are microseconds since 1970, so they are as long as on real nodes.
-const START: Instant = Instant::from_nanos(1_700_000_000_000_000_000);
+/// Test clocks start in November 2023, so that their fencing tokens have a realistic size.
+const TEST_CLOCK_START: Instant = Instant::from_nanos(1_700_000_000_000_000_000);
 
 impl Clock {
-    /// The machine's clock, as it is.
+    /// The machine's clock, without a correction.
     pub(crate) fn system(runtime: Handle) -> Self {
-        let forward = Arc::new(Forward {
+        let forward = Arc::new(Correction {
             nanos: AtomicU64::new(0),
             times: AtomicU64::new(0),
             changed: watch::Sender::new(()),
         });
-        Self::System(Steady { runtime: Arc::new(Home::new(runtime)), forward })
+        Self::System(Steady { runtime: Arc::new(RuntimeTimers::new(runtime)), forward })
     }
 
-    /// The clock stood still for this time. From now on it shows that much more, so everything that began before ends that much
-    /// earlier. The clocks of tests do not stand still.
+    /// Corrects for a pause of the clock, which moves every existing deadline closer by `by`. Test clocks ignore it.
     pub(crate) fn put_forward(&self, by: Duration) {
         if let Self::System(Steady { forward, .. }) = self {
             let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
             let sum = |before: u64| Some(before.saturating_add(nanos));
             let _ = forward.nanos.fetch_update(Ordering::AcqRel, Ordering::Acquire, sum);
-            // Afterwards: a thread that reads this number, and then the clock, reads a moment at least as far forward.
+            // Count after adding, so that a thread which sees the new count also sees the correction.
             forward.times.fetch_add(1, Ordering::AcqRel);
             forward.changed.send_replace(());
         }
     }
 
-    /// This moment on the machine's own clock, which all processes share. It does not count corrections.
+    /// Converts a time to the machine's uncorrected clock, which all processes share.
     pub(crate) fn to_machine(&self, moment: Instant) -> Instant {
         match self {
             Self::System(steady) => moment.before(steady.forward()),
@@ -143,7 +143,7 @@ impl Clock {
         }
     }
 
-    /// This moment of the machine's clock on the client's clock.
+    /// The inverse of [`Clock::to_machine`].
     pub(crate) fn of_machine(&self, moment: Instant) -> Instant {
         match self {
             Self::System(steady) => moment.after(steady.forward()),
@@ -168,19 +168,18 @@ impl Clock {
         }
     }
 
-    /// Now.
     pub(crate) fn now(&self) -> Instant {
         match self {
             Self::System(steady) => steady.now(),
             // Tokio's clock may be read outside a runtime.
-            Self::Tokio(origin) => START.after(origin.elapsed()),
+            Self::Tokio(origin) => TEST_CLOCK_START.after(origin.elapsed()),
             #[cfg(feature = "testing")]
             Self::Manual(manual) => manual.now(),
         }
     }
 
-    /// Like [`Clock::sleep_until`], for thousands of sleepers that need not notice a suspend at once. It reads the clock at
-    /// least every 5 s.
+    /// Like [`Clock::sleep_until`], but rereads the clock only every 5 s. For the many waiters that need not notice a
+    /// suspend promptly.
     pub(crate) async fn doze_until(&self, deadline: Instant) {
         self.wait_until(deadline, Duration::from_secs(5)).await;
     }
@@ -207,8 +206,8 @@ impl Clock {
 }
 
 impl Clock {
-    /// The wall clock, in microseconds since 1970. Only for fencing tokens: it may be wrong, and it may step. The clocks of tests
-    /// show their own time, as the nodes in memory do.
+    /// The wall clock, in microseconds since 1970. It may be wrong or step, so use it only for fencing tokens. Test
+    /// clocks return their own time, as the in-memory nodes do.
     pub(crate) fn wall_micros(&self) -> u64 {
         match self {
             Self::System(_) => {
@@ -227,7 +226,7 @@ impl Clock {
         }
     }
 
-    /// A pause for looking again, which goes by in real time on every clock but a paused one of tokio's.
+    /// Sleeps between polls. Unlike [`Clock::sleep_until`], it uses real time on a manual clock.
     pub(crate) async fn pause(&self, duration: Duration) {
         match self {
             Self::System(steady) => sleep_on(&steady.runtime, duration).await,
@@ -237,8 +236,8 @@ impl Clock {
 }
 
 impl Clock {
-    /// The identity of this clock: its machine, and which start of it. `None` if the platform does not tell. Two clocks with
-    /// the same identity show the same time.
+    /// Identifies this clock's machine and boot; `None` if the platform cannot. Clocks with the same identity show the
+    /// same time.
     pub(crate) fn identity(&self) -> Option<String> {
         match self {
             Self::System(_) => system_identity(),
@@ -249,7 +248,7 @@ impl Clock {
     }
 }
 
-/// The start of the machine, and the namespace of its clocks: containers may shift them.
+/// The boot ID and the time namespace, since a container may have shifted clocks.
 #[cfg(target_os = "linux")]
 fn system_identity() -> Option<String> {
     let start = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
@@ -264,12 +263,12 @@ fn system_identity() -> Option<String> {
 }
 
 /// A sleep for a future that any executor may poll. In the client's own runtime it uses tokio's timer, which costs less.
-async fn sleep_on(runtime: &Home, duration: Duration) {
+async fn sleep_on(runtime: &RuntimeTimers, duration: Duration) {
     let mut left = duration;
     if let Some(sleep) = runtime.inside(|| tokio::time::sleep(duration)) {
         let began = std::time::Instant::now();
         let mut sleep = std::pin::pin!(sleep);
-        // If it is now polled elsewhere, or after the runtime's end, it goes on with the other timer.
+        // If the future moves to another executor or outlives the runtime, continue on the timer thread.
         let ended = std::future::poll_fn(|cx| match runtime.inside(|| sleep.as_mut().poll(cx)) {
             Some(polled) => polled.map(|()| true),
             None => Poll::Ready(false),
@@ -285,7 +284,7 @@ async fn sleep_on(runtime: &Home, duration: Duration) {
     }
 }
 
-/// Tokio's sleep, if the process has no thread for a timer of its own.
+/// The fallback if the timer thread cannot be started.
 fn in_runtime(runtime: &Handle, duration: Duration) -> tokio::time::Sleep {
     let _inside = runtime.enter();
     tokio::time::sleep(duration)
@@ -315,7 +314,7 @@ fn system_now() -> Instant {
     Instant::from_nanos(1_000_000_000).after(ORIGIN.elapsed())
 }
 
-/// A clock that stands still until a test moves it: for suspend, steps and exact deadlines.
+/// A clock that moves only when a test advances it, for simulating suspend and testing exact deadlines.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -343,13 +342,12 @@ pub struct ManualClock {
 
 #[cfg(feature = "testing")]
 impl ManualClock {
-    /// A clock that shows a moment in 2023.
+    /// Creates a clock that shows a fixed time in 2023.
     pub fn new() -> Self {
-        Self { now: std::sync::Arc::new(tokio::sync::watch::Sender::new(START)) }
+        Self { now: std::sync::Arc::new(tokio::sync::watch::Sender::new(TEST_CLOCK_START)) }
     }
 
-    /// Moves the clock forward, as time does, and as a machine that wakes from suspend sees it. Everything that waits
-    /// for a moment up to then goes on.
+    /// Advances the clock in one step, as a machine sees it on waking from suspend. All timers up to the new time fire.
     pub fn advance(&self, by: Duration) {
         self.now.send_modify(|now| *now = now.after(by));
     }
@@ -375,7 +373,7 @@ impl Default for ManualClock {
 mod tests {
     use super::*;
 
-    /// A clock that stood still is put forward for all its clones, and goes on in step with the machine's.
+    /// A correction applies to all clones, and the clock keeps pace with the machine's afterwards.
     #[tokio::test]
     async fn put_forward_is_for_all_clones() {
         let clock = Clock::system(Handle::current());

@@ -1,8 +1,7 @@
-//! Admission to one node: which calls it takes, on which connection, and what the caller learns at once.
+//! Admission of calls to one node, and the inbox from which its task takes them.
 //!
-//! The admission is shared by all callers and knows three things: whether there is a connection (and which), whether the
-//! node is suspect, and how many calls are inside. It decides "not sent" without waiting for anything. The inbox is the
-//! other side of the admission, held by the node's task alone.
+//! All callers share the admission state: the current connection, whether the node is suspect, and the number of calls
+//! in progress. From it they learn "not sent" without waiting.
 //!
 //! Calls pass through that task so that they outlive a cancelled caller and can be pipelined. Writing to the connection
 //! directly would need a lock, and lowers throughput under load.
@@ -29,38 +28,37 @@ use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, mpsc, watch, yield_
 /// Bounds of one node's admission.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// Most calls inside, queued and in flight together, that may create a key; twice as many of all kinds. Those about
-    /// many keys count as many.
+    /// The most calls, queued or in flight, at which a write is still admitted. Other calls have twice this limit. A
+    /// batch counts once per key.
     pub(crate) backlog: usize,
 }
 
 /// One operation on its way to a node.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
-    /// What to do.
     pub(crate) operation: Operation,
-    /// What is owed if the answer does not settle it.
+    /// For a release: the cleanup to queue if the reply does not settle it.
     pub(crate) cleanup: Option<Cleanup>,
-    /// Who wants the answer.
+    /// Where the reply goes.
     pub(crate) mailbox: Arc<Mailbox>,
-    /// The caller's own name for the call.
+    /// The caller's ID for the call, which the reply carries back.
     pub(crate) call: CallId,
 }
 
-/// The state of a node, for tasks that wait for it.
+/// The state of a node's connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     /// The first attempt to connect is under way.
     Connecting,
-    /// Not connected, with the last trouble.
+    /// Not connected, because of this error.
     Down(ServerMessage),
-    /// Connected and, unless suspect, used.
+    /// Connected and in use.
     Up,
-    /// Connected, but silent for some time.
+    /// Connected, but replies are overdue.
     Suspect,
 }
 
-/// A node as callers see it.
+/// The callers' handle on a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     admission: Arc<Admission>,
@@ -75,7 +73,7 @@ struct Admission {
     /// The connection that takes calls; 0 while there is none.
     connection: AtomicU64,
     suspect: AtomicBool,
-    /// The client has other connections for new locks, which speak for the node.
+    /// Whether a newer epoch's connection now reports this node's metrics.
     replaced: AtomicBool,
     inside: AtomicUsize,
     state: watch::Sender<State>,
@@ -84,7 +82,7 @@ struct Admission {
     cleanups: Arc<CleanupChannel>,
     /// [`NodeName`] as bits; 0 while it is not known.
     name: AtomicU64,
-    /// Wake-ups of this node do not reach this client.
+    /// Whether wake-ups from this node cannot reach this client.
     deaf: AtomicBool,
     contended_keys: Arc<ContendedKeys>,
 }
@@ -99,19 +97,17 @@ pub(crate) struct Inbox {
     sampled: Instant,
 }
 
-/// An admitted call. It is answered exactly once: a call that is dropped unanswered, because its node's task ends, is
-/// answered "unknown".
+/// An admitted call, which is answered exactly once. If its node's task drops it, the reply is "unknown".
 #[derive(Debug)]
 pub(crate) struct Call {
     /// Boxed, because a call is moved many times.
     request: Option<Box<Outgoing>>,
-    /// The connection it was admitted to; on any other it must not be sent.
+    /// The connection to which it was admitted. It must not be sent on any other.
     pub(crate) connection: ConnectionId,
     admission: Arc<Admission>,
 }
 
-/// A node and the inbox behind it. `cleanups` leads to the janitor; what releases tell of waiters goes to `contended_keys`, and
-/// what the node's grants are worth is read from `node_table`.
+/// Creates a node's handle and the inbox for its task.
 pub(crate) fn node(
     id: NodeId,
     address: Arc<str>,
@@ -143,13 +139,13 @@ pub(crate) fn node(
 }
 
 impl Node {
-    /// Hands a request to the node's task, in the order of calling. The answer goes to the request's mailbox.
+    /// Queues a request for the node's task, preserving the order of calls. The reply goes to the request's mailbox.
     ///
-    /// Refused at once, with nothing written, if the node cannot take it. A cleanup that travels with the request then goes to
-    /// the janitor. Never waits, and works from any thread, inside a runtime or not.
+    /// If the node cannot take it, nothing is written, and its cleanup goes to the janitor. Never blocks, and works
+    /// from any thread.
     pub(crate) fn send(&self, request: Outgoing) -> Result<ConnectionId, NotSent> {
         if request.operation.releases() {
-            // Rule 2: what the owner sent before is not sent again in another form, behind this.
+            // Rule 2: from here on, no earlier write of this owner may be resent in a fallback form.
             request.mailbox.end();
         }
         let keys = request.operation.keys();
@@ -170,9 +166,8 @@ impl Node {
         })
     }
 
-    /// `creates`: whether the call may create a key. For other calls the limit is twice as high, so that under overload the
-    /// undo of an admitted set is never refused. A call about many `keys` counts as many: it may have to be sent as that
-    /// many commands.
+    /// Calls that cannot create a key have twice the limit, so that overload never blocks the undo of an admitted set.
+    /// A batch counts once per key, because it may have to be sent as single commands.
     fn admit(&self, creates: bool, keys: usize) -> Result<ConnectionId, NotSent> {
         let admission = &*self.admission;
         let connection = admission.connection.load(Ordering::Acquire);
@@ -203,12 +198,12 @@ impl Node {
         self.queue.is_closed()
     }
 
-    /// Whether every admitted call has been answered, and what the answers left is with [`CleanupChannel`].
+    /// Whether every admitted call has been answered, and its cleanup, if any, passed to the [`CleanupChannel`].
     pub(crate) fn is_idle(&self) -> bool {
         self.admission.inside.load(Ordering::SeqCst) == 0
     }
 
-    /// The name of the node, which is the same for all clients, once it was connected.
+    /// The node's name, which is the same for all clients; `None` before the first connection.
     pub(crate) fn name(&self) -> Option<NodeName> {
         let bits = self.admission.name.load(Ordering::Relaxed);
         (bits != 0).then(|| NodeName::from_bits(bits))
@@ -225,12 +220,12 @@ impl Node {
             && !self.admission.suspect.load(Ordering::Relaxed)
     }
 
-    /// The client has other connections for new locks. This one no longer counts in the metrics of the node's state.
+    /// Stops reporting this node's state in the metrics, because a newer epoch has taken over.
     pub(crate) fn replace(&self) {
         self.admission.replaced.store(true, Ordering::Relaxed);
     }
 
-    /// How the node stands, now and from now on.
+    /// Subscribes to the connection's state.
     pub(crate) fn state(&self) -> watch::Receiver<State> {
         self.admission.state.subscribe()
     }
@@ -260,8 +255,8 @@ impl Admission {
 }
 
 impl Inbox {
-    /// A new connection takes calls from now on, with the node's grants worth what the node_table says. Returns its name.
-    /// `name` is the node's for all clients, and `deaf` says that it cannot wake this one.
+    /// Starts admitting calls to a new connection, and returns its ID. `name` identifies the node to all clients, and
+    /// `deaf` means that it cannot wake this one.
     pub(crate) fn open(&mut self, name: NodeName, deaf: bool) -> ConnectionId {
         self.connections += 1;
         let admission = &*self.admission;
@@ -274,18 +269,18 @@ impl Inbox {
         ConnectionId(self.connections)
     }
 
-    /// The node has another name than before.
+    /// Updates the node's name after its marker has changed.
     pub(crate) fn rename(&mut self, name: NodeName) {
         self.admission.name.store(name.to_bits(), Ordering::Relaxed);
     }
 
-    /// What the node's own memory is worth from now on.
+    /// Sets the node's vote eligibility.
     #[cfg(feature = "testing")]
     pub(crate) fn stand(&mut self, eligibility: Eligibility) {
         self.admission.node_table.set_eligibility(self.admission.id, eligibility);
     }
 
-    /// A call was answered after so long.
+    /// Records the round trip of a call.
     pub(crate) fn note_round_trip(&mut self, round_trip: Duration, now: Instant) {
         // One sample for each round trip, or a stall would count once for every request that it delayed.
         if now.before(round_trip) >= self.sampled {
@@ -301,13 +296,13 @@ impl Inbox {
         self.admission.node_table.round_trip(self.admission.id)
     }
 
-    /// The connection has ended, and the next one is being made. Calls are admitted to that one, and wait in the inbox until
-    /// [`Inbox::open`] or [`Inbox::close`].
+    /// The connection has ended and the next one is being opened. New calls are admitted to that one, and wait in the
+    /// inbox until [`Inbox::open`] or [`Inbox::close`].
     pub(crate) fn reconnect(&mut self, trouble: ServerMessage) {
         self.set_down(trouble, self.connections + 1);
     }
 
-    /// No connection takes calls, because of this trouble.
+    /// Stops admitting calls, because of this error.
     pub(crate) fn close(&mut self, trouble: ServerMessage) {
         // If calls were admitted to a connection that never came up, no later connection gets its number.
         self.connections = self.connections.max(self.admission.connection.load(Ordering::Relaxed));
@@ -322,7 +317,7 @@ impl Inbox {
         admission.set_state(State::Down(trouble));
     }
 
-    /// The node is silent for too long, or answers again.
+    /// Marks the node as unresponsive, or as replying again.
     pub(crate) fn set_suspect(&mut self, suspect: bool) {
         let admission = &*self.admission;
         if admission.suspect.swap(suspect, Ordering::Relaxed) == suspect {
@@ -338,13 +333,13 @@ impl Inbox {
         }
     }
 
-    /// The node has forgotten the connections of this client before the present one.
+    /// Tells the janitor that the server has closed this client's earlier connections.
     pub(crate) fn tell_forgotten(&self) {
         let before = ConnectionId(self.connections);
         self.admission.cleanups.send(Notice::Forgotten(self.admission.id, before));
     }
 
-    /// No process listens at the node's address.
+    /// Tells the janitor that nothing listens at the node's address.
     pub(crate) fn tell_gone(&self) {
         self.admission.cleanups.send(Notice::Gone(self.admission.id));
     }
@@ -383,8 +378,8 @@ impl Inbox {
 }
 
 impl Drop for Inbox {
-    /// The node's task ends with its runtime. A caller may have been admitted without its call being in the queue yet. The call
-    /// comes within a few instructions, and has to be answered too.
+    /// A caller may have been admitted without having queued its call yet. That call arrives within a few instructions
+    /// and must be answered too, so drain until the channel is disconnected.
     fn drop(&mut self) {
         self.shut();
         loop {
@@ -398,13 +393,13 @@ impl Drop for Inbox {
 }
 
 impl Call {
-    /// What is asked.
+    /// The request; `None` once it has been answered.
     pub(crate) fn request(&self) -> Option<&Outgoing> {
         self.request.as_deref()
     }
 
-    /// The hand-over that has to follow on this answer, as a call on the same connection. The cleanup of the release goes with it,
-    /// and its answer goes to no caller.
+    /// The hand-over that must follow this reply, if any, as a call on the same connection. It takes over the release's
+    /// cleanup, and its reply goes to no caller.
     pub(crate) fn next(&mut self, reply: &Reply, at: Instant) -> Option<Call> {
         let awaited = *reply == Reply::Awaited;
         let cleanup = self.request.as_mut().filter(|_| awaited)?.cleanup.take()?;

@@ -1,7 +1,8 @@
-//! A server in memory as a node: the same operations, with faults on demand.
+//! A node that talks to an in-memory server, with fault injection.
 //!
-//! All clients of a test share a [`Server`]. Each client's node task has its own "connection" to it, with calls in order,
-//! silence, loss and reconnection as over a socket. Faults end up in the same replies as real ones.
+//! All clients of a test share a [`Server`]. Each client's node task has its own simulated connection, which keeps
+//! calls in order and can stall, lose replies and reconnect like a socket. Faults produce the same replies as real
+//! ones.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -35,32 +36,32 @@ pub(crate) struct Server {
 struct ServerState {
     store: Store,
     faults: Faults,
-    /// Calls that a hung server will execute when it goes on, even if their callers are gone.
+    /// Calls from closed connections that a hung server will execute when it resumes.
     late: Vec<Operation>,
     /// How many operations were executed.
     executed: u64,
     /// The connections of clients that listen for wake-ups.
     listeners: Vec<Listener>,
-    /// Wake-ups do not reach clients that connect from now on.
+    /// Whether new connections get no wake-ups.
     deaf: bool,
-    /// How old its memory was at a moment: from then on it has forgotten nothing.
+    /// A point in time, and the server's memory age at that time.
     memory: (Instant, Duration),
 }
 
-/// One client's connection, listening.
+/// A connection that is subscribed to wake-ups.
 struct Listener {
     wakeups: Arc<Wakeups>,
     node: NodeId,
 }
 
-/// What is wrong with a server.
+/// The faults that are switched on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Faults {
-    /// Executes nothing, keeps connections open; what was sent is executed later.
+    /// Keeps connections open, and executes their calls only after resuming.
     pub(crate) hung: bool,
-    /// Executes everything, answers nothing.
+    /// Executes every call but never replies.
     pub(crate) loses_replies: bool,
-    /// Not there.
+    /// Resets and refuses connections.
     pub(crate) crashed: bool,
     /// The time between a call and its execution.
     pub(crate) delay: Duration,
@@ -79,7 +80,7 @@ impl Server {
         Arc::new(Self { name: name.into(), clock, state: Mutex::new(state), changed })
     }
 
-    /// The clock by which its keys live.
+    /// The clock by which keys expire.
     pub(crate) fn clock(&self) -> Clock {
         self.clock.clone()
     }
@@ -88,24 +89,24 @@ impl Server {
         &self.name
     }
 
-    /// Looks at or changes what the server keeps, at its present time.
-    pub(crate) fn with_store<T>(&self, look: impl FnOnce(&mut Store, Instant) -> T) -> T {
-        look(&mut self.lock().store, self.clock.now())
+    /// Runs a function on the server's data, with its current time.
+    pub(crate) fn with_store<T>(&self, access: impl FnOnce(&mut Store, Instant) -> T) -> T {
+        access(&mut self.lock().store, self.clock.now())
     }
 
-    /// The server has forgotten nothing for this time.
+    /// Sets the time since the server last lost data.
     pub(crate) fn set_age(&self, age: Duration) {
         self.lock().memory = (self.clock.now(), age);
     }
 
-    /// Forgets everything.
+    /// Deletes all data, and resets the memory age.
     pub(crate) fn wipe(&self) {
         let mut state = self.lock();
         state.store.wipe();
         state.memory = (self.clock.now(), Duration::ZERO);
     }
 
-    /// What the server's grants are worth.
+    /// When the server's grants count, given its memory age.
     fn eligibility(&self, delay: Option<RestartDelay>) -> Eligibility {
         let (at, age) = self.lock().memory;
         delay.map_or(Eligibility::COUNTS, |delay| {
@@ -118,7 +119,7 @@ impl Server {
         self.lock().executed
     }
 
-    /// Switches faults. A server that goes on after hanging first executes what was sent to it meanwhile.
+    /// Changes the faults. A server that stops hanging first executes its backlog.
     pub(crate) fn switch(&self, change: impl FnOnce(&mut Faults)) {
         {
             let mut state = self.lock();
@@ -157,7 +158,7 @@ impl Server {
         state.store.set_may_publish(false);
     }
 
-    /// One client's connection listens for wake-ups. Returns whether it cannot be woken.
+    /// Subscribes a connection to wake-ups. Returns whether it will get none.
     fn listen(&self, wakeups: &Arc<Wakeups>, node: NodeId) -> bool {
         let mut state = self.lock();
         state.store.subscribe(wakeups.client());
@@ -175,7 +176,7 @@ impl Server {
         self.lock().late.push(operation);
     }
 
-    /// Whether it has executed all that was sent over connections that have ended.
+    /// Whether no call from a closed connection is still to be executed.
     fn has_nothing_late(&self) -> bool {
         self.lock().late.is_empty()
     }
@@ -186,8 +187,7 @@ impl Server {
 }
 
 impl ServerState {
-    /// The wake-ups that were published, each with the connection that hears of it. A server that loses replies loses
-    /// these too.
+    /// Takes the published wake-ups, each with its subscriber. A server that loses replies loses these too.
     fn wake_ups(&mut self) -> Vec<(Listener, WakeUp)> {
         let heard = !self.faults.loses_replies;
         let wake_ups = self.store.take_wake_ups().into_iter().filter(|_| heard);
@@ -259,7 +259,7 @@ struct Session<'a> {
     wakeups: &'a Arc<Wakeups>,
     clock: &'a Clock,
     timeouts: Timeouts,
-    /// Calls that are not answered yet, in order.
+    /// Unanswered calls, in order.
     waiting: VecDeque<Waiting>,
 }
 
@@ -337,14 +337,14 @@ impl Session<'_> {
         self.waiting.push_back(Waiting { call, since: self.clock.now(), executed: false });
     }
 
-    /// Executes and answers, in order, what is due.
+    /// Executes and answers the calls that are due, in order.
     fn work(&mut self) {
         let faults = self.server.faults();
         if faults.hung || faults.crashed {
             return;
         }
         let (now, mut next) = (self.clock.now(), Vec::new());
-        // A server here tells the age of its memory with every answer.
+        // There are no probes here, so refresh the eligibility with every reply.
         self.inbox.stand(self.server.eligibility(self.delay));
         for waiting in self.waiting.iter_mut().filter(|waiting| !waiting.executed) {
             if now < waiting.since.after(faults.delay) {
@@ -366,7 +366,7 @@ impl Session<'_> {
         }
     }
 
-    /// When something is due: an execution, or a limit of silence.
+    /// The time of the next execution or silence timeout.
     fn wake(&self, now: Instant) -> Instant {
         let Some(first) = self.waiting.front() else { return Instant::FAR_FUTURE };
         let delay = self.server.faults().delay;
@@ -380,7 +380,7 @@ impl Session<'_> {
         moments.min().unwrap_or(Instant::FAR_FUTURE)
     }
 
-    /// Ends the connection. What a hung server had received is executed when it goes on.
+    /// Closes the connection. A hung server keeps the calls that it received, and executes them when it resumes.
     fn end(&mut self, trouble: &str) {
         self.server.listen_no_more(self.wakeups);
         self.inbox.close(trouble.into());

@@ -1,11 +1,11 @@
-//! One server each: the admission of calls, and the two kinds of task that serve them.
+//! The connection to one server: a handle that admits calls, and a task that serves them.
 //!
-//! A `Node` admits a call or refuses it at once, and says on which connection it will go. Behind it one task per node owns
-//! every admitted call until it is answered. So a dropped future changes nothing on the wire. The task is either the Redis
-//! one (`redis`) or the in-memory one (`memory`); nothing above can tell them apart.
+//! A `Node` admits or rejects a call immediately, and names the connection that will carry it. The node's task then
+//! owns the call until its reply arrives, so dropping a future changes nothing on the wire. The task talks to a real
+//! server (`redis`) or an in-memory one (`memory`); the layers above cannot tell which.
 //!
-//! An answer goes to the caller's `Mailbox`. The answer to a release is also compared with the cleanup that travels with it.
-//! What is not settled goes to the janitor, so no caller has to stay alive.
+//! Replies go to the caller's `Mailbox`. If the reply to a release does not settle its cleanup, the cleanup goes to the
+//! janitor, so no caller has to stay alive.
 
 #[cfg(feature = "runtime")]
 mod address;

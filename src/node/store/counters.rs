@@ -7,7 +7,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
 impl Store {
-    /// A claim that advances the counter, or carries a token along, in the same step.
+    /// A claim that atomically advances the counter, or raises it to an existing token.
     pub(super) fn claim_fenced(
         &mut self,
         key: &Key,
@@ -27,15 +27,15 @@ impl Store {
         Reply::Fenced(FencingToken::new(claimed.number))
     }
 
-    /// The second part of a fenced set, also of one that was refused: raises the counter. Returns the number that the owner
-    /// has if the key is its own; `None` if a claim has to follow.
+    /// The `ZADD` of a fenced set, which runs even if the set was refused. Returns the reply for a granted set, or
+    /// `None` if a claim must follow.
     pub fn meet(&mut self, key: &Key, candidate: u64, retention: Retention, now: Instant) -> Option<Reply> {
         let (met, taken) = Counter::met(self.counter(key, now), candidate, retention, micros(now));
         self.counters.insert(key.clone(), met);
         taken.then_some(Reply::Fenced(FencingToken::new(candidate)))
     }
 
-    /// Lifts the counter if the key has this owner.
+    /// Raises the counter if the key has this owner.
     pub(super) fn raise(&mut self, key: &Key, owner: Owner, carry: Carry, now: Instant) -> Reply {
         match self.live(key, now) {
             Some(entry) if entry.value == StoredValue::Owner(owner) => {
@@ -63,18 +63,18 @@ impl Store {
         self.counters.get(key).copied()
     }
 
-    /// Sets a counter, as an administrator may.
+    /// Overwrites a counter, as an administrator might.
     pub fn put_counter(&mut self, key: &Key, counter: Counter) {
         self.counters.insert(key.clone(), counter);
     }
 
-    /// Forgets a counter, as an eviction does. Returns whether it was there.
+    /// Deletes a counter, as an eviction does. Returns whether it existed.
     pub fn remove_counter(&mut self, key: &Key) -> bool {
         self.counters.remove(key).is_some()
     }
 }
 
-/// What a server's `TIME` tells at `now`.
+/// The server's `TIME`, in microseconds.
 fn micros(now: Instant) -> u64 {
     now.as_nanos() / 1_000
 }
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(store.counter(&key, at(life + 1)), None);
     }
 
-    /// Raising lifts the counter only if the lock is the owner's.
+    /// A raise changes the counter only if the key has this owner.
     #[test]
     fn raising_needs_the_lock() {
         let (mut store, key) = (Store::default(), Key::new(*b"k"));

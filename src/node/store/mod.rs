@@ -1,8 +1,7 @@
-//! What one server keeps, as a plain value: keys with an owner and an expiry, and the operations on them.
+//! An in-memory model of one server's data and of the operations on it.
 //!
-//! Exactly the behaviour that the commands and scripts have on a real server (checked by the equivalence tests), with
-//! the server's time as an argument. Knows nothing of connections, faults or tasks: the in-memory node and the
-//! simulation add those.
+//! It behaves exactly as the commands and scripts do on a real server, which `tests/lua` checks. Time is an argument.
+//! The in-memory node and the simulation add connections and faults.
 
 mod auxiliary;
 mod counters;
@@ -30,9 +29,9 @@ pub struct Store {
     entries: BTreeMap<Key, Stored>,
     queues: BTreeMap<Key, WaitQueue>,
     counters: BTreeMap<Key, Counter>,
-    /// Each record with its last millisecond.
+    /// Each record, with the last millisecond of its lifetime.
     records: BTreeMap<Key, (Arc<[u8]>, u64)>,
-    /// Who listens on its channel, with how many connections.
+    /// The clients that are subscribed to wake-ups, with their number of connections.
     subscribers: BTreeMap<ClientId, usize>,
     may_publish: bool,
     most_queued: u64,
@@ -59,7 +58,7 @@ impl Default for Store {
 #[derive(Clone, Debug)]
 struct Stored {
     value: StoredValue,
-    /// The last millisecond of the key; `None` if it never expires.
+    /// The last millisecond of the key's lifetime; `None` if it never expires.
     expires: Option<u64>,
 }
 
@@ -124,7 +123,7 @@ impl Store {
 
     fn set(&mut self, key: &Key, owner: Owner, ttl: Ttl, now: Instant) -> Reply {
         match self.live(key, now) {
-            // SET … GET names the value, but not its remaining life.
+            // `SET … GET` returns the value, but not the remaining TTL.
             Some(entry) if entry.value == StoredValue::Owner(owner) => Reply::Granted,
             Some(entry) => Reply::Held(Holder { value: entry.holder(), remaining: None }),
             None => {
@@ -175,7 +174,7 @@ impl Store {
 
     /// Sets a key to another client's value, with or without an expiry.
     pub fn put_foreign(&mut self, key: &Key, value: &[u8], ttl: Option<Duration>, now: Instant) {
-        // Another client's value may look like an owner, and counts as one then.
+        // A foreign value in the format of an owner is indistinguishable from one.
         let stored =
             Owner::from_hex(value).map_or_else(|| StoredValue::Foreign(value.into()), StoredValue::Owner);
         self.insert(key, stored, ttl, now);
@@ -186,13 +185,13 @@ impl Store {
         self.insert(key, StoredValue::OtherType, None, now);
     }
 
-    /// Who holds a key at `now`, and how much longer; `None` if there is no such key.
+    /// The key's value and remaining TTL; `None` if there is no such key.
     pub fn holder(&mut self, key: &Key, now: Instant) -> Option<Holder> {
         let entry = self.live(key, now)?;
         Some(Holder { value: entry.holder(), remaining: entry.remaining(now) })
     }
 
-    /// The keys there are at `now`.
+    /// The keys that exist at `now`.
     pub fn keys(&mut self, now: Instant) -> Vec<Key> {
         let millis = millis(now);
         self.entries.retain(|_, entry| entry.expires.is_none_or(|expires| millis <= expires));
@@ -206,12 +205,12 @@ impl Store {
         }
     }
 
-    /// Forgets one key, as an eviction or an administrator does. Returns whether it was there.
+    /// Deletes one key, as an eviction does. Returns whether it existed.
     pub fn remove(&mut self, key: &Key) -> bool {
         self.entries.remove(key).is_some()
     }
 
-    /// Forgets everything, as a restart without persistence does.
+    /// Deletes everything, as a restart without persistence does.
     pub fn wipe(&mut self) {
         self.entries.clear();
         self.queues.clear();
@@ -224,8 +223,8 @@ impl Store {
         self.entries.insert(key.clone(), Stored { value, expires });
     }
 
-    /// The entry of a key that has not expired. Servers count in whole milliseconds and keep a key through the one
-    /// in which it ends.
+    /// The entry of a key that has not expired. Servers count in whole milliseconds, and a key still exists during the
+    /// millisecond of its expiry.
     fn live(&mut self, key: &Key, now: Instant) -> Option<&mut Stored> {
         let expired = self.entries.get(key)?.expires.is_some_and(|expires| millis(now) > expires);
         if expired {
@@ -249,7 +248,7 @@ impl Stored {
         self.expires.map(|expires| Duration::from_millis(expires.saturating_sub(millis(now))))
     }
 
-    /// Lengthens, never shortens. If a key lost its end (`PERSIST`), it gets one again.
+    /// Extends the TTL, but never shortens it. A key without one (after `PERSIST`) gets one.
     fn lengthen(&mut self, ttl: Ttl, now: Instant) {
         let until = millis(now.after(ttl.duration()));
         self.expires = Some(self.expires.map_or(until, |expires| expires.max(until)));
@@ -265,7 +264,7 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::{at, ttl};
 
-    /// A key is there through the millisecond in which its life ends, and gone in the next.
+    /// A key exists during the millisecond of its expiry, and is gone in the next.
     #[test]
     fn keys_expire_in_whole_milliseconds() {
         let (key, mine, other) = (Key::new(*b"k"), Owner::from_bytes([1; 16]), Owner::from_bytes([2; 16]));
@@ -300,7 +299,7 @@ mod tests {
         assert_eq!(store.holder(&key, at(10)).unwrap().remaining, Some(Duration::from_millis(2_000)));
     }
 
-    /// Other people's data is never touched, whatever it is.
+    /// Foreign data of any kind counts as held and is never touched.
     #[test]
     fn foreign_data_is_held_and_kept() {
         let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([1; 16]));

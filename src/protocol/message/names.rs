@@ -1,4 +1,4 @@
-//! The names that go to a node: keys, owners, clients, connections.
+//! Identifiers: keys, owners, clients, connections and calls.
 
 use std::fmt;
 use std::ops::Deref;
@@ -40,9 +40,9 @@ helper_keys! {
     ABSENT_KEY = "redquorum:none";
 }
 
-/// The name of a lock, exactly as on the servers: any bytes, prefix included.
+/// A lock's key as it is on the servers, including the prefix. It may contain any bytes.
 ///
-/// `Display` escapes all bytes that cannot be printed. It derefs to its bytes.
+/// It dereferences to `[u8]`. `Display` escapes unprintable bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Arc<[u8]>);
 
@@ -56,7 +56,7 @@ impl Key {
         mix(words.iter().copied().map(u64::from_le_bytes).fold(0, mix), last)
     }
 
-    /// A key of these bytes. Length and content are checked by the face, not here.
+    /// Wraps these bytes without validating them.
     pub fn new(bytes: impl Into<Arc<[u8]>>) -> Self {
         Self(bytes.into())
     }
@@ -124,13 +124,13 @@ impl fmt::Display for Key {
     }
 }
 
-/// The random value of one attempt: 128 bits from a cryptographic generator, made before the first command that has it. Once
-/// an undo or release for it was sent, it is never sent in a set again (rule 2).
+/// The random value that one attempt writes under the key: 128 bits from the operating system. Once its release has
+/// been sent, it is never written again (rule 2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Owner([u8; 16]);
 
-/// An owner on the wire: 32 upper-case hex digits. Several other clients use lower case. A waiter must be able to tell
-/// whether the holder will hand the lock over.
+/// An owner on the wire: 32 upper-case hex digits. Several other libraries use lower case, so a waiter can tell whether
+/// the holder will hand the lock over.
 pub type OwnerHex = [u8; 32];
 
 impl Owner {
@@ -139,7 +139,7 @@ impl Owner {
         Self(bytes)
     }
 
-    /// The same as text. `Display` cuts it.
+    /// All 32 hex digits. `Display` shows only the first 16.
     pub fn whole(self) -> String {
         String::from_utf8_lossy(&self.to_hex()).into_owned()
     }
@@ -155,7 +155,7 @@ impl Owner {
         hex
     }
 
-    /// Reads an owner of this client's form. `None` for every other value, which another client may have set.
+    /// Parses an owner; `None` for a value in any other format.
     pub fn from_hex(hex: &[u8]) -> Option<Self> {
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Some(byte - b'0'),
@@ -187,8 +187,8 @@ impl fmt::Display for Owner {
     }
 }
 
-/// The name of a client in the queues: the 16 bytes of a uuid, the same on all nodes and for all its connections. Its
-/// wake-up channel has this name, too.
+/// Identifies a client in the queues, and names its wake-up channel. It is a UUID, the same on all nodes and
+/// connections.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ClientId([u8; 16]);
 
@@ -210,11 +210,11 @@ impl fmt::Debug for ClientId {
     }
 }
 
-/// One connection to one node, in the order in which they were made. A node executes the commands of one connection in the
-/// order of their sending. Across connections the order is unknown. Zero is no connection.
+/// Numbers the connections to one node, from 1. A node executes one connection's commands in order, but the order
+/// across connections is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct ConnectionId(pub u64);
 
-/// The caller's number for a call. The answer has it, too.
+/// The caller's ID for a call, which the reply carries back.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct CallId(pub u64);

@@ -40,7 +40,7 @@ pub fn value_in(reply: &Reply) -> Option<&HolderValue> {
     found.holder.as_ref().map(|holder| &holder.value)
 }
 
-/// What a holder says about itself. Stored as `1 <owner> <token or -> <acquired> <metadata>`, where 1 is the version.
+/// A holder's metadata, stored as `1 <owner> <token or -> <acquired> <metadata>`, where 1 is the format's version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HolderRecord {
     /// The holder's fencing token.
