@@ -1,6 +1,7 @@
 //! The manual, from `docs/` in the repository. Start with the [guide].
 //!
-//! These modules exist only in the documentation. Diagrams appear as their source text.
+//! These modules exist only in the documentation. Diagrams appear as their source text, and plots only as their captions;
+//! a Git host renders both.
 
 // Pages link to each other by reference labels that resolve to file names. The first definition of a label wins in
 // Markdown, so these definitions redirect the links to modules without a build script.

@@ -121,8 +121,9 @@ fn replaced(text: &str, name: &str, part: &str) -> Result<String, String> {
 fn machine(run: &Run) -> Table {
     let Machine { date, processor, cores, memory, system, rustc, server, versions, load } = &run.machine;
     let versions: Vec<_> = versions.iter().map(|(name, version)| format!("`{name}` {version}")).collect();
-    let mut table = Table::new(["date", date]);
+    let mut table = Table::new(["setup", "value"]);
     let mut line = |name: &str, value| table.push([name.to_owned(), value]);
+    line("date", date.clone());
     line("machine", format!("{processor}, {cores} cores, {memory}, {system}; load {load} before the run"));
     line("servers", format!("{server}, on the same machine, without persistence unless stated"));
     line("built with", format!("{rustc}, {}", versions.join(", ")));

@@ -54,6 +54,7 @@ fn pages() -> Vec<Page> {
             "CONTRIBUTING.md",
             "CHANGELOG.md",
             "SECURITY.md",
+            "cli/README.md",
             "deploy/README.md",
             "examples/README.md",
         ]
