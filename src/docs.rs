@@ -11,6 +11,7 @@ macro_rules! document {
         ///
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
+        /// [cli.md]: crate::docs::cli
         /// [cli.md#bench]: crate::docs::cli#bench
         /// [defaults.md]: crate::docs::defaults
         /// [design.md#2-rules]: crate::docs::design#2-rules
@@ -23,6 +24,7 @@ macro_rules! document {
         /// [guide.md#addresses]: crate::docs::guide#addresses
         /// [guide.md#from-a-long-ttl-to-renewal]: crate::docs::guide#from-a-long-ttl-to-renewal
         /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
+        /// [jobs.md]: crate::docs::jobs
         /// [migrating.md]: crate::docs::migrating
         /// [operations.md#access]: crate::docs::operations#access
         /// [operations.md#alerts]: crate::docs::operations#alerts
@@ -33,7 +35,7 @@ macro_rules! document {
         /// [operations.md#server-settings]: crate::docs::operations#server-settings
         /// [operations.md#without-scripts]: crate::docs::operations#without-scripts
         /// [primitives.md]: crate::docs::primitives
-        /// [primitives.md#run-once]: crate::docs::primitives#run-once
+        /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
         /// [safety.md#cancellation]: crate::docs::safety#cancellation
@@ -67,11 +69,13 @@ document! {
     fencing "../docs/fencing.md"
     /// Requests, waiting, errors, recipes, and testing your service.
     guide "../docs/guide.md"
+    /// Running a job once per period.
+    jobs "../docs/jobs.md"
     /// Comparison and coexistence with other clients.
     migrating "../docs/migrating.md"
     /// Server settings, restarts, reconfiguration, ACLs and metrics.
     operations "../docs/operations.md"
-    /// Multi-key locks, semaphores, read-write locks, elections and run-once.
+    /// Multi-key locks, semaphores, read-write locks and elections.
     primitives "../docs/primitives.md"
     /// The guarantee, its assumptions and the undetected cases.
     safety "../docs/safety.md"

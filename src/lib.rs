@@ -123,9 +123,9 @@ pub use client::{
 };
 #[cfg(feature = "runtime")]
 pub use client::{
-    Election, Guard, HolderInfo, Leader, LeaderError, LeaderStream, Leadership, ListError, ListRequest,
-    Listing, MultiLockGuard, Once, OnceGuard, OnceStart, ReadGuard, RevokeError, Revoked, RwLock, Semaphore,
-    SemaphorePermit,
+    Election, Guard, HistoryError, HolderInfo, JobResult, JobRun, Leader, LeaderError, LeaderStream,
+    Leadership, ListError, ListRequest, Listing, MultiLockGuard, Once, OnceGuard, OnceRequest, OnceStart,
+    ReadGuard, RevokeError, Revoked, RwLock, Semaphore, SemaphorePermit,
 };
 #[cfg(feature = "runtime")]
 pub use config::Credentials;
@@ -148,6 +148,9 @@ mod manual {
     #[cfg(all(feature = "blocking", feature = "serde", feature = "testing", feature = "tls"))]
     #[doc = include_str!("../docs/guide.md")]
     struct Guide;
+
+    #[doc = include_str!("../docs/jobs.md")]
+    struct Jobs;
 
     #[doc = include_str!("../docs/migrating.md")]
     struct Migrating;

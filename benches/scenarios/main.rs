@@ -9,6 +9,7 @@ mod latency;
 mod options;
 mod primitives;
 mod scaling;
+mod scheduled;
 mod wide_area;
 
 use std::error::Error;
@@ -35,6 +36,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("rw-lock", primitives::rw_lock),
     ("election", primitives::election),
     ("once", primitives::once),
+    ("scheduled", scheduled::run),
     ("list", primitives::list),
     ("revoke", primitives::revoke),
 ];

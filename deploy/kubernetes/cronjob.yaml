@@ -6,8 +6,12 @@ metadata:
 spec:
   schedule: "0 3 * * *"
   timeZone: Etc/UTC
+  startingDeadlineSeconds: 3600
   jobTemplate:
     spec:
+      # Ends a job that hangs. A pod that is stopped or fails leaves the period due, and Kubernetes starts another.
+      activeDeadlineSeconds: 7200
+      backoffLimit: 3
       template:
         spec:
           restartPolicy: Never
@@ -20,7 +24,8 @@ spec:
             - name: report
               # Replace this with an image that adds your job to deploy/Dockerfile.
               image: redquorum:0.1.1
-              args: [run, --once, $(PERIOD), nightly-report, --, echo, report written]
+              # A duplicate waits for the first run, and takes over if that fails.
+              args: [run, --once, $(PERIOD), --wait, 1h, nightly-report, --, echo, report written]
               env:
                 # A job's name contains its scheduled time, so retries and duplicates share it.
                 - name: PERIOD

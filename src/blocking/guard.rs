@@ -53,6 +53,10 @@ impl<G: Guard> LockGuard<G> {
         &self.inner
     }
 
+    pub(super) fn runtime(&self) -> &Runtime {
+        &self.runtime
+    }
+
     #[cfg(all(test, feature = "testing"))]
     pub(super) fn into_inner(self) -> G {
         self.inner

@@ -55,6 +55,7 @@
 //! use a `ManualClock` instead.
 
 mod guard;
+mod once;
 mod primitives;
 mod request;
 mod runtime;
@@ -66,8 +67,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::guard::LockGuard;
+pub use self::once::{OnceGuard, OnceRequest, OnceStart};
 pub use self::primitives::{
-    Election, Leadership, MultiLockGuard, OnceGuard, ReadGuard, RwLock, Semaphore, SemaphorePermit,
+    Election, Leadership, MultiLockGuard, ReadGuard, RwLock, Semaphore, SemaphorePermit,
 };
 pub use self::request::{LockRequest, ResumeRequest};
 use self::runtime::Runtime;

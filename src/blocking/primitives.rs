@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use super::runtime::Runtime;
 use super::{LockGuard, LockRequest, Redlock};
-use crate::client::with_lock::{judge, released};
 use crate::client::{
-    AcquireError, Leader, LeaderError, ListError, Listing, Once, OnceStart, ReleaseError, RevokeError,
-    Revoked, WithLockError,
+    AcquireError, Leader, LeaderError, ListError, Listing, ReleaseError, RevokeError, Revoked,
 };
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::message::Key;
@@ -21,8 +19,6 @@ pub type SemaphorePermit = LockGuard<crate::SemaphorePermit>;
 pub type ReadGuard = LockGuard<crate::ReadGuard>;
 /// The blocking form of [`redquorum::Leadership`](crate::Leadership).
 pub type Leadership = LockGuard<crate::Leadership>;
-/// The blocking form of [`redquorum::OnceGuard`](crate::OnceGuard).
-pub type OnceGuard = LockGuard<crate::OnceGuard>;
 
 impl Redlock {
     /// A request for several locks. See [`redquorum::Redlock::lock_all`](crate::Redlock::lock_all).
@@ -146,30 +142,6 @@ impl Election {
     }
 }
 
-impl LockRequest {
-    /// Runs `work` unless it has already succeeded in `period`. See [`redquorum::LockRequest::once`](crate::LockRequest::once).
-    /// As in [`with`](Self::with), the work is not stopped if the lock is lost.
-    #[expect(clippy::type_complexity, reason = "the job's result appears on both sides, as in `with`")]
-    pub fn once<T, E>(
-        self,
-        period: impl AsRef<[u8]>,
-        retention: Duration,
-        work: impl FnOnce(&OnceGuard) -> Result<T, E>,
-    ) -> Result<Once<Result<T, E>>, WithLockError<Result<T, E>>> {
-        let Self { inner, runtime } = self;
-        let guard =
-            match runtime.wait(inner.begin_once(period, retention)).unwrap_or(Err(AcquireError::Closed))? {
-                OnceStart::Due(guard) => LockGuard::new(guard, runtime.clone()),
-                OnceStart::AlreadyDone => return Ok(Once::AlreadyDone),
-                OnceStart::InProgress => return Ok(Once::InProgress),
-            };
-        let output = work(&guard);
-        let (succeeded, ended) = (output.is_ok(), judge(guard.inner(), output));
-        let recorded = succeeded && runtime.wait(guard.inner().mark_done()) == Some(true);
-        Ok(Once::Ran { output: released(guard.release(), ended?)?, recorded })
-    }
-}
-
 impl MultiLockGuard {
     /// The keys on the servers, prefix included, in sorted order.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = &Key> {
@@ -203,12 +175,5 @@ impl Leadership {
     /// Hands the leadership to the next candidate. The same as `release`.
     pub fn resign(self) -> Result<(), ReleaseError> {
         self.release()
-    }
-}
-
-impl OnceGuard {
-    /// The fencing token, if the request was fenced.
-    pub fn fencing_token(&self) -> Option<FencingToken> {
-        self.inner().fencing_token()
     }
 }

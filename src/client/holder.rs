@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
+use crate::client::format::Printable;
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::message::HolderValue;
 use crate::protocol::primitives::holder::HolderRecord;
@@ -35,9 +36,6 @@ impl HolderInfo {
 
 impl fmt::Display for HolderInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.metadata.chars().try_for_each(|character| match character {
-            '"' | '\'' => write!(f, "{character}"),
-            _ => write!(f, "{}", character.escape_debug()),
-        })
+        Printable(&self.metadata).fmt(f)
     }
 }

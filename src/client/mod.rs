@@ -17,7 +17,7 @@ mod listing;
 mod lists;
 mod options;
 pub(crate) mod parts;
-mod primitives;
+pub(crate) mod primitives;
 pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod resume;
@@ -26,6 +26,7 @@ mod revoke;
 pub(crate) mod settings;
 pub(crate) mod status;
 mod target;
+mod turnout;
 pub(crate) mod with_lock;
 
 use std::fmt;
@@ -43,15 +44,16 @@ pub use error::{
     AcquireError, BuildError, ChangeError, ExtendError, InvalidRequest, NodeTroubles, ReleaseError,
     ResumeError, WithLockError,
 };
-pub use error::{LeaderError, ListError, RevokeError};
+pub use error::{HistoryError, LeaderError, ListError, RevokeError};
 pub use guard::LockGuard;
 pub use guards::Guard;
 pub use holder::HolderInfo;
 pub use listing::{ListRequest, Listing};
 pub use parts::LockParts;
 pub use primitives::election::{Election, Leader, LeaderStream, Leadership};
+pub use primitives::history::{JobResult, JobRun};
 pub use primitives::multi::MultiLockGuard;
-pub use primitives::once::{Once, OnceGuard, OnceStart};
+pub use primitives::once::{Once, OnceGuard, OnceRequest, OnceStart};
 pub use primitives::rw_lock::{ReadGuard, RwLock};
 pub use primitives::semaphore::{Semaphore, SemaphorePermit};
 pub use report::{Inspection, NodeInspection, NodeReport, NodeState, Outcome, Report};

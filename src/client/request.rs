@@ -11,6 +11,7 @@ use crate::client::guard::LockGuard;
 use crate::client::guards::Guard;
 use crate::client::options::Options;
 use crate::client::target::{Acquired, Kind, Target};
+use crate::client::turnout;
 use crate::protocol::acquire::Wait;
 
 impl Redlock {
@@ -268,6 +269,10 @@ impl<G: Guard> IntoFuture for LockRequest<G> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
+        if !self.target.options.min_hold.is_zero() {
+            let acquired = async move { turnout::acquire(&self.redlock, self.target, Wait::No).await };
+            return Box::pin(async move { acquired.await.map(self.into_guard) });
+        }
         Box::pin(async move { self.target.acquire(&self.redlock.epochs).await.map(self.into_guard) })
     }
 }

@@ -62,7 +62,7 @@ pub struct Settings {
     #[serde(deserialize_with = "duration", alias = "reply-timeout")]
     pub reply_timeout: Option<Duration>,
     /// See [`RedlockBuilder::fencing_retention`].
-    #[serde(deserialize_with = "duration", alias = "fencing-retention")]
+    #[serde(deserialize_with = "retention", alias = "fencing-retention")]
     pub fencing_retention: Option<Duration>,
     /// See [`RedlockBuilder::probe_interval`].
     #[serde(deserialize_with = "duration", alias = "probe-interval")]
@@ -146,18 +146,36 @@ fn nodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<NodeAddress>,
     nodes.map_err(D::Error::custom)
 }
 
-fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected a duration, as text or as a number of seconds")]
-    enum Written {
-        Seconds(f64),
-        Text(String),
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a duration, as text or as a number of seconds")]
+enum Written {
+    Seconds(f64),
+    Text(String),
+}
+
+impl Written {
+    fn parse<E: serde::de::Error>(self) -> Result<Duration, E> {
+        let text = match self {
+            Self::Seconds(seconds) => seconds.to_string(),
+            Self::Text(text) => text,
+        };
+        Settings::parse_duration(&text)
+            .ok_or_else(|| E::custom("expected a duration such as 500ms, 10s or 1m30s"))
     }
-    let text = match Option::deserialize(deserializer)? {
-        None => return Ok(None),
-        Some(Written::Seconds(seconds)) => seconds.to_string(),
-        Some(Written::Text(text)) => text,
-    };
-    let duration = Settings::parse_duration(&text);
-    duration.map(Some).ok_or_else(|| D::Error::custom("expected a duration such as 500ms, 10s or 1m30s"))
+}
+
+fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    Option::deserialize(deserializer)?.map(Written::parse).transpose()
+}
+
+/// As any duration, except that `M` may well mean months here.
+fn retention<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    match Option::deserialize(deserializer)? {
+        Some(Written::Text(text))
+            if text.split(|sign: char| !sign.is_alphabetic()).any(|unit| unit == "M") =>
+        {
+            Err(D::Error::custom("`M` is ambiguous: write `m` for minutes, or `month`"))
+        }
+        written => written.map(Written::parse).transpose(),
+    }
 }

@@ -232,6 +232,9 @@ pub enum InvalidRequest {
         /// The upper limit.
         maximum: Duration,
     },
+    /// A job's limit on attempts is zero.
+    #[error("the limit on attempts is zero: the job would never run")]
+    ZeroAttempts,
     /// The pattern of a listing is too long.
     #[error("the pattern has {length} bytes, at most {maximum} are allowed")]
     #[non_exhaustive]

@@ -56,6 +56,12 @@ impl<'a> Broadcast<'a> {
         Self { shared, mailbox, pending, replies, timeouts, voters_only: true }
     }
 
+    /// Gives a minority as long to reply as a quorum would get.
+    pub(crate) fn exhaustive(mut self) -> Self {
+        self.timeouts.reply = self.timeouts.longest();
+        self
+    }
+
     /// Waits for all replies, or for the timeout.
     pub(crate) async fn all(self) -> Vec<Reply> {
         self.until(|_| false).await

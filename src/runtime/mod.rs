@@ -11,6 +11,7 @@ pub(crate) mod broadcast;
 pub(crate) mod driver;
 pub(crate) mod inspect;
 pub(crate) mod janitor;
+pub(crate) mod job;
 pub(crate) mod loss;
 mod overdue;
 pub(crate) mod primitives;

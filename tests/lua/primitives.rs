@@ -137,3 +137,22 @@ fn nobody_joins_readers_whose_set_is_full_or_evicted() {
     server.command(&["DEL", READERS]);
     assert!(matches!(execute(&server, &claim(3), 2, [""; 2]), Reply::Held(_)));
 }
+
+#[test]
+fn a_count_and_its_ttl_never_fall() {
+    let (server, mut store) = (Server::start(), Store::default());
+    let call = |request| Operation::Auxiliary { key: Key::new(*b"count"), request };
+    for (count, hours, highest, longest) in [(2, 1, "2", 1), (1, 3, "2", 3), (10, 0, "10", 3)] {
+        let raise = call(Auxiliary::RaiseCount { count, ttl: ttl(hours) });
+        assert_eq!(execute(&server, &raise, 1, [""; 2]), store.execute(&raise, Instant::default()));
+
+        let stored = [Auxiliary::ReadRecord, Auxiliary::ReadTtl]
+            .map(|read| store.execute(&call(read), Instant::default()));
+        assert_eq!(
+            stored,
+            [Data::Record(highest.as_bytes().into()), Data::Ttl(ttl(longest).duration())].map(Reply::Data)
+        );
+        assert_eq!(server.get("count").as_deref(), Some(highest));
+        assert_eq!(server.pttl("count").unwrap().as_secs() / HOUR, longest);
+    }
+}

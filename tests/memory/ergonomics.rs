@@ -65,7 +65,12 @@ fn settings_configure_the_builder() {
         assert_eq!(format!("{:?}", settings.builder()), format!("{expected:?}"));
         assert!(!format!("{settings:?}").contains("Zebra"));
     }
-    for wrong in [json!({ "tll": 1 }), json!({ "ttl": -1 }), json!({ "nodes": "redis://:Zebra/@a" })] {
+    for wrong in [
+        json!({ "tll": 1 }),
+        json!({ "ttl": -1 }),
+        json!({ "fencing_retention": "1M" }),
+        json!({ "nodes": "redis://:Zebra/@a" }),
+    ] {
         assert!(!serde_json::from_value::<Settings>(wrong).unwrap_err().to_string().contains("Zebra"));
     }
 }

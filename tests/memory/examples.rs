@@ -93,7 +93,7 @@ fn leader_shows_each_candidate_in_turn() {
 
 #[test]
 fn cron_runs_until_it_succeeds() {
-    shows("cron", &["machine 1 failed", "machine 2 sent 12", "machine 3 found the job done"]);
+    shows("cron", &["failed: the mail server", "sent 12 invoices", "found the job done", ": attempt 2 by"]);
 }
 
 #[test]

@@ -2,5 +2,6 @@
 
 mod checker;
 mod exhaustive;
+mod jobs;
 mod primitives;
 mod simulation;

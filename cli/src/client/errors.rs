@@ -8,7 +8,7 @@ use redquorum::{
 
 use super::lock_view::LockView;
 use crate::config::is_login_refused;
-use crate::exit::{CONFIG, Failure, HELD, LOST, NO_QUORUM, SYSTEM, USAGE};
+use crate::exit::{CONFIG, EXHAUSTED, Failure, HELD, LOST, NO_QUORUM, SYSTEM, USAGE};
 use crate::output::format::{strip_errno, time, with_flag_names};
 
 const CHECK_NODES: &str = "run `redquorum doctor` to check each node";
@@ -103,7 +103,7 @@ fn summarize(error: &AcquireError) -> String {
                 None => text,
             }
         }
-        AcquireError::PeriodUnknown { .. } => format!("{error:#}"),
+        AcquireError::PeriodUnknown { .. } | AcquireError::StartUnrecorded { .. } => format!("{error:#}"),
         other => other.to_string(),
     }
 }
@@ -126,8 +126,11 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
         AcquireError::Held { .. } => {
             (HELD, "held", "wait longer with --wait; `redquorum status` shows the holder and who waits")
         }
-        AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => {
-            (NO_QUORUM, "no_quorum", CHECK_NODES)
+        AcquireError::NoQuorum { .. }
+        | AcquireError::PeriodUnknown { .. }
+        | AcquireError::StartUnrecorded { .. } => (NO_QUORUM, "no_quorum", CHECK_NODES),
+        AcquireError::AttemptsExhausted { .. } => {
+            (EXHAUSTED, "attempts_exhausted", "check what that attempt did; --again runs the job once more")
         }
         // The message has the cure.
         AcquireError::NodesTooYoung { report, .. } if report.hint().is_some() => {

@@ -1,6 +1,7 @@
 //! What several commands need on top of the library.
 
 pub mod errors;
+pub mod history;
 pub mod lock_view;
 pub mod nested;
 pub mod nodes;

@@ -59,7 +59,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     } else if locks.len() == 0 {
         output.line("no locks are held")?;
     } else {
-        output.show(&table(locks))?;
+        output.show_records(&table(locks))?;
     }
     if let Some(nodes) = listing.unscanned {
         output.remark(&Event::Warning, None, &strip_errno(&format!("some nodes were not scanned: {nodes}")));

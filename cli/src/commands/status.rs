@@ -4,8 +4,9 @@
 
 use std::time::Duration;
 
-use redquorum::NodeInspection;
+use redquorum::{JobRun, NodeInspection};
 
+use crate::client::history;
 use crate::client::lock_view::{Expiry, LockView, State};
 use crate::client::nodes::{connect_observer, try_all_nodes};
 use crate::config::Config;
@@ -18,7 +19,7 @@ use crate::output::json::{self, Event};
 use crate::output::style::Tone;
 use crate::output::table::{Table, cell, plain};
 
-/// Shows who holds a lock, for how long, and who waits.
+/// Shows who holds a lock, for how long, and who waits. For a scheduled job, also its latest periods.
 ///
 /// A lock is called held or free only if a majority of the nodes says so. Else it is not known, and the exit code is 69.
 #[derive(clap::Args, Clone, Debug)]
@@ -34,16 +35,24 @@ pub struct Args {
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
-    let mut found = LockView::fetch(&redlock, &args.key).await?;
+    let fetch = || async {
+        let (found, runs) = tokio::join!(LockView::fetch(&redlock, &args.key), redlock.history(&args.key));
+        found.map(|found| (found, runs.ok()))
+    };
+    let (mut found, mut runs) = fetch().await?;
     if found.state() == State::Unknown {
         // A slower node may decide it.
         try_all_nodes(&redlock).await;
-        found = LockView::fetch(&redlock, &args.key).await?;
+        (found, runs) = fetch().await?;
     }
     redlock.close(Duration::ZERO).await;
     match output.json {
-        true => output.value(&value(&args.key, &found))?,
+        true => output.value(&value(&args.key, &found, runs.as_deref()))?,
         false => show(output, &config, &args.key, &found)?,
+    }
+    if let Some(runs) = runs.filter(|runs| !runs.is_empty() && !output.json) {
+        output.line("")?;
+        output.show_records(&history::table(&runs, found.state() == State::Held))?;
     }
     match found.state() {
         State::Unknown if output.json => Err(Failure::new(exit::NO_QUORUM, "unknown", found.summary())
@@ -103,7 +112,7 @@ fn show(output: &Output, config: &Config, key: &str, found: &LockView) -> Result
 }
 
 /// A lock for machines.
-pub fn value(key: &str, found: &LockView) -> json::Status {
+fn value(key: &str, found: &LockView, runs: Option<&[JobRun]>) -> json::Status {
     let node = |(number, node): (usize, &NodeInspection)| {
         let state = node.state.as_ref().ok();
         let holder = state.and_then(|state| state.value.as_ref());
@@ -134,5 +143,6 @@ pub fn value(key: &str, found: &LockView) -> json::Status {
         answered: found.answered(),
         needed: found.needed(),
         nodes: (1..).zip(found.nodes()).map(node).collect(),
+        history: runs.map(|runs| runs.iter().map(history::value).collect()),
     }
 }

@@ -110,10 +110,17 @@ impl Output {
 
     /// Shows a table, as wide as the terminal at most.
     pub fn show(&self, table: &Table) -> Result<(), Failure> {
-        table
-            .lines(width(), self.colours.on(io::stdout().is_terminal()))
-            .into_iter()
-            .try_for_each(|line| self.line(line))
+        self.show_within(table, width())
+    }
+
+    /// The same for rows that scripts search: outside a terminal, each stays on one line.
+    pub fn show_records(&self, table: &Table) -> Result<(), Failure> {
+        self.show_within(table, if io::stdout().is_terminal() { width() } else { u16::MAX })
+    }
+
+    fn show_within(&self, table: &Table, width: u16) -> Result<(), Failure> {
+        let lines = table.lines(width, self.colours.on(io::stdout().is_terminal()));
+        lines.into_iter().try_for_each(|line| self.line(line))
     }
 }
 

@@ -45,7 +45,7 @@ impl Table {
         let wanted: u32 =
             table.column_max_content_widths().into_iter().map(|text| u32::from(text) + u32::from(GAP)).sum();
         // Dynamic arrangement would wrap columns at their lower boundary even if everything fits.
-        if wanted > room.into() {
+        if width < u16::MAX && wanted > room.into() {
             table.set_content_arrangement(ContentArrangement::Dynamic).set_width(room);
         }
         for column in table.column_iter_mut() {

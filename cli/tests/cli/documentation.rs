@@ -10,6 +10,7 @@ use crate::support::*;
 use harness::{Cluster, Server};
 
 const PAGE: &str = include_str!("../../../docs/cli.md");
+const JOBS: &str = include_str!("../../../docs/jobs.md");
 const README: &str = include_str!("../../../README.md");
 
 /// The block of a page in this language that has these words.
@@ -39,6 +40,7 @@ fn alike(text: &str) -> String {
         (r"(?m)^([0-9]+)$", "exit code ($1)"),
         (r"127\.0\.0\.1:[0-9]+", "NODE"),
         (r"pid [0-9]+ on \S+, since [0-9TZ:-]+", "PROCESS"),
+        (r"pid [0-9]+ on \S+", "PROCESS"),
         (r"-p [0-9]+", "-p PORT"),
         (r"[0-9A-F]{16}…", "HOLDER"),
         (r"(Redis|Valkey) [0-9.]+", "SERVER"),
@@ -244,4 +246,35 @@ fn the_configuration_of_the_page_is_read() {
     let output = home.shell("redquorum --config mine.toml --no-restart-delay status job");
     assert_eq!(code(&output), 0, "{}", out(&output));
     assert!(out(&output).contains("\"job\""), "{}", out(&output));
+}
+
+#[test]
+fn the_recipes_run_a_job_once() {
+    let line =
+        |text: &'static str, start| text.lines().find_map(|line| line.trim().strip_prefix(start)).unwrap();
+    let service = line(include_str!("../../../deploy/systemd/nightly-report.service"), "ExecStart=");
+    let arguments = line(include_str!("../../../deploy/kubernetes/cronjob.yaml"), "args: [");
+    for recipe in [
+        line(JOBS, "0 3 * * * ").to_owned(),
+        service.replace("/usr/local/bin/nightly-report", "./report.sh"),
+        format!("redquorum {}", arguments.replace([',', ']'], "").replace("$(PERIOD)", "report-29876543")),
+    ] {
+        // A zone in which midnight is hours away.
+        let zone = "export TZ=NOON$(($(date -u +%k) - 12))";
+        let call = recipe.replace("/usr/local/bin/", "");
+        let output = Home::new().shell(&format!("set -e; {zone}\n{call}\n{call}"));
+        let runs = out(&output).lines().filter(|line| line.starts_with("report")).count();
+        assert_eq!((code(&output), runs), (0, 1), "{recipe}: {}", out(&output));
+    }
+}
+
+#[test]
+fn the_history_is_as_the_page_says() {
+    let home = Home::new();
+    for (day, command) in [(30, "false"), (31, "false"), (31, "true")] {
+        home.shell(&format!("redquorum run --once 2027-01-{day} nightly-report -- {command}"));
+    }
+    let (call, printed) = block(JOBS, "console\n$ ", "redquorum status").split_once('\n').unwrap();
+    let untimed = |text: &str| Regex::new(r"T[0-9:]+Z").unwrap().replace_all(text.trim(), "").into_owned();
+    assert_alike(&untimed(&out(&home.shell(call))), &untimed(printed));
 }

@@ -11,21 +11,21 @@ use crate::support::*;
 
 /// Runs the CLI with these words, and checks its exit code.
 #[track_caller]
-fn call(cluster: &Cluster, words: &str, expected: i32) -> Output {
+pub fn call(cluster: &Cluster, words: &str, expected: i32) -> Output {
     let output = run_to_end(cli(cluster, &words.split(' ').collect::<Vec<_>>()));
     assert_eq!(code(&output), expected, "{words}: {output:?}");
     output
 }
 
 #[track_caller]
-fn json(cluster: &Cluster, words: &str) -> Value {
+pub fn json(cluster: &Cluster, words: &str) -> Value {
     let value = serde_json::from_str(&out(&call(cluster, &format!("--json {words}"), 0))).unwrap();
     assert_as(words.split(' ').next().unwrap(), &value);
     value
 }
 
 /// A `run` whose command has started.
-fn holding(cluster: &Cluster, flags: &str) -> Running {
+pub fn holding(cluster: &Cluster, flags: &str) -> Running {
     let command = ["--", "sh", "-c", "echo slot=$REDQUORUM_SLOT started >&2; exec sleep 600", "hunter2"];
     let mut running =
         spawn(cli(cluster, &["run"].into_iter().chain(flags.split(' ')).chain(command).collect::<Vec<_>>()));
@@ -33,7 +33,7 @@ fn holding(cluster: &Cluster, flags: &str) -> Running {
     running
 }
 
-fn stop(running: Running) -> Output {
+pub fn stop(running: Running) -> Output {
     running.signal(Signal::SIGTERM);
     running.end()
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{NodeTroubles, RUNTIME_ENDED, with_answers};
 use crate::client::format::rounded;
+use crate::client::primitives::history::JobRun;
 use crate::client::report::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::acquire::{End, Failed};
@@ -104,6 +105,24 @@ pub enum AcquireError {
         /// Each node's reply.
         nodes: NodeTroubles,
     },
+    /// The job has not succeeded in this period, and has used up its [`attempts`](crate::OnceRequest::attempts).
+    #[non_exhaustive]
+    AttemptsExhausted {
+        /// The key on the servers.
+        key: Key,
+        /// How many attempts were made.
+        attempts: u32,
+        /// The last of them, if the job's history has it.
+        last: Option<Box<JobRun>>,
+    },
+    /// The job did not run, because no quorum recorded its start while the lock was valid. The attempt may still count.
+    #[non_exhaustive]
+    StartUnrecorded {
+        /// The key on the servers.
+        key: Key,
+        /// What each node replied.
+        nodes: NodeTroubles,
+    },
 }
 
 impl fmt::Display for AcquireError {
@@ -162,6 +181,20 @@ impl fmt::Display for AcquireError {
                     write!(f, ": {nodes}")?;
                 }
             }
+            Self::AttemptsExhausted { key, last, .. } => {
+                write!(f, "job \"{key}\" has not succeeded in this period, and has no attempt left")?;
+                last.iter().try_for_each(|run| write!(f, ": {run}"))?;
+            }
+            Self::StartUnrecorded { key, nodes } => {
+                write!(
+                    f,
+                    "job \"{key}\" was not started: a limit on attempts needs a quorum that allows scripts, and none \
+                     recorded the start in time"
+                )?;
+                if f.alternate() {
+                    write!(f, ": {nodes}")?;
+                }
+            }
             Self::Closed => f.write_str("the client is closed")?,
             Self::Invalid(why) => write!(f, "invalid request: {why}")?,
             Self::RuntimeEnded => f.write_str(RUNTIME_ENDED)?,
@@ -180,7 +213,7 @@ impl Error for AcquireError {
     /// Each node's reply, if anything was sent.
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            Self::PeriodUnknown { nodes, .. } => Some(nodes),
+            Self::PeriodUnknown { nodes, .. } | Self::StartUnrecorded { nodes, .. } => Some(nodes),
             _ => self.report().map(|report| report as _),
         }
     }
@@ -244,7 +277,9 @@ impl AcquireError {
             | Self::RuntimeEnded
             | Self::Invalid(_)
             | Self::NoRandomness(_)
-            | Self::PeriodUnknown { .. } => None,
+            | Self::PeriodUnknown { .. }
+            | Self::AttemptsExhausted { .. }
+            | Self::StartUnrecorded { .. } => None,
         }
     }
 }
@@ -304,7 +339,7 @@ impl AcquireError {
     pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Held { .. } => "contended",
-            Self::NoQuorum { .. } | Self::PeriodUnknown { .. } => "no_quorum",
+            Self::NoQuorum { .. } | Self::PeriodUnknown { .. } | Self::StartUnrecorded { .. } => "no_quorum",
             Self::NodesTooYoung { .. } => "too_young",
             Self::TooSlow { .. } => "too_late",
             Self::TokensExhausted { .. } => "tokens_exhausted",
@@ -312,8 +347,8 @@ impl AcquireError {
             Self::Closed => "closed",
             Self::RuntimeEnded => "runtime_ended",
             Self::NoRandomness(_) => "no_randomness",
-            // Never reported: invalid requests are not counted.
-            Self::Invalid(_) => "invalid",
+            // Never reported: these are not counted as acquires.
+            Self::Invalid(_) | Self::AttemptsExhausted { .. } => "invalid",
         }
     }
 }

@@ -116,3 +116,25 @@ pub enum RevokeError {
     #[error("invalid request: {0}")]
     Invalid(InvalidRequest),
 }
+
+/// Why a job's history is not known.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum HistoryError {
+    /// Too few nodes replied.
+    #[error("too few nodes replied to tell the history of job \"{key}\"")]
+    #[non_exhaustive]
+    NoQuorum {
+        /// The key on the servers.
+        key: Key,
+        /// What each node replied.
+        #[source]
+        nodes: NodeTroubles,
+    },
+    /// The client was closed, or its runtime has ended.
+    #[error("the client is closed")]
+    Closed,
+    /// A job cannot have this name.
+    #[error("invalid request: {0}")]
+    Invalid(InvalidRequest),
+}

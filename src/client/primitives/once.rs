@@ -1,34 +1,25 @@
 //! Running a job once per period.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use rand::random;
-
-use crate::client::error::{AcquireError, InvalidRequest, NodeTroubles, WithLockError};
+use super::history::JobRun;
+use crate::client::error::{AcquireError, Error, InvalidRequest, NodeTroubles, WithLockError};
 use crate::client::guards::impl_guard;
 use crate::client::with_lock::{finish, watched};
-use crate::client::{LockGuard, LockRequest};
+use crate::client::{LockGuard, LockRequest, turnout};
 use crate::protocol::acquire::Wait;
-use crate::protocol::backoff::{Backoff, RetryReason};
 use crate::protocol::fencing::{FencingToken, Retention};
-use crate::protocol::message::{Auxiliary, Key, Reply};
-use crate::protocol::primitives::holder::Occupancy;
-use crate::protocol::primitives::once::{MAX_PERIOD, Period, is_recorded, record_key};
-use crate::protocol::quorum::NodeSet;
+use crate::protocol::message::{Auxiliary, Key};
+use crate::protocol::primitives::once::{End, Job, MAX_PERIOD, Step, Terms, record_key, success};
 use crate::protocol::validity::Ttl;
 use crate::runtime::broadcast::Broadcast;
-use crate::runtime::inspect;
+use crate::runtime::job::{context, exchange, first_connections};
 use crate::runtime::shared::Shared;
 
-/// How often a split vote is retried whatever the wait, so that callers who start together do not all give up.
-const SPLIT_RETRIES: u32 = 8;
-
-/// The pause before a record is read or written again.
-const PAUSE: Duration = Duration::from_millis(50);
-
-/// The outcome of [`LockRequest::once`].
+/// The outcome of [`OnceRequest::run`] and [`LockRequest::once`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "the job may have failed"]
+#[must_use = "the job may have failed, or may still be running elsewhere"]
 pub enum Once<T> {
     /// This call ran the job.
     #[non_exhaustive]
@@ -38,17 +29,17 @@ pub enum Once<T> {
         /// Whether a quorum has recorded the period as done. If not, the job may run again.
         recorded: bool,
     },
-    /// The job has succeeded before in this period.
+    /// The job has succeeded before in this period. [`OnceRequest::success`] tells when and where.
     AlreadyDone,
-    /// Someone else holds the lock. That run may still fail, or belong to another period.
+    /// Someone else held the lock when the wait ended. That run may still fail, or belong to another period.
     InProgress,
 }
 
-/// The outcome of [`LockRequest::begin_once`].
+/// The outcome of [`OnceRequest::begin`] and [`LockRequest::begin_once`].
 #[derive(Debug)]
 #[must_use = "dropping it releases the lock at once"]
 pub enum OnceStart {
-    /// The job has not succeeded yet, and the caller holds its lock.
+    /// The job is due, and the caller holds its lock.
     Due(OnceGuard),
     /// As [`Once::AlreadyDone`].
     AlreadyDone,
@@ -57,31 +48,27 @@ pub enum OnceStart {
 }
 
 impl LockRequest {
-    /// Runs `work` under this lock, as [`with`](Self::with) does, unless it has already succeeded in `period`.
+    /// A request to run a job under this lock until it has succeeded once in `period`.
     ///
-    /// If the work returns `Ok`, the nodes remember the period for `retention`, whatever the TTL. Derive `period` (1 to
-    /// 128 bytes) from the *scheduled* time, since clocks disagree near a boundary. The call waits for a run in progress
-    /// only if the request sets [`wait`](Self::wait) or [`wait_forever`](Self::wait_forever).
+    /// Derive `period` (1 to 128 bytes) from the *scheduled* time, since clocks disagree near a boundary. The nodes
+    /// remember it for `retention`, whatever the TTL.
     ///
     /// ```no_run
     /// # async fn bill() -> std::io::Result<()> { Ok(()) }
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// use redquorum::Once;
-    ///
+    /// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
     /// let week = std::time::Duration::from_secs(7 * 86_400);
-    /// match redlock.lock("billing").once("2027-01-31", week, async |_| bill().await).await? {
-    ///     Once::Ran { output, .. } => output?,
-    ///     Once::AlreadyDone | Once::InProgress => {}
-    /// }
+    /// let job = redlock.lock("billing").wait_forever().once_per("2027-01-31", week);
+    /// println!("{:?}", job.attempts(3).run(async |_| bill().await).await?);
     /// # Ok(())
     /// # }
     /// ```
-    ///
-    /// # A second run is possible
-    ///
-    /// - if the process crashes, loses the lock or drops this future before the record is written;
-    /// - if every node that has the record lost its data, is unreachable, or was replaced;
-    /// - after the retention.
+    pub fn once_per(self, period: impl AsRef<[u8]>, retention: Duration) -> OnceRequest {
+        let period = period.as_ref().into();
+        OnceRequest { lock: self, period, retention, max_attempts: None, again: false, stands_by: true }
+    }
+
+    /// Like [`OnceRequest::run`], but keeps the work's result apart from the lock's errors, as [`with`](Self::with) does.
+    /// It waits for a run in progress only if the request sets [`wait`](Self::wait) or [`wait_forever`](Self::wait_forever).
     ///
     /// # Errors
     ///
@@ -92,23 +79,10 @@ impl LockRequest {
         retention: Duration,
         work: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
     ) -> Result<Once<Result<T, E>>, WithLockError<Result<T, E>>> {
-        let guard = match self.begin_once(period, retention).await? {
-            OnceStart::Due(guard) => guard,
-            OnceStart::AlreadyDone => return Ok(Once::AlreadyDone),
-            OnceStart::InProgress => return Ok(Once::InProgress),
-        };
-        let ended = watched(&guard, work(&guard)).await;
-        // A job that succeeded after its lock had ended is done all the same.
-        let succeeded = matches!(ended, Ok(Ok(_)) | Err(WithLockError::Lost { output: Some(Ok(_)), .. }));
-        let recorded = succeeded && guard.mark_done().await;
-        match finish(guard, ended).await {
-            Ok(output) => Ok(Once::Ran { output, recorded }),
-            Err(error) => Err(error),
-        }
+        run_if_due(self.begin_once(period, retention).await?, work).await
     }
 
-    /// [`once`](Self::once) with a guard, for work that must not be dropped when the lock is lost. Call
-    /// [`OnceGuard::mark_done`] after it has succeeded. Dropping the future gives up the lock.
+    /// Like [`OnceRequest::begin`], but waits only as [`once`](Self::once) does.
     ///
     /// # Errors
     ///
@@ -118,98 +92,212 @@ impl LockRequest {
         period: impl AsRef<[u8]>,
         retention: Duration,
     ) -> Result<OnceStart, AcquireError> {
-        let config = self.redlock.epochs.config();
-        let key = config.key(&self.target.name)?;
-        let record = Record::new(&key, &config.prefix, period.as_ref(), retention)?;
-        let Some(lock) = self.unless_held(&key).await? else {
-            let is_done = matches!(record.read(&self.redlock.shared()).await.0, Period::Done { .. });
-            return Ok(if is_done { OnceStart::AlreadyDone } else { OnceStart::InProgress });
-        };
-        let shared = lock.shared();
-        let mut read = record.read(shared).await;
-        if read.0 == Period::Unknown {
-            shared.clock.pause(PAUSE).await;
-            read = record.read(shared).await;
-        }
-        let outcome = match read {
-            (Period::Due, _) => return Ok(OnceStart::Due(OnceGuard { locks: vec![lock], record })),
-            (Period::Done { missing }, _) => {
-                record.write(shared, missing);
-                Ok(OnceStart::AlreadyDone)
-            }
-            (Period::Unknown, replies) => {
-                Err(AcquireError::PeriodUnknown { key, nodes: NodeTroubles::of(&replies, &shared.nodes) })
-            }
-        };
-        // Nothing ran under the lock, so the outcome of its release does not matter.
-        let _ = lock.release().await;
-        outcome
+        OnceRequest { stands_by: false, ..self.once_per(period, retention) }.begin().await
+    }
+}
+
+/// A request to run a job once per period, from [`LockRequest::once_per`]. End it with [`run`](Self::run).
+///
+/// While the job runs elsewhere, the request waits like any other, and takes over if that run fails. Give it a
+/// [`wait`](LockRequest::wait) that is longer than the job.
+///
+/// # A second run is possible
+///
+/// - if the process crashes, loses the lock or drops the future before the success is recorded, unless
+///   [`attempts`](Self::attempts) forbids it;
+/// - if every node that has the period's records lost its data, is unreachable, or was replaced;
+/// - after the retention.
+#[derive(Clone, Debug)]
+#[must_use = "a request does nothing until `run` or `begin` is called"]
+pub struct OnceRequest {
+    lock: LockRequest,
+    period: Vec<u8>,
+    retention: Duration,
+    max_attempts: Option<u32>,
+    again: bool,
+    /// Whether the client's wait applies to a run in progress.
+    stands_by: bool,
+}
+
+impl OnceRequest {
+    /// Starts the job at most this often in the period, across all clients that set the same limit. By default there is none.
+    ///
+    /// A quorum records each start before the work begins, so 1 means at most once. An attempt counts even if its process
+    /// dies in between. The nodes must allow scripts.
+    pub fn attempts(mut self, limit: u32) -> Self {
+        self.max_attempts = Some(limit);
+        self
     }
 
-    /// The lock; `None` if another client has it. Outages and split votes are waited out, as in any acquire.
-    async fn unless_held(&self, key: &Key) -> Result<Option<LockGuard>, AcquireError> {
-        let (config, clock) = (self.redlock.epochs.config(), self.redlock.epochs.clock());
-        let deadline = self.target.options.wait.unwrap_or(config.wait).deadline(clock.now());
-        let (mut backoff, mut splits) = (Backoff::new(config.retry.0, config.retry.1), 0..SPLIT_RETRIES);
-        let mut request = self.clone().keep_alive();
-        request.target.options.wait.get_or_insert(Wait::No);
+    /// Runs the job even if the period has succeeded or has no attempt left. If it fails, an earlier success still counts.
+    pub fn again(mut self) -> Self {
+        self.again = true;
+        self
+    }
+
+    /// Runs `work` under the lock if the period is due, as [`LockRequest::run`] does. `Ok` marks the period as done.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`begin`](Self::begin), [`Error::Lost`], or the work's own.
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future drops the work and releases the lock. An attempt may have been counted.
+    pub async fn run<T, E: From<Error>>(
+        self,
+        work: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
+    ) -> Result<Once<T>, E> {
+        merge_errors(run_if_due(self.begin().await.map_err(Error::from)?, work).await)
+    }
+
+    /// Returns a guard if the period is due, for work that must not be dropped when the lock is lost. Call
+    /// [`OnceGuard::mark_done`] after it has succeeded.
+    ///
+    /// # Errors
+    ///
+    /// As with [`Redlock::acquire`](crate::Redlock::acquire), except that contention is [`OnceStart::InProgress`]. Also
+    /// [`AcquireError::PeriodUnknown`], [`AcquireError::AttemptsExhausted`] and [`AcquireError::StartUnrecorded`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future gives up the lock. An attempt may have been counted.
+    pub async fn begin(self) -> Result<OnceStart, AcquireError> {
+        let (mut client, mut lock) = (self.lock.redlock.shared(), None::<LockGuard>);
+        let key = client.config.key(&self.lock.target.name)?;
+        let mut job = Job::new(&key, &client.config.prefix, self.terms()?);
+        let mut step = Step::Connect;
         loop {
-            let error = match request.clone().await {
-                Ok(lock) => return Ok(Some(lock)),
-                Err(error) => error,
-            };
-            let left = deadline.since(clock.now());
-            match error {
-                _ if error.is_contention() => {
-                    let shared = self.redlock.shared();
-                    let occupancy = Occupancy::of(shared.quorum, &inspect::inspect(&shared, key).await);
-                    if matches!(occupancy, Occupancy::Held(_)) || splits.next().is_none() && left.is_zero() {
-                        return Ok(None);
-                    }
+            let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
+            let validity = || lock.as_ref().map(LockGuard::remaining).unwrap_or_default();
+            step = match step {
+                Step::Connect => {
+                    first_connections(shared).await;
+                    job.handle_connected(context(shared, validity()))
                 }
-                AcquireError::NoQuorum { .. } | AcquireError::TooSlow { .. } if !left.is_zero() => {}
-                AcquireError::NodesTooYoung { remaining, .. } if remaining.unwrap_or_default() < left => {}
-                error => return Err(error),
-            }
-            clock.pause(backoff.next(RetryReason::Unavailable, random())).await;
-            request = request.without_waiting();
+                Step::Lock => {
+                    // The nodes may change during the wait.
+                    (lock, client) = (self.unless_held().await?, self.lock.redlock.shared());
+                    let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
+                    job.handle_lock(lock.is_some(), context(shared, Duration::ZERO))
+                }
+                Step::Send(batch) => {
+                    let replies = exchange(shared, batch).await;
+                    job.handle_replies(&replies, context(shared, validity()))
+                }
+                Step::Start => {
+                    return Ok(OnceStart::Due(OnceGuard {
+                        locks: lock.into_iter().collect(),
+                        job: job.into(),
+                    }));
+                }
+                Step::End(end) => {
+                    let outcome = not_started(end, key, shared);
+                    if let Some(lock) = lock {
+                        // Nothing ran under the lock, so the outcome of its release does not matter.
+                        let _ = lock.release().await;
+                    }
+                    return outcome;
+                }
+            };
         }
     }
-}
 
-/// The record of one period.
-#[derive(Debug)]
-struct Record {
-    key: Key,
-    retention: Ttl,
-}
+    /// The run that completed the period. `None` if no node that replies has one, or if release 09c2398 recorded it.
+    /// Dropping the future changes nothing.
+    pub async fn success(&self) -> Option<JobRun> {
+        let shared = self.lock.redlock.shared();
+        let (key, terms) = (shared.config.key(&self.lock.target.name).ok()?, self.terms().ok()?);
+        let record = record_key(&key, &shared.config.prefix, &terms.period);
+        let read = Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadRecord);
+        success(&read.until(|replies| success(replies).is_some()).await).map(JobRun::of)
+    }
 
-impl Record {
-    fn new(key: &Key, prefix: &[u8], period: &[u8], retention: Duration) -> Result<Self, InvalidRequest> {
-        if !(1..=MAX_PERIOD).contains(&period.len()) {
-            return Err(InvalidRequest::PeriodLength { length: period.len(), maximum: MAX_PERIOD });
+    fn terms(&self) -> Result<Terms, InvalidRequest> {
+        let Self { retention, max_attempts, again, .. } = *self;
+        if !(1..=MAX_PERIOD).contains(&self.period.len()) {
+            return Err(InvalidRequest::PeriodLength { length: self.period.len(), maximum: MAX_PERIOD });
         }
         if !(Duration::from_millis(1)..=Retention::LONGEST).contains(&retention) {
             return Err(InvalidRequest::PeriodRetention { retention, maximum: Retention::LONGEST });
         }
-        Ok(Self { key: record_key(key, prefix, period), retention: Ttl::unchecked(retention) })
+        if max_attempts == Some(0) {
+            return Err(InvalidRequest::ZeroAttempts);
+        }
+        let runner = self.lock.target.metadata.as_deref().map_or_else(this_process, str::to_owned);
+        Ok(Terms {
+            period: self.period.clone(),
+            retention: Ttl::unchecked(retention),
+            max_attempts,
+            again,
+            runner,
+        })
     }
 
-    /// Waits for more than a quorum, because the slowest node may have the only copy that is left.
-    async fn read(&self, shared: &Shared) -> (Period, Vec<Reply>) {
-        let replies =
-            Broadcast::send(shared, shared.quorum.all(), &self.key, Auxiliary::ReadRecord).all().await;
-        (Period::of(shared.quorum, &replies), replies)
+    /// The lock; `None` if another client has it. Outages and split votes are waited out, as in any acquire.
+    async fn unless_held(&self) -> Result<Option<LockGuard>, AcquireError> {
+        let LockRequest { redlock, mut target, .. } = self.lock.clone().keep_alive();
+        let wait = target.options.wait.unwrap_or(redlock.epochs.config().wait);
+        if !self.stands_by {
+            target.options.wait.get_or_insert(Wait::No);
+        }
+        match turnout::acquire(&redlock, target, wait).await {
+            Ok(acquired) => Ok(Some(acquired.first)),
+            Err(error) if error.is_contention() => Ok(None),
+            Err(error) => Err(error),
+        }
     }
+}
 
-    fn write<'s>(&self, shared: &'s Shared, nodes: NodeSet) -> Broadcast<'s> {
-        Broadcast::send(
-            shared,
-            nodes,
-            &self.key,
-            Auxiliary::WriteRecord { value: (*b"1").into(), ttl: self.retention },
-        )
+fn not_started(end: End, key: Key, shared: &Shared) -> Result<OnceStart, AcquireError> {
+    let nodes = |replies: Vec<_>| NodeTroubles::of(&replies, &shared.nodes);
+    match end {
+        End::AlreadyDone | End::Finished { .. } => Ok(OnceStart::AlreadyDone),
+        End::InProgress => Ok(OnceStart::InProgress),
+        End::Exhausted { attempts, last } => Err(AcquireError::AttemptsExhausted {
+            key,
+            attempts,
+            last: last.map(|run| JobRun::of(run).into()),
+        }),
+        End::Unknown(replies) => Err(AcquireError::PeriodUnknown { key, nodes: nodes(replies) }),
+        End::StartUnrecorded(replies) => Err(AcquireError::StartUnrecorded { key, nodes: nodes(replies) }),
     }
+}
+
+/// The runner of a request without metadata. The standard library has no call for the host name.
+fn this_process() -> String {
+    static HOST: LazyLock<Option<String>> = LazyLock::new(|| {
+        let variable = || std::env::var("HOSTNAME").or_else(|_| std::env::var("COMPUTERNAME")).ok();
+        std::fs::read_to_string("/proc/sys/kernel/hostname").ok().or_else(variable)
+    });
+    format!("pid {} on {}", std::process::id(), HOST.as_deref().map_or("an unknown host", str::trim))
+}
+
+/// The result of a job and the errors of its lock, kept apart.
+pub(crate) type Nested<T, E> = Result<Once<Result<T, E>>, WithLockError<Result<T, E>>>;
+
+async fn run_if_due<T, E>(
+    start: OnceStart,
+    work: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
+) -> Nested<T, E> {
+    let guard = match start {
+        OnceStart::Due(guard) => guard,
+        OnceStart::AlreadyDone => return Ok(Once::AlreadyDone),
+        OnceStart::InProgress => return Ok(Once::InProgress),
+    };
+    let ended = watched(&guard, work(&guard)).await;
+    // A job that succeeded after its lock had ended is done all the same.
+    let succeeded = matches!(ended, Ok(Ok(_)) | Err(WithLockError::Lost { output: Some(Ok(_)), .. }));
+    let recorded = guard.record(if succeeded { Ok(()) } else { Err(String::new()) }).await;
+    finish(guard, ended).await.map(|output| Once::Ran { output, recorded })
+}
+
+pub(crate) fn merge_errors<T, E: From<Error>>(outcome: Nested<T, E>) -> Result<Once<T>, E> {
+    Ok(match outcome.map_err(Error::from)? {
+        Once::Ran { output, recorded } => Once::Ran { output: output?, recorded },
+        Once::AlreadyDone => Once::AlreadyDone,
+        Once::InProgress => Once::InProgress,
+    })
 }
 
 /// The lock of a job that is due. Releasing it without [`mark_done`](Self::mark_done) leaves the job due.
@@ -217,24 +305,39 @@ impl Record {
 #[must_use = "dropping the guard releases the lock at once"]
 pub struct OnceGuard {
     locks: Vec<LockGuard>,
-    record: Record,
+    job: Box<Job>,
 }
 
 impl OnceGuard {
     /// Records the period as done, and returns whether a quorum confirmed it. It retries for the lock's remaining
     /// validity. If the future is dropped, the period may or may not be recorded.
     pub async fn mark_done(&self) -> bool {
-        let shared = self.locks[0].shared();
-        let deadline = shared.clock.now().after(self.remaining());
-        let is_confirmed = |replies: &[Reply]| is_recorded(shared.quorum, replies);
-        while !is_confirmed(&self.record.write(shared, shared.quorum.all()).until(is_confirmed).await) {
-            if shared.clock.now() >= deadline || shared.serves_no_more() {
-                tracing::warn!(key = %self.locks[0].key(), "too few nodes recorded the job as done: it may run again");
-                return false;
-            }
-            shared.clock.pause(PAUSE).await;
+        self.record(Ok(())).await
+    }
+
+    /// Notes in the job's [history](crate::Redlock::history) that this attempt failed, with up to 128 bytes of `reason`.
+    /// If the future is dropped, the note may or may not be stored.
+    pub async fn mark_failed(&self, reason: impl Into<String>) {
+        self.record(Err(reason.into())).await;
+    }
+
+    async fn record(&self, result: Result<(), String>) -> bool {
+        let (shared, mut job, succeeded) = (self.locks[0].shared(), self.job.clone(), result.is_ok());
+        let mut step = job.handle_result(result, context(shared, self.remaining()));
+        while let (Step::Send(batch), false) = (&step, shared.serves_no_more()) {
+            let replies = exchange(shared, batch.clone()).await;
+            step = job.handle_replies(&replies, context(shared, self.remaining()));
         }
-        true
+        let recorded = step == Step::End(End::Finished { recorded: true });
+        if succeeded && !recorded {
+            tracing::warn!(key = %self.locks[0].key(), "too few nodes recorded the job as done: it may run again");
+        }
+        recorded
+    }
+
+    /// The number of this attempt within the period, from 1.
+    pub fn attempt(&self) -> u32 {
+        self.job.attempt()
     }
 
     /// The fencing token, if the request was fenced.

@@ -1,6 +1,7 @@
 //! Records, revocation, probes and scans.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Store, StoredValue, millis};
 use crate::protocol::message::{
@@ -15,7 +16,20 @@ impl Store {
                 self.records.insert(key.clone(), (value.clone(), millis(now.after(ttl.duration()))));
                 Reply::Granted
             }
-            Auxiliary::ReadRecord => {
+            Auxiliary::RestoreRecord { value, ttl } => match self.stored_record(key, now) {
+                Some(_) => Reply::Granted,
+                None => self.auxiliary(key, &Auxiliary::WriteRecord { value: value.clone(), ttl: *ttl }, now),
+            },
+            Auxiliary::RaiseCount { count, ttl } => {
+                let stored =
+                    self.stored_record(key, now).and_then(|text| str::from_utf8(&text).ok()?.parse().ok());
+                let value = stored.unwrap_or(0).max(*count).to_string().into_bytes().into();
+                let ttl = self.record_ttl(key, now).unwrap_or_default().max(ttl.duration());
+                self.records.insert(key.clone(), (value, millis(now.after(ttl))));
+                Reply::Granted
+            }
+            Auxiliary::ReadTtl => self.record_ttl(key, now).map(Data::Ttl).map_or(Reply::Absent, Reply::Data),
+            Auxiliary::ReadRecord | Auxiliary::ReadLongRecord => {
                 self.stored_record(key, now).map(Data::Record).map_or(Reply::Absent, Reply::Data)
             }
             Auxiliary::CountReaders => Reply::Data(Data::Readers(self.readers(key, now).len() as u32)),
@@ -37,6 +51,10 @@ impl Store {
     fn stored_record(&self, key: &Key, now: Instant) -> Option<Arc<[u8]>> {
         let (value, expires) = self.records.get(key)?;
         (millis(now) <= *expires).then(|| value.clone())
+    }
+
+    fn record_ttl(&self, key: &Key, now: Instant) -> Option<Duration> {
+        self.records.get(key)?.1.checked_sub(millis(now)).map(Duration::from_millis)
     }
 
     fn revoke(&mut self, key: &Key, value: &[u8], now: Instant) -> Reply {

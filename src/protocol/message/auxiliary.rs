@@ -18,6 +18,9 @@ pub const MAX_READERS: usize = 10_000;
 /// The most bytes of a record that are read.
 pub const MAX_RECORD: usize = 640;
 
+/// The same for a long record.
+pub const MAX_LONG_RECORD: usize = 8_192;
+
 /// A request outside any lease. It needs no cleanup if its reply is lost.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Auxiliary {
@@ -28,8 +31,26 @@ pub enum Auxiliary {
         /// How long it is kept.
         ttl: Ttl,
     },
+    /// Store a record unless there is one. Either way it exists afterwards, and the reply is a grant.
+    RestoreRecord {
+        /// The content.
+        value: Arc<[u8]>,
+        /// How long it is kept.
+        ttl: Ttl,
+    },
+    /// Store a decimal number as a record, without lowering the number or the TTL that it has.
+    RaiseCount {
+        /// The least number.
+        count: u32,
+        /// The least TTL.
+        ttl: Ttl,
+    },
     /// Read a record.
     ReadRecord,
+    /// Read a record of up to [`MAX_LONG_RECORD`] bytes.
+    ReadLongRecord,
+    /// Read a record's remaining TTL.
+    ReadTtl,
     /// Count the readers of the key.
     CountReaders,
     /// Replace this value with its tombstone, and keep the key's expiry.
@@ -47,11 +68,20 @@ pub enum Auxiliary {
     },
 }
 
+impl Auxiliary {
+    /// Whether it stores a record.
+    pub fn writes_record(&self) -> bool {
+        matches!(self, Self::WriteRecord { .. } | Self::RestoreRecord { .. } | Self::RaiseCount { .. })
+    }
+}
+
 /// The result of an [`Auxiliary`] request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Data {
     /// The content of a record.
     Record(Arc<[u8]>),
+    /// The remaining TTL of a record.
+    Ttl(Duration),
     /// The number of readers.
     Readers(u32),
     /// The key has the tombstone, and expires after this time.

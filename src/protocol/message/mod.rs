@@ -11,7 +11,8 @@ mod reply;
 mod tests;
 
 pub use auxiliary::{
-    Auxiliary, Data, MAX_READERS, MAX_RECORD, READERS, Scanned, TOMBSTONE, auxiliary_key, write_auxiliary_key,
+    Auxiliary, Data, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, READERS, Scanned, TOMBSTONE, auxiliary_key,
+    write_auxiliary_key,
 };
 pub use names::*;
 pub use operation::{Extension, Extensions, MOST_EXTENSIONS, Operation, ReaderAction};

@@ -30,6 +30,10 @@ helper_keys! {
     HOLDER_SUFFIX = ":redquorum:holder";
     /// The record of a finished period of `once`.
     DONE_SUFFIX = ":redquorum:done";
+    /// The number of attempts in a period.
+    ATTEMPTS_SUFFIX = ":redquorum:attempts";
+    /// The record of a job's latest periods.
+    HISTORY_SUFFIX = ":redquorum:history";
     /// After the prefix: the node's marker.
     MARKER_KEY = "redquorum:node";
     /// After the prefix: the hash of probe counters, one for each run of the server.

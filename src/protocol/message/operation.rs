@@ -208,8 +208,7 @@ impl Operation {
                 | Self::Claim { .. }
                 | Self::Queue { .. }
                 | Self::Reader { action: ReaderAction::Claim { .. }, .. }
-                | Self::Auxiliary { request: Auxiliary::WriteRecord { .. }, .. }
-        )
+        ) || matches!(self, Self::Auxiliary { request, .. } if request.writes_record())
     }
 
     /// Whether it extends one lease.
@@ -285,7 +284,7 @@ impl Operation {
             Self::Reader { action: ReaderAction::Claim { .. }, .. } => "claim",
             Self::Reader { action: ReaderAction::Extend { .. }, .. } => "extend",
             Self::Reader { action: ReaderAction::Release { .. }, .. } => "release",
-            Self::Auxiliary { request: Auxiliary::WriteRecord { .. }, .. } => "record",
+            Self::Auxiliary { request, .. } if request.writes_record() => "record",
             Self::Auxiliary { request: Auxiliary::Revoke(_), .. } => "revoke",
             Self::Auxiliary { .. } => "inspect",
         }

@@ -6,6 +6,7 @@ pub mod once;
 pub mod revocation;
 pub mod rw_lock;
 pub mod slots;
+pub mod turnout;
 
 use crate::protocol::message::Reply;
 use crate::protocol::quorum::{NodeId, NodeSet};

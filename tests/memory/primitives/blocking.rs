@@ -1,6 +1,7 @@
 //! The blocking forms.
 
 use redquorum::Once;
+use redquorum::blocking::OnceStart;
 use redquorum::testing::ManualClock;
 
 use super::*;
@@ -38,4 +39,11 @@ fn every_primitive_works_without_async() {
     assert!(matches!(run(Err(())), Once::Ran { recorded: false, .. }));
     assert!(matches!(run(Ok(())), Once::Ran { recorded: true, .. }));
     assert_eq!(run(Ok(())), Once::AlreadyDone);
+
+    let Ok(OnceStart::Due(guard)) = redlock.lock("job").begin_once("2", TTL) else { panic!("not due") };
+    assert!(guard.attempt() == 1 && guard.mark_done() && guard.release().is_ok());
+    let job = redlock.lock("job").once_per("2", TTL).attempts(1);
+    assert_eq!(job.success().as_ref(), redlock.history("job").unwrap().first());
+    let repeated = job.again().run(|guard| Ok::<_, redquorum::Error>(guard.attempt()));
+    assert!(matches!(repeated, Ok(Once::Ran { output: 2, recorded: true, .. })));
 }

@@ -4,6 +4,7 @@ mod blocking;
 mod common;
 mod election;
 mod holders;
+mod jobs;
 mod multi;
 mod once;
 mod rw_lock;

@@ -69,7 +69,7 @@ async fn one_slow_copy_is_enough_and_restores_the_others() {
 async fn a_job_does_not_run_if_the_record_cannot_be_read() {
     let (cluster, [redlock]) = start().await;
     let begun = tokio::spawn(redlock.lock("job").begin_once("1", DAY));
-    sleep(RTT + RTT / 2).await;
+    sleep(2 * RTT + RTT / 2).await;
     cluster.majority().iter().for_each(|node| node.crash());
     assert!(matches!(begun.await.unwrap(), Err(AcquireError::PeriodUnknown { .. })));
 }

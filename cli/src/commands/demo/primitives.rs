@@ -1,6 +1,5 @@
 //! One step for each primitive beside the plain lock.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use redquorum::{Once, Redlock};
@@ -12,12 +11,14 @@ const JOB: &str = "billing";
 const PERIOD: &str = "2027-01";
 
 /// The keys that these steps leave on the servers, as `docs/operations.md` names them.
-pub fn records(prefix: &str) -> [String; 3] {
+pub fn records(prefix: &str) -> [String; 5] {
     let period: String = PERIOD.bytes().map(|byte| format!("{byte:02x}")).collect();
     [
         format!("{prefix}{{{prefix}{ELECTION}}}:redquorum:fence"),
         format!("{prefix}{{{prefix}{ELECTION}}}:redquorum:holder"),
         format!("{prefix}{{{prefix}{JOB}}}:{period}:redquorum:done"),
+        format!("{prefix}{{{prefix}{JOB}}}:{period}:redquorum:attempts"),
+        format!("{prefix}{{{prefix}{JOB}}}:redquorum:history"),
     ]
 }
 
@@ -91,7 +92,7 @@ pub async fn once(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     console.step("Run once per period");
     let retention = Duration::from_secs(3_600);
     let run = async |client: &Redlock| {
-        client.lock(JOB).once(PERIOD, retention, async |_| Ok::<_, Infallible>(())).await
+        client.lock(JOB).once_per(PERIOD, retention).run(async |_| Ok::<_, redquorum::Error>(())).await
     };
     demo.check(
         matches!(run(a).await?, Once::Ran { recorded: true, .. }),

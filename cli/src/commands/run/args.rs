@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::ValueHint;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 
+use super::period::{Every, Period, parse_id, parse_retention};
 use crate::config::duration::{WaitArgs, parse_duration};
 use crate::exit::Failure;
 
@@ -90,13 +91,29 @@ pub struct Args {
     #[arg(long, group = "kind", help_heading = KINDS)]
     pub writer: bool,
 
-    /// Exits with 0, without running the command, if it has already succeeded for this id, such as a date
-    #[arg(long, value_name = "PERIOD-ID", group = "kind", help_heading = KINDS)]
+    /// Skips the command, with exit code 0, if it has succeeded in this hour, day, week or month of the local time zone
+    #[arg(long, value_name = "UNIT", groups = ["kind", "period"], help_heading = JOBS)]
+    pub every: Option<Every>,
+
+    /// The same for a period that you name, such as a date. The command finds the period in REDQUORUM_PERIOD
+    #[arg(long, value_name = "PERIOD-ID", value_parser = parse_id, groups = ["kind", "period"], help_heading = JOBS)]
     pub once: Option<String>,
 
-    /// How long --once remembers a success [default: 7d]
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "once", help_heading = KINDS)]
+    /// Starts the command at most N times in the period, on all hosts together; then exits with 79 [default: no limit]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "period", help_heading = JOBS)]
+    pub attempts: Option<u32>,
+
+    /// Runs the command even if the period has succeeded or has no attempt left
+    #[arg(long, requires = "period", help_heading = JOBS)]
+    pub again: bool,
+
+    /// How long a period is remembered [default: 7d; 21d for --every week, 93d for --every month]
+    #[arg(long, value_name = "TIME", value_parser = parse_retention, requires = "period", help_heading = JOBS)]
     pub retention: Option<Duration>,
+
+    /// Counts exit code 0 as a success even after a stop signal: for a command that finishes its work on TERM
+    #[arg(long, requires = "period", help_heading = JOBS)]
+    pub trust_exit_code: bool,
 
     /// The lock's name. One that begins with a dash stands after a `--` of its own
     #[arg(default_value = "", hide_default_value = true)]
@@ -111,6 +128,14 @@ impl Args {
     /// The names of all locks, in the order given.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         [&self.key].into_iter().chain(&self.also).map(String::as_str)
+    }
+
+    /// The period of a scheduled job.
+    pub fn period(&self) -> Result<Option<Period>, Failure> {
+        match self.every {
+            Some(every) => Period::current(every, self.retention).map(Some),
+            None => Ok(self.once.as_deref().map(|id| Period::named(id, self.retention))),
+        }
     }
 
     /// Finds the key in `run -- -key -- command`: the parser takes all of that for the command.
@@ -129,6 +154,7 @@ impl Args {
 }
 
 const KINDS: &str = "Kinds of lock";
+const JOBS: &str = "Scheduled jobs";
 
 /// Leaves room for the host and the process id within the library's limit for metadata.
 const MAX_REASON: usize = 400;
@@ -149,11 +175,11 @@ Examples:
   redquorum run backup -- tar czf /backup/data.tgz /data
   redquorum run --wait 0 cron:billing -- ./billing.sh          # not twice at a time
   redquorum run --wait forever leader -- ./serve.sh            # stand by
-  redquorum run --once $(date -u +%F) billing -- ./billing.sh  # once a day
+  redquorum run --every day --wait 1h billing -- ./billing.sh  # once a day
   redquorum run --fenced job -- sh -c 'curl -H \"X-Fence: $REDQUORUM_FENCING_TOKEN\" …'
 
 Exit codes: the command's own, 128+n if signal n ended it, and of the tool:
-  75 held by another   69 no quorum   76 lost   124 --max-hold   64 usage   126, 127 not run";
+  75 held   69 no quorum   76 lost   79 no attempt left   124 --max-hold   64 usage   126, 127 not run";
 
 /// Any text. Shells offer the usual signals.
 #[derive(Clone, Copy, Debug)]

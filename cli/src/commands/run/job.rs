@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 
 use super::args::Args;
 use super::deadlines::Deadlines;
+use super::period::Period;
 use crate::config::Config;
 use crate::output::{Output, Verbosity};
 
@@ -19,6 +20,7 @@ pub struct Job<'a> {
     pub ttl: Duration,
     pub deadlines: Deadlines,
     pub signal: Signal,
+    pub period: Option<Period>,
     /// How long it took to get the lock.
     pub waited: Cell<Option<Duration>>,
 }

@@ -42,6 +42,7 @@ const ANNOUNCE_WAIT_AFTER: Duration = Duration::from_secs(1);
 
 pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let signal = signals::parse(&args.signal)?;
+    let period = args.period()?;
     let config = Config::find(global)?;
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
     let deadlines = Deadlines::new(ttl, args.grace)?;
@@ -49,7 +50,7 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     // It comes up while the nodes are asked.
     let watchdog = Watchdog::start();
     let began = Instant::now();
-    let job = Job { args, output, config, ttl, deadlines, signal, waited: Cell::new(None) };
+    let job = Job { args, output, config, ttl, deadlines, signal, period, waited: Cell::new(None) };
     let code = runtime.block_on(job.run(watchdog));
     // A name that is still being looked up would be waited for.
     runtime.shutdown_background();
@@ -86,9 +87,6 @@ impl Job<'_> {
         let guard = match until_signal(&mut signals, self.acquire(&redlock, wait, began)).await {
             Ok(Some(guard)) => guard,
             Ok(None) => {
-                let period = self.args.once.clone().unwrap_or_default();
-                let text = format!("job \"{}\" is already done for \"{period}\"", self.args.key);
-                self.event(Event::AlreadyDone { period }, &text);
                 redlock.close(CLOSE_TIMEOUT).await;
                 return Ok(exit::OK);
             }
@@ -204,7 +202,8 @@ impl Job<'_> {
         // Addresses hold passwords.
         let nodes = ["REDQUORUM_NODES", "REDQUORUM_NEXT_NODES"].map(|name| (name, None));
         let nodes = nodes.into_iter().filter(|_| !self.args.pass_nodes);
-        let environment: Vec<_> = environment.into_iter().chain(nodes).collect();
+        let period = self.period.iter().map(|period| ("REDQUORUM_PERIOD", Some(period.id.clone())));
+        let environment: Vec<_> = environment.into_iter().chain(nodes).chain(period).collect();
         // What was said so far should stand before what the command says.
         stderr::flush(FLUSH_TIMEOUT);
         let mut terminal = Terminal::open();
@@ -212,9 +211,7 @@ impl Job<'_> {
         let (mut group, mut launch) = match Group::start(&self.args.command, &environment, &mark, pid) {
             Ok(started) => started,
             Err(failure) => {
-                // No command ran, so that it does not matter how the release ends.
-                let _ = guard.release().await;
-                return Err(failure);
+                return Err(not_run(guard, failure).await);
             }
         };
         if let Some(terminal) = &mut terminal {
@@ -238,14 +235,13 @@ impl Job<'_> {
         let ended = group.ended.map_or(exit::SYSTEM, group::Ended::code);
         match watched {
             supervisor::End::Finished => match launch.failure() {
-                Some(failure) => {
-                    // No command ran, so that it does not matter how the release ends.
-                    let _ = guard.release().await;
-                    Err(failure)
-                }
+                Some(failure) => Err(not_run(guard, failure).await),
                 None => self.release(guard, ended, &group, signals).await,
             },
             supervisor::End::Stopped(failure) => {
+                if failure.code == exit::TIMED_OUT {
+                    guard.mark_failed("stopped by --max-hold").await;
+                }
                 // Takes back what is left on the nodes, whatever they answer.
                 drop(guard);
                 Err(failure)
@@ -269,11 +265,10 @@ impl Job<'_> {
             let text = "the command has ended, but processes that it started continue without the lock (--wait-for-all keeps it)";
             self.event(Event::Left, text);
         }
+        let (code, result) = self.judge(ended, signals.stop_requested());
         let finished = async {
-            if let (Lock::Once(guard), 0) = (&guard, ended)
-                && !guard.mark_done().await
-            {
-                self.event(Event::Unrecorded, "too few nodes recorded the job as done: it may run again");
+            if let Lock::Once(guard) = &guard {
+                self.record(guard, result).await;
             }
             guard.release().await
         };
@@ -288,7 +283,7 @@ impl Job<'_> {
             Event::Released { code: ended, released: released.is_ok() },
             &format!("the command ended with {ended}; lock \"{}\" {fate}", self.args.key),
         );
-        let Err(error) = released else { return Ok(ended) };
+        let Err(error) = released else { return Ok(code) };
         use redquorum::ReleaseError::{Expired, TakenOver};
         match error {
             Expired { .. } | TakenOver { .. } => {
@@ -303,7 +298,7 @@ impl Job<'_> {
             _ => {
                 let text = format!("{error}; the TTL frees it within {}", time(self.ttl));
                 self.event(Event::Unconfirmed, &text);
-                Ok(ended)
+                Ok(code)
             }
         }
     }
@@ -321,6 +316,13 @@ impl Job<'_> {
             Stopped::Failed(failure) => Err(failure),
         }
     }
+}
+
+/// Releases the lock of a command that could not be started. It does not matter how the release ends.
+async fn not_run(guard: Lock, failure: Failure) -> Failure {
+    guard.mark_failed("could not be run").await;
+    let _ = guard.release().await;
+    failure
 }
 
 /// Does something unless a signal asks to end before it is done.

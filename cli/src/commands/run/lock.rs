@@ -14,9 +14,7 @@ use crate::client::errors::{describe_holder, refusal};
 use crate::client::nodes::warn_about_rejected_logins;
 use crate::config::duration::Wait;
 use crate::exit::{self, Failure};
-
-/// How long a finished period is remembered by default.
-const RETENTION: Duration = Duration::from_secs(7 * 86_400);
+use crate::output::json::Event;
 
 /// The lock that a command runs under.
 pub enum Lock {
@@ -28,23 +26,42 @@ pub enum Lock {
 }
 
 impl Lock {
-    /// Acquires it. `None` if the period of `--once` is already done.
+    /// Acquires it. `None` if the job's period is already done.
     pub async fn acquire(
         redlock: &Redlock,
-        Job { args, config, .. }: &Job<'_>,
+        job: &Job<'_>,
         wait: Wait,
         began: Instant,
     ) -> Result<Option<Self>, Failure> {
         warn_about_rejected_logins(redlock);
+        if job.args.hold_at_least.is_none() || job.period.is_some() || wait == Wait::No {
+            return Self::request(redlock, job, wait, began).await;
+        }
+        if let Ok(lock) = Self::request(redlock, job, Wait::No, began).await {
+            return Ok(lock);
+        }
+        let lock = Self::request(redlock, job, wait, began).await?;
+        let text = "warning: this run had to wait, so another host may just have run the command; with --hold-at-least, \
+                    add --nonblock to skip it instead";
+        job.event(Event::Warning, text);
+        Ok(lock)
+    }
+
+    async fn request(
+        redlock: &Redlock,
+        job @ Job { args, config, .. }: &Job<'_>,
+        wait: Wait,
+        began: Instant,
+    ) -> Result<Option<Self>, Failure> {
         let (key, options) = (&args.key, Options { args, wait, began });
-        let acquired: Result<_, AcquireError> = if let Some(period) = &args.once {
-            match options
-                .apply(redlock.lock(key))
-                .begin_once(period, args.retention.unwrap_or(RETENTION))
-                .await
-            {
+        let acquired: Result<_, AcquireError> = if let Some(period) = &job.period {
+            let request = job.once_per(period, options.apply(redlock.lock(key)));
+            match request.clone().begin().await {
                 Ok(OnceStart::Due(guard)) => Ok(Self::Once(guard)),
-                Ok(OnceStart::AlreadyDone) => return Ok(None),
+                Ok(OnceStart::AlreadyDone) => {
+                    job.report_done(period, request.success().await);
+                    return Ok(None);
+                }
                 Ok(OnceStart::InProgress) => {
                     let what = format!(
                         "job \"{key}\" is in progress{}",
@@ -91,6 +108,13 @@ impl Lock {
     pub fn named(&self, prefix: &str, name: &str) -> &LockGuard {
         let key = [prefix, name].concat();
         self.locks().iter().find(|lock| *lock.key() == *key).unwrap_or(&self.locks()[0])
+    }
+
+    /// Notes in a job's history why its attempt failed.
+    pub async fn mark_failed(&self, reason: &str) {
+        if let Self::Once(guard) = self {
+            guard.mark_failed(reason).await;
+        }
     }
 
     pub fn slot(&self) -> Option<usize> {

@@ -15,6 +15,9 @@ mod lifecycle;
 mod lock;
 #[cfg(unix)]
 mod metrics;
+mod period;
+#[cfg(unix)]
+mod scheduled;
 #[cfg(unix)]
 mod signals;
 #[cfg(unix)]

@@ -2,6 +2,9 @@
 //!
 //! Signals that were ignored when the tool was started (`nohup`, a background job) stay ignored.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use nix::sys::signal::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -25,6 +28,8 @@ const PASSED_ON: [Signal; 9] = [
 /// The signals that come from now on.
 pub struct Signals {
     incoming: mpsc::UnboundedReceiver<Signal>,
+    /// The last stop signal. Its handler sets it, because `incoming` may deliver the end of the command first.
+    stop: Arc<AtomicUsize>,
 }
 
 impl Signals {
@@ -34,13 +39,22 @@ impl Signals {
         let ignored = startup::ignored();
         startup::catch_sigxfsz(&ignored)?;
         let listened = PASSED_ON.into_iter().filter(|signal| !ignored.contains(*signal));
+        let stop = Arc::<AtomicUsize>::default();
         for kind in listened.chain([Signal::SIGCHLD]) {
+            if startup::ENDING.contains(&kind) {
+                signal_hook::flag::register_usize(kind as i32, stop.clone(), kind as usize)?;
+            }
             let mut stream = signal(SignalKind::from_raw(kind as i32))?;
             let sender = sender.clone();
             tokio::spawn(async move { while stream.recv().await.is_some() && sender.send(kind).is_ok() {} });
         }
         startup::unblock();
-        Ok(Self { incoming })
+        Ok(Self { incoming, stop })
+    }
+
+    /// The last signal that asked this process to end, whether or not it has been fetched.
+    pub fn stop_requested(&self) -> Option<Signal> {
+        Signal::try_from(i32::try_from(self.stop.load(Ordering::SeqCst)).ok()?).ok()
     }
 
     /// The next one: SIGCHLD, or what is passed on.

@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
 
+use super::results::JobRun;
 use crate::exit::Failure;
 use crate::output::format::{millis, timestamp};
 
@@ -20,8 +21,10 @@ pub enum Event {
     },
     /// `run` holds the lock and starts the command.
     Acquired { fencing_token: Option<u64>, slot: Option<usize>, validity_ms: f64, after_ms: f64 },
-    /// `run --once` does not start the command, because it has succeeded before.
-    AlreadyDone { period: String },
+    /// `run --once` or `--every` does not start the command, because it has succeeded before: in `run`, if that is known.
+    AlreadyDone { period: String, run: Option<JobRun> },
+    /// A stop signal reached the command of a job, so its period is not recorded as done.
+    Interrupted { period: String, signal: &'static str },
     /// Too few nodes recorded the success of `run --once`. The command may run again.
     Unrecorded,
     /// There is no watchdog to stop the command if redquorum is killed.
@@ -78,7 +81,7 @@ pub enum Event {
     /// Why the command failed.
     Error {
         /// held, held_around, no_quorum, too_young, too_late, tokens_exhausted, unknown, lost, max_hold, goes_on, config,
-        /// usage, system, not_run, not_held, holder_changed, not_revocable, forbidden, broken_pipe or flaw.
+        /// usage, system, not_run, not_held, holder_changed, not_revocable, forbidden, attempts_exhausted, broken_pipe or flaw.
         error: &'static str,
         code: u8,
         /// What to do.

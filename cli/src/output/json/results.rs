@@ -23,6 +23,27 @@ pub struct Status {
     pub answered: usize,
     pub needed: usize,
     pub nodes: Vec<StatusNode>,
+    /// The latest periods of a scheduled job, newest first. Null if too few nodes told them.
+    pub history: Option<Vec<JobRun>>,
+}
+
+/// The last attempt in one period of a job.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "job_run")]
+pub struct JobRun {
+    pub period: String,
+    /// From 1.
+    pub attempt: u32,
+    /// `run` writes "pid PID on HOST", and ": REASON" if it has one.
+    pub runner: String,
+    /// In UTC, by the runner's clock.
+    pub started_at: String,
+    pub ended_at: Option<String>,
+    /// `unknown` while it runs, and after a crash or the loss of its lock.
+    #[schemars(extend("enum" = ["succeeded", "failed", "unknown"]))]
+    pub result: &'static str,
+    /// Why it failed.
+    pub reason: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -27,7 +27,7 @@ pub(crate) enum Form {
     SetIfEq,
     /// `GET`.
     Get,
-    /// `SET … PX` or `GETRANGE` of a record.
+    /// `SET … PX`, `GETRANGE` or `PTTL` of a record.
     Record,
     /// The script that writes a record on a full server, by its text.
     RecordWhenFull,

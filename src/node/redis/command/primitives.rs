@@ -9,19 +9,22 @@ use redis::{Cmd, Value};
 use super::scripts::{Source, script};
 use super::values::{holder, remaining};
 use crate::protocol::message::{
-    Auxiliary, Data, Found, Key, MAX_READERS, MAX_RECORD, Operation, OwnerHex, POLLS_SUFFIX, READERS_SUFFIX,
-    ReaderAction, Reply, Scanned, auxiliary_key,
+    Auxiliary, Data, Found, Key, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, Operation, OwnerHex, POLLS_SUFFIX,
+    READERS_SUFFIX, ReaderAction, Reply, Scanned, auxiliary_key,
 };
 
 pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "primitives/reader");
 static REVOKE: LazyLock<Source> = script!("found", "primitives/revoke");
+static RAISE_COUNT: LazyLock<Source> = script!("primitives/raise_count");
 static PROBE: LazyLock<Source> = script!("primitives/probe");
 static SCAN: LazyLock<Source> = script!("primitives/scan");
 
 /// The script of a request. Records use plain commands.
 pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
     match request {
-        Auxiliary::WriteRecord { .. } | Auxiliary::ReadRecord => None,
+        Auxiliary::WriteRecord { .. } | Auxiliary::RestoreRecord { .. } => None,
+        Auxiliary::ReadRecord | Auxiliary::ReadLongRecord | Auxiliary::ReadTtl => None,
+        Auxiliary::RaiseCount { .. } => Some(&RAISE_COUNT),
         Auxiliary::CountReaders => Some(&READER),
         Auxiliary::Revoke(_) => Some(&REVOKE),
         Auxiliary::Probe(_) => Some(&PROBE),
@@ -59,6 +62,14 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
             cmd.arg("SET").arg(key.as_bytes()).arg(&value[..]).arg("PX").arg(ttl.as_millis())
         }
         Auxiliary::ReadRecord => cmd.arg("GETRANGE").arg(key.as_bytes()).arg(0).arg(MAX_RECORD - 1),
+        Auxiliary::ReadLongRecord => cmd.arg("GETRANGE").arg(key.as_bytes()).arg(0).arg(MAX_LONG_RECORD - 1),
+        Auxiliary::ReadTtl => cmd.arg("PTTL").arg(key.as_bytes()),
+        Auxiliary::RestoreRecord { value, ttl } => {
+            cmd.arg("SET").arg(key.as_bytes()).arg(&value[..]).arg("NX").arg("PX").arg(ttl.as_millis())
+        }
+        Auxiliary::RaiseCount { count, ttl } => {
+            cmd.arg(1).arg(key.as_bytes()).arg(count).arg(ttl.as_millis())
+        }
         Auxiliary::CountReaders => {
             reader_keys(cmd, key, None, prefix).arg("count").arg("").arg(0).arg(MAX_READERS)
         }
@@ -77,7 +88,11 @@ pub(super) fn encode_record_script(cmd: &mut Cmd, operation: &Operation) {
         .arg(include_str!("../../scripts/primitives/record.lua"))
         .arg(1)
         .arg(operation.key().as_bytes());
-    if let Operation::Auxiliary { request: Auxiliary::WriteRecord { value, ttl }, .. } = operation {
+    if let Operation::Auxiliary {
+        request: Auxiliary::WriteRecord { value, ttl } | Auxiliary::RestoreRecord { value, ttl },
+        ..
+    } = operation
+    {
         cmd.arg(&value[..]).arg(ttl.as_millis());
     }
 }
@@ -94,11 +109,18 @@ pub(super) fn is_denial(error: &str) -> bool {
 /// The meaning of a reply; `None` if it has the wrong shape.
 pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
     let data = match (request, value) {
-        (Auxiliary::WriteRecord { .. }, Value::Okay) => return Some(Reply::Granted),
-        (Auxiliary::ReadRecord, Value::BulkString(record)) if !record.is_empty() => {
+        (request, Value::Okay) if request.writes_record() => return Some(Reply::Granted),
+        (Auxiliary::RestoreRecord { .. }, Value::Nil) | (Auxiliary::RaiseCount { .. }, Value::Int(1)) => {
+            return Some(Reply::Granted);
+        }
+        (Auxiliary::ReadTtl, Value::Int(left @ 0..)) => Data::Ttl(remaining(*left)?),
+        (Auxiliary::ReadRecord | Auxiliary::ReadLongRecord, Value::BulkString(record))
+            if !record.is_empty() =>
+        {
             Data::Record(record[..].into())
         }
-        (Auxiliary::ReadRecord, Value::BulkString(_) | Value::Nil)
+        (Auxiliary::ReadRecord | Auxiliary::ReadLongRecord, Value::BulkString(_) | Value::Nil)
+        | (Auxiliary::ReadTtl, Value::Int(_))
         | (Auxiliary::Revoke(_), Value::Int(0)) => {
             return Some(Reply::Absent);
         }

@@ -1,0 +1,53 @@
+//! What `run` adds for a job with a period: its request, and what becomes of the command's result.
+
+use nix::sys::signal::Signal;
+use redquorum::{JobRun, LockRequest, OnceGuard, OnceRequest};
+
+use super::job::Job;
+use super::period::Period;
+use crate::client::history;
+use crate::exit;
+use crate::output::json::Event;
+
+impl Job<'_> {
+    pub fn once_per(&self, period: &Period, lock: LockRequest) -> OnceRequest {
+        let request = lock.once_per(&period.id, period.retention);
+        let request = self.args.attempts.into_iter().fold(request, OnceRequest::attempts);
+        if self.args.again { request.again() } else { request }
+    }
+
+    pub fn report_done(&self, Period { id, .. }: &Period, run: Option<JobRun>) {
+        let details = run.as_ref().map_or_else(String::new, |run| {
+            format!(", since {} ({})", history::moment(run.ended_at.unwrap_or(run.started_at)), run.runner)
+        });
+        let text = format!("job \"{}\" is already done for \"{id}\"{details}", self.args.key);
+        self.event(Event::AlreadyDone { period: id.clone(), run: run.as_ref().map(history::value) }, &text);
+    }
+
+    /// The exit code of `run`, and the attempt's result, for a command that ended with `code`.
+    ///
+    /// Many programs exit with 0 when they are asked to stop, so after a `stop` signal that code proves no success.
+    pub fn judge(&self, code: u8, stop: Option<Signal>) -> (u8, Result<(), String>) {
+        let stop = stop.filter(|_| !(code == exit::OK && self.args.trust_exit_code));
+        let Some((signal, Period { id, .. })) = stop.zip(self.period.as_ref()) else {
+            return (code, if code == exit::OK { Ok(()) } else { Err(format!("exit code {code}")) });
+        };
+        let mut text = format!("job \"{}\" got {signal}, so \"{id}\" is not recorded as done", self.args.key);
+        if code == exit::OK {
+            text += "; if the command finishes its work on that signal, add --trust-exit-code";
+        }
+        self.event(Event::Interrupted { period: id.clone(), signal: signal.as_str() }, &text);
+        let code = if code == exit::OK { exit::SIGNALLED.saturating_add(signal as u8) } else { code };
+        (code, Err(format!("stopped by {signal}")))
+    }
+
+    pub async fn record(&self, guard: &OnceGuard, result: Result<(), String>) {
+        match result {
+            Ok(()) if guard.mark_done().await => {}
+            Ok(()) => {
+                self.event(Event::Unrecorded, "too few nodes recorded the job as done: it may run again")
+            }
+            Err(reason) => guard.mark_failed(reason).await,
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Scheduled jobs: `run --once`, `--every` and `--hold-at-least`, and their history in `status`.
+
+use std::time::Duration;
+
+use harness::{Cluster, Mode, Proxy};
+use nix::sys::signal::Signal;
+
+use crate::primitives::{call, holding, json};
+use crate::schema::assert_events;
+use crate::support::*;
+
+const DONE: &str = "{job}:31:redquorum:done";
+
+/// A job whose command has started, and exits with 0 on a stop signal.
+fn graceful(cluster: &Cluster, flags: &[&str]) -> Running {
+    let script = "trap 'exit 0' TERM INT HUP; echo started >&2; while :; do sleep 0.05; done";
+    let mut running =
+        spawn(cli(cluster, &[&["--json", "run"], flags, &["job", "--", "sh", "-c", script]].concat()));
+    running.wait_for_stderr("started");
+    running
+}
+
+#[test]
+fn a_stopped_job_stays_due_unless_its_exit_code_is_trusted() {
+    let cluster = Cluster::start(3);
+    for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
+        let running = graceful(&cluster, &["--once", "1"]);
+        running.signal(signal);
+        let stopped = running.end();
+        assert_eq!(code(&stopped), 128 + signal as i32, "{stopped:?}");
+        assert_eq!(event(&stopped, "interrupted")["signal"], signal.as_str());
+    }
+    assert_eq!(json(&cluster, "status job")["history"][0]["reason"], "stopped by SIGHUP");
+
+    for flags in [&["--once", "1", "--trust-exit-code"][..], &[]] {
+        let running = graceful(&cluster, flags);
+        running.signal(Signal::SIGTERM);
+        assert_eq!(code(&running.end()), 0);
+    }
+    call(&cluster, "run --once 1 job -- false", 0);
+}
+
+#[test]
+fn a_crashed_attempt_counts_until_again_repeats_it() {
+    let cluster = Cluster::start(3);
+    let crashing = holding(&cluster, "--ttl 3s --once 1 --attempts 1 job");
+    eventually("it is shown", || out(&call(&cluster, "status job", 0)).contains("running"));
+    crashing.signal(Signal::SIGKILL);
+
+    let refused = call(&cluster, "run -q -E 0 --once 1 --attempts 1 job -- echo ran", 79);
+    let said = format!("no attempt left: attempt 1 by pid {} on", crashing.pid());
+    assert!(err(&refused).contains(&said) && out(&refused).is_empty(), "{refused:?}");
+    call(&cluster, "run --once 1 --attempts 2 job -- false", 1);
+    assert_eq!(out(&call(&cluster, "run --once 1 --attempts 2 --again job -- echo ran", 0)), "ran\n");
+    assert_eq!(out(&call(&cluster, "run --once 1 --again job -- echo ran", 0)), "ran\n");
+    assert_eq!(json(&cluster, "status job")["history"][0]["attempt"], 4);
+}
+
+#[test]
+fn only_a_limit_needs_scripts() {
+    let cluster = Cluster::start(1);
+    cluster.command(&["ACL", "SETUSER", "default", "-pttl"]);
+    let refused = call(&cluster, "run --once 1 --attempts 1 job -- echo ran", 69);
+    assert!(err(&refused).contains("was not started") && out(&refused).is_empty(), "{refused:?}");
+    assert_eq!(out(&call(&cluster, "run --once 1 job -- echo ran", 0)), "ran\n");
+}
+
+#[test]
+fn status_and_a_skip_tell_when_and_where_a_job_ran() {
+    let cluster = Cluster::start(3);
+    call(&cluster, "run --once mon --reason \x1b[2J job -- true", 0);
+    call(&cluster, "run --once tue job -- false", 1);
+    call(&cluster, "run --once wed job -- /no/such/program", 127);
+    call(&cluster, "run --once thu --max-hold 100ms job -- sleep 60", 124);
+
+    let shown = out(&call(&cluster, "status job", 0));
+    let expected =
+        r"(?s)thu .*--max-hold.*wed .*not be run.*tue +20\S+Z .* 1 +exit code 1 +pid .*mon .*succeeded";
+    assert!(regex::Regex::new(expected).unwrap().is_match(&shown) && !shown.contains('\x1b'), "{shown}");
+    let skipped = call(&cluster, "--json run --once mon job -- false", 0);
+    assert_events(&skipped);
+    let run = event(&skipped, "already_done")["run"].take();
+    assert_eq!(run, json(&cluster, "status job")["history"][3]);
+    let said = err(&call(&cluster, "run --once mon job -- false", 0));
+    assert!(said.contains(&format!("since {} (pid ", run["ended_at"].as_str().unwrap())), "{said}");
+}
+
+#[test]
+fn every_names_the_period_in_the_local_zone() {
+    let cluster = Cluster::start(1);
+    let run = |zone: &str, unit: &str| {
+        let mut command =
+            cli(&cluster, &["run", "--every", unit, unit, "--", "printenv", "REDQUORUM_PERIOD"]);
+        command.env("TZ", zone);
+        run_to_end(command)
+    };
+    assert!(out(&run("IST-5:30", "hour")).ends_with("+05:30\n"));
+    assert_eq!(code(&run("Nowhere/Atlantis", "day")), 78);
+
+    let month = out(&run("UTC0", "month"));
+    assert_eq!(out(&call(&cluster, &format!("run --once {} month -- echo ran", month.trim()), 0)), "");
+    let record =
+        cluster[0].keys().into_iter().find(|key| key.starts_with("{month}") && key.ends_with("done"));
+    assert!(cluster[0].pttl(record.unwrap()) > Some(Duration::from_secs(62 * 86_400)));
+    assert_eq!(out(&call(&cluster, "run --once 7 job -- printenv REDQUORUM_PERIOD", 0)), "7\n");
+}
+
+#[test]
+fn flags_that_would_lose_or_repeat_runs_are_refused() {
+    let cluster = Cluster::start(1);
+    for (flags, said) in [
+        (&["--once", "$(date -u +%F)"][..], "was not expanded"),
+        (&["--once", "1", "--retention", "1M"], "`m` for minutes, or `month`"),
+        (&["--every", "month", "--retention", "30d"], "could run twice"),
+        (&["--every", "day", "--once", "1"], "cannot be used with"),
+        (&["--every", "day", "--attempts", "0"], "--attempts"),
+        (&["--attempts", "1"], "--once"),
+        (&["--again"], "--every"),
+    ] {
+        let output = run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat()));
+        assert!(code(&output) == 64 && err(&output).contains(said), "{output:?}");
+    }
+}
+
+#[test]
+fn a_short_process_writes_and_reads_the_record_on_a_distant_node() {
+    let cluster = Cluster::start(3);
+    let distant = Proxy::start(&cluster[2]);
+    distant.requests(Mode::Delay(Duration::from_millis(60)));
+    distant.replies(Mode::Delay(Duration::from_millis(60)));
+    let urls = [cluster[0].url(), cluster[1].url(), distant.url()];
+    let run = || run_to_end(cli_with(&urls, &["run", "--once", "1", "job", "--", "echo", "ran"]));
+    assert_eq!(out(&run()), "ran\n");
+    eventually("the distant node has the record", || cluster[2].exists(DONE));
+
+    cluster.iter().take(2).for_each(|node| node.wipe());
+    let skipped = run();
+    assert!(code(&skipped) == 0 && out(&skipped).is_empty(), "{skipped:?}");
+}
+
+#[test]
+fn a_record_of_an_earlier_release_counts_and_keeps_its_expiry() {
+    let cluster = Cluster::start(3);
+    cluster[0].command(&["SET", DONE, "1", "EX", "600"]);
+    call(&cluster, "run --once 1 --attempts 1 job -- false", 0);
+    eventually("it is repaired", || cluster.iter().all(|node| node.exists(DONE)));
+    assert!(cluster.iter().all(|node| node.pttl(DONE) <= Some(Duration::from_secs(600))));
+}
+
+#[test]
+fn a_minimum_hold_that_had_to_wait_names_nonblock() {
+    let cluster = Cluster::start(3);
+    let holder = holding(&cluster, "job");
+    let mut waiter = spawn(cli(&cluster, &["run", "--hold-at-least", "1s", "job", "--", "true"]));
+    waiter.wait_for_stderr("waiting");
+    holder.signal(Signal::SIGTERM);
+
+    let waited = waiter.end();
+    assert!(code(&waited) == 0 && err(&waited).contains("--nonblock"), "{waited:?}");
+    assert!(!err(&call(&cluster, "run --hold-at-least 1s other -- true", 0)).contains("--nonblock"));
+}

@@ -1,0 +1,161 @@
+//! Running a job once per period, for code that blocks.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::runtime::Runtime;
+use super::{LockGuard, LockRequest, Redlock};
+use crate::client::error::{AcquireError, Error, HistoryError, WithLockError};
+use crate::client::primitives::once::{Nested, merge_errors};
+use crate::client::with_lock::{judge, released};
+use crate::client::{JobRun, Once};
+use crate::protocol::fencing::FencingToken;
+
+/// The blocking form of [`redquorum::OnceGuard`](crate::OnceGuard).
+pub type OnceGuard = LockGuard<crate::OnceGuard>;
+
+/// The blocking form of [`redquorum::OnceStart`](crate::OnceStart).
+#[derive(Debug)]
+#[must_use = "dropping it releases the lock at once"]
+#[non_exhaustive]
+pub enum OnceStart {
+    /// The job is due, and the caller holds its lock.
+    Due(OnceGuard),
+    /// As [`Once::AlreadyDone`].
+    AlreadyDone,
+    /// As [`Once::InProgress`].
+    InProgress,
+}
+
+impl OnceStart {
+    fn wait(
+        runtime: Arc<Runtime>,
+        start: impl Future<Output = Result<crate::OnceStart, AcquireError>>,
+    ) -> Result<Self, AcquireError> {
+        Ok(match runtime.wait(start).unwrap_or(Err(AcquireError::Closed))? {
+            crate::OnceStart::Due(guard) => Self::Due(LockGuard::new(guard, runtime)),
+            crate::OnceStart::AlreadyDone => Self::AlreadyDone,
+            crate::OnceStart::InProgress => Self::InProgress,
+        })
+    }
+
+    fn run_if_due<T, E>(self, work: impl FnOnce(&OnceGuard) -> Result<T, E>) -> Nested<T, E> {
+        let guard = match self {
+            Self::Due(guard) => guard,
+            Self::AlreadyDone => return Ok(Once::AlreadyDone),
+            Self::InProgress => return Ok(Once::InProgress),
+        };
+        if let Err(WithLockError::Lost { key, reason, .. }) = judge(guard.inner(), ()) {
+            return Err(WithLockError::Lost { key, reason, output: None });
+        }
+        let output = work(&guard);
+        let (succeeded, ended) = (output.is_ok(), judge(guard.inner(), output));
+        if !succeeded {
+            guard.mark_failed("");
+        }
+        let recorded = succeeded && guard.mark_done();
+        Ok(Once::Ran { output: released(guard.release(), ended?)?, recorded })
+    }
+}
+
+impl Redlock {
+    /// A job's latest runs. See [`redquorum::Redlock::history`](crate::Redlock::history).
+    pub fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<JobRun>, HistoryError> {
+        self.runtime.wait(self.inner.history(key)).unwrap_or(Err(HistoryError::Closed))
+    }
+}
+
+impl LockRequest {
+    /// A request to run a job once in `period`. See [`redquorum::LockRequest::once_per`](crate::LockRequest::once_per).
+    pub fn once_per(self, period: impl AsRef<[u8]>, retention: Duration) -> OnceRequest {
+        OnceRequest { inner: self.inner.once_per(period, retention), runtime: self.runtime }
+    }
+
+    /// Runs `work` unless it has already succeeded in `period`. See [`redquorum::LockRequest::once`](crate::LockRequest::once).
+    /// As in [`with`](Self::with), the work is not stopped if the lock is lost.
+    #[expect(clippy::type_complexity, reason = "the job's result appears on both sides, as in `with`")]
+    pub fn once<T, E>(
+        self,
+        period: impl AsRef<[u8]>,
+        retention: Duration,
+        work: impl FnOnce(&OnceGuard) -> Result<T, E>,
+    ) -> Result<Once<Result<T, E>>, WithLockError<Result<T, E>>> {
+        self.begin_once(period, retention)?.run_if_due(work)
+    }
+
+    /// Returns a guard if `period` is due. See [`redquorum::LockRequest::begin_once`](crate::LockRequest::begin_once).
+    pub fn begin_once(
+        self,
+        period: impl AsRef<[u8]>,
+        retention: Duration,
+    ) -> Result<OnceStart, AcquireError> {
+        OnceStart::wait(self.runtime, self.inner.begin_once(period, retention))
+    }
+}
+
+/// The blocking form of [`redquorum::OnceRequest`](crate::OnceRequest).
+#[derive(Clone)]
+#[must_use = "a request does nothing until `run` or `begin` is called"]
+pub struct OnceRequest {
+    inner: crate::OnceRequest,
+    runtime: Arc<Runtime>,
+}
+
+impl OnceRequest {
+    /// Limits the starts. See [`redquorum::OnceRequest::attempts`](crate::OnceRequest::attempts).
+    pub fn attempts(mut self, limit: u32) -> Self {
+        self.inner = self.inner.attempts(limit);
+        self
+    }
+
+    /// Repeats a recorded period. See [`redquorum::OnceRequest::again`](crate::OnceRequest::again).
+    pub fn again(mut self) -> Self {
+        self.inner = self.inner.again();
+        self
+    }
+
+    /// Runs `work` if the period is due. See [`redquorum::OnceRequest::run`](crate::OnceRequest::run). The work is not
+    /// stopped if the lock is lost.
+    pub fn run<T, E: From<Error>>(self, work: impl FnOnce(&OnceGuard) -> Result<T, E>) -> Result<Once<T>, E> {
+        merge_errors(self.begin().map_err(Error::from)?.run_if_due(work))
+    }
+
+    /// Returns a guard if the period is due. See [`redquorum::OnceRequest::begin`](crate::OnceRequest::begin).
+    pub fn begin(self) -> Result<OnceStart, AcquireError> {
+        OnceStart::wait(self.runtime, self.inner.begin())
+    }
+
+    /// The run that completed the period. See [`redquorum::OnceRequest::success`](crate::OnceRequest::success).
+    pub fn success(&self) -> Option<JobRun> {
+        self.runtime.wait(self.inner.success())?
+    }
+}
+
+impl fmt::Debug for OnceRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.inner, f)
+    }
+}
+
+impl OnceGuard {
+    /// Records the period as done. See [`redquorum::OnceGuard::mark_done`](crate::OnceGuard::mark_done).
+    pub fn mark_done(&self) -> bool {
+        self.runtime().wait(self.inner().mark_done()) == Some(true)
+    }
+
+    /// Notes a failure in the history. See [`redquorum::OnceGuard::mark_failed`](crate::OnceGuard::mark_failed).
+    pub fn mark_failed(&self, reason: impl Into<String>) {
+        self.runtime().wait(self.inner().mark_failed(reason));
+    }
+
+    /// The number of this attempt within the period, from 1.
+    pub fn attempt(&self) -> u32 {
+        self.inner().attempt()
+    }
+
+    /// The fencing token, if the request was fenced.
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.inner().fencing_token()
+    }
+}

@@ -1,0 +1,102 @@
+//! The latest runs of a job.
+
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+use crate::client::Redlock;
+use crate::client::error::{HistoryError, NodeTroubles};
+use crate::client::format::Printable;
+use crate::protocol::message::Auxiliary;
+use crate::protocol::primitives::once::{History, Run, history_key, is_read};
+use crate::runtime::broadcast::Broadcast;
+
+/// One attempt to run a job. Its times are those of the runner's clock.
+///
+/// Anyone who can write to the nodes can set its text. `Display` shows one line, with control characters escaped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobRun {
+    /// The period's id, with bytes that are not UTF-8 replaced.
+    pub period: String,
+    /// The number of this attempt within the period, from 1.
+    pub attempt: u32,
+    /// The first 128 bytes of the request's [`metadata`](crate::LockRequest::metadata), or else its process and host.
+    pub runner: String,
+    /// When it began.
+    pub started_at: SystemTime,
+    /// When it ended, if it has a result.
+    pub ended_at: Option<SystemTime>,
+    /// How it ended.
+    pub result: JobResult,
+}
+
+/// How a [`JobRun`] ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobResult {
+    /// It is still running, or it crashed, was cancelled or lost its lock.
+    Unknown,
+    /// It succeeded.
+    Succeeded,
+    /// It failed, for this reason, which may be empty.
+    Failed(String),
+}
+
+impl JobRun {
+    pub(super) fn of(run: Run) -> Self {
+        let time = |millis| {
+            SystemTime::UNIX_EPOCH
+                .checked_add(Duration::from_millis(millis))
+                .unwrap_or(SystemTime::UNIX_EPOCH)
+        };
+        Self {
+            period: String::from_utf8_lossy(&run.period).into_owned(),
+            attempt: run.attempt,
+            runner: run.runner,
+            started_at: time(run.started),
+            ended_at: run.ended.as_ref().map(|(at, _)| time(*at)),
+            result: match run.ended {
+                None => JobResult::Unknown,
+                Some((_, Ok(()))) => JobResult::Succeeded,
+                Some((_, Err(reason))) => JobResult::Failed(reason),
+            },
+        }
+    }
+}
+
+impl fmt::Display for JobRun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "attempt {} by {} ", self.attempt, Printable(&self.runner))?;
+        match &self.result {
+            JobResult::Unknown => f.write_str("has no result"),
+            JobResult::Succeeded => f.write_str("succeeded"),
+            JobResult::Failed(reason) if reason.is_empty() => f.write_str("failed"),
+            JobResult::Failed(reason) => write!(f, "failed: {}", Printable(reason)),
+        }
+    }
+}
+
+impl Redlock {
+    /// The last attempt of each of the ten latest periods of the job under the lock `key`, newest first.
+    ///
+    /// The history expires one retention after the job's last run. It is informational, and may lack a run.
+    /// Dropping the future changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`HistoryError::NoQuorum`] if too few nodes reply.
+    pub async fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<JobRun>, HistoryError> {
+        let shared = self.shared();
+        let key = shared.config.key(key.as_ref())?;
+        if shared.serves_no_more() {
+            return Err(HistoryError::Closed);
+        }
+        let record = history_key(&key, &shared.config.prefix);
+        let replies =
+            Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadLongRecord).all().await;
+        if !is_read(shared.quorum, &replies) {
+            return Err(HistoryError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &shared.nodes) });
+        }
+        Ok(History::merge(&replies).runs().iter().cloned().map(JobRun::of).collect())
+    }
+}

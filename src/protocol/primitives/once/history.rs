@@ -1,0 +1,165 @@
+//! What is stored about a job's runs for people to read. No decision depends on it.
+
+use std::cmp::Reverse;
+
+use super::records::{hex, stored};
+use crate::protocol::message::Reply;
+
+/// How many periods a history keeps.
+pub const MAX_HISTORY: usize = 10;
+
+/// The longest description of a runner or of a failure, in bytes.
+const MAX_TEXT: usize = 128;
+
+/// One attempt. Stored as a line of tab-separated fields: the version 1, serial, attempt, start, end, `running`, `ok` or
+/// `failed`, the period in hex, runner, and reason. Further fields are ignored.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Run {
+    /// Orders the runs of a job without comparing the clocks of its hosts.
+    pub serial: u64,
+    /// The period's id.
+    pub period: Vec<u8>,
+    /// The number of this attempt within the period, from 1.
+    pub attempt: u32,
+    /// Who ran it.
+    pub runner: String,
+    /// In milliseconds since 1970, on the runner's clock.
+    pub started: u64,
+    /// When it ended, and with success or with the reason for its failure.
+    pub ended: Option<(u64, Result<(), String>)>,
+}
+
+impl Run {
+    /// The stored form.
+    pub fn encode(&self) -> String {
+        let Self { serial, attempt, started, .. } = self;
+        let (ended, result, reason) = match &self.ended {
+            None => (0, "running", ""),
+            Some((at, Ok(()))) => (*at, "ok", ""),
+            Some((at, Err(reason))) => (*at, "failed", reason.as_str()),
+        };
+        let (period, runner, reason) = (hex(&self.period), field(&self.runner), field(reason));
+        format!("1\t{serial}\t{attempt}\t{started}\t{ended}\t{result}\t{period}\t{runner}\t{reason}")
+    }
+
+    /// Reads the stored form.
+    pub fn decode(line: &[u8]) -> Option<Self> {
+        let fields: Vec<_> = str::from_utf8(line).ok()?.split('\t').collect();
+        let ["1", serial, attempt, started, ended, result, period, runner, reason, ..] = fields[..] else {
+            return None;
+        };
+        let result = match result {
+            "ok" => Some(Ok(())),
+            "failed" => Some(Err(field(reason))),
+            _ => None,
+        };
+        let byte = |pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
+        Some(Self {
+            serial: serial.parse().ok()?,
+            period: period.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?,
+            attempt: attempt.parse().ok()?,
+            runner: field(runner),
+            started: started.parse().ok()?,
+            ended: Some(ended.parse().ok()?).zip(result),
+        })
+    }
+}
+
+/// Text that fits into a field.
+fn field(text: &str) -> String {
+    let fitting = text.char_indices().take_while(|(at, character)| at + character.len_utf8() <= MAX_TEXT);
+    fitting.map(|(_, character)| if matches!(character, '\t' | '\n') { ' ' } else { character }).collect()
+}
+
+/// The last run of each of a job's latest periods, newest first. Stored one run a line.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct History(Vec<Run>);
+
+impl History {
+    /// Joins the nodes' copies, since any of them may have missed a write.
+    pub fn merge(replies: &[Reply]) -> Self {
+        let lines = replies.iter().filter_map(stored).flat_map(|copy| copy.split(|byte| *byte == b'\n'));
+        Self::of(lines.filter_map(Run::decode).collect())
+    }
+
+    fn of(mut runs: Vec<Run>) -> Self {
+        runs.sort_by_key(|run| Reverse((run.serial, run.started, run.ended.is_some())));
+        let mut latest: Vec<Run> = Vec::new();
+        for run in runs {
+            if latest.len() < MAX_HISTORY && latest.iter().all(|newer| newer.period != run.period) {
+                latest.push(run);
+            }
+        }
+        Self(latest)
+    }
+
+    /// The runs, newest first.
+    pub fn runs(&self) -> &[Run] {
+        &self.0
+    }
+
+    pub(super) fn next_serial(&self) -> u64 {
+        self.0.first().map_or(1, |run| run.serial.saturating_add(1))
+    }
+
+    /// The stored form, with one more run.
+    pub(super) fn encode_with(&self, run: &Run) -> String {
+        let runs = Self::of([run].into_iter().chain(&self.0).cloned().collect()).0;
+        runs.iter().map(Run::encode).collect::<Vec<_>>().join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::MAX_PERIOD;
+    use super::*;
+    use crate::protocol::message::{Data, MAX_LONG_RECORD, MAX_RECORD};
+
+    fn copy(text: &str) -> Reply {
+        Reply::Data(Data::Record(text.as_bytes().into()))
+    }
+
+    #[test]
+    fn the_stored_form_is_stable() {
+        let ended = Some((9, Err("exit code 3".to_owned())));
+        let run =
+            Run { serial: 4, period: b"a\n".into(), attempt: 2, runner: "web-3".into(), started: 7, ended };
+        let line = "1\t4\t2\t7\t9\tfailed\t610a\tweb-3\texit code 3";
+        assert_eq!(run.encode(), line);
+        assert_eq!(Run::decode(format!("{line}\tlater field").as_bytes()), Some(run));
+        assert_eq!(Run::decode(b"1"), None);
+    }
+
+    #[test]
+    fn the_longest_history_is_read_whole() {
+        let text = "é\t\n".repeat(200);
+        let mut history = History::default();
+        for number in 0..=MAX_HISTORY as u8 {
+            let run = Run {
+                serial: u64::MAX - 100 + u64::from(number),
+                period: vec![number; MAX_PERIOD],
+                attempt: u32::MAX,
+                runner: text.clone(),
+                started: u64::MAX,
+                ended: Some((u64::MAX, Err(text.clone()))),
+            };
+            let stored = history.encode_with(&run);
+            assert!(run.encode().len() <= MAX_RECORD && stored.len() <= MAX_LONG_RECORD);
+            history = History::merge(&[copy(&stored)]);
+        }
+        let periods: Vec<_> = history.runs().iter().map(|run| run.period[0]).collect();
+        assert_eq!(periods, (1..=MAX_HISTORY as u8).rev().collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn copies_merge_into_the_last_run_of_each_period() {
+        let run =
+            |serial, period: &str, ended| Run { serial, period: period.into(), ended, ..Run::default() };
+        let (first, retry, other) = (run(1, "a", None), run(3, "a", Some((5, Ok(())))), run(2, "b", None));
+        let lines = [&first, &run(3, "a", None), &retry, &other].map(|run| copy(&run.encode()));
+        assert_eq!(
+            History::merge(&[&lines[..], &[copy("junk"), Reply::Absent]].concat()).runs(),
+            [retry, other]
+        );
+    }
+}

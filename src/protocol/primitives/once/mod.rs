@@ -1,0 +1,318 @@
+//! Running a job once per period: a lock, and for each period a count of its attempts and a record of its success.
+//!
+//! Both are read and written under the lock. A write that a quorum confirmed while the lock was valid precedes the next
+//! holder's read of a quorum, and the two quorums share a node. Only a success may also be read without the lock, because
+//! it is never taken back.
+
+mod history;
+mod records;
+
+use std::time::Duration;
+
+pub use self::history::{History, MAX_HISTORY, Run};
+pub use self::records::{Call, MAX_PERIOD, Period, history_key, is_read, is_recorded, record_key, success};
+use self::records::{Keys, Reading};
+use super::nodes_where;
+use crate::protocol::message::{Auxiliary, Key, Reply};
+use crate::protocol::quorum::Quorum;
+use crate::protocol::time::Instant;
+use crate::protocol::validity::Ttl;
+
+/// The pause before a record is read or written again.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// What a caller asks of a period.
+#[derive(Clone, Debug)]
+pub struct Terms {
+    /// The period's id.
+    pub period: Vec<u8>,
+    /// How long its records are kept.
+    pub retention: Ttl,
+    /// The most starts, if they are limited.
+    pub max_attempts: Option<u32>,
+    /// Whether to run in spite of a success or the limit.
+    pub again: bool,
+    /// The caller, for the history.
+    pub runner: String,
+}
+
+/// What the driver knows when it reports an event.
+#[derive(Clone, Copy, Debug)]
+pub struct Context {
+    /// The nodes of the lock, or of the client while it has none.
+    pub quorum: Quorum,
+    /// The steady clock.
+    pub now: Instant,
+    /// Milliseconds since 1970, for the history.
+    pub wall: u64,
+    /// The lock's remaining validity; zero without one.
+    pub validity: Duration,
+}
+
+/// What the driver does next.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// Wait until each node's first connection attempt has ended, since the slowest may have the only copy of a record.
+    /// Then call [`Job::handle_connected`].
+    Connect,
+    /// Acquire the lock, and call [`Job::handle_lock`].
+    Lock,
+    /// Make these calls, and pass their replies to [`Job::handle_replies`].
+    Send(Batch),
+    /// Run the work if the lock is still valid, and call [`Job::handle_result`].
+    Start,
+    /// Release the lock, if there is one.
+    End(End),
+}
+
+/// Calls that are sent together.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Batch {
+    /// The pause before sending.
+    pub delay: Duration,
+    /// The calls.
+    pub calls: Vec<Call>,
+    /// How long to wait for their replies.
+    pub until: Until,
+}
+
+/// When a [`Batch`] ends at the latest.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Until {
+    /// Immediately.
+    Sent,
+    /// When a quorum has confirmed each call.
+    Confirmed,
+    /// When all nodes have replied, so that a process may exit afterwards. A minority gets the usual timeout.
+    Replied,
+    /// The same, but a minority gets as long as a quorum would.
+    Exhaustive,
+}
+
+/// How a period ended for this caller.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum End {
+    /// It has succeeded before.
+    AlreadyDone,
+    /// Another client has the lock.
+    InProgress,
+    /// It has not succeeded, and has no attempt left.
+    Exhausted {
+        /// How many were made.
+        attempts: u32,
+        /// The last of them, if the history has it.
+        last: Option<Run>,
+    },
+    /// Too few of these replies tell whether it is due.
+    Unknown(Vec<Reply>),
+    /// Too few of these replies confirm the start, or they came after the lock had ended.
+    StartUnrecorded(Vec<Reply>),
+    /// The work has ended.
+    Finished {
+        /// Whether it succeeded and a quorum confirmed that.
+        recorded: bool,
+    },
+}
+
+/// One caller's way through one period. It begins with [`Step::Connect`], and each handler returns the next step.
+#[derive(Clone, Debug)]
+pub struct Job {
+    terms: Terms,
+    keys: Keys,
+    state: State,
+    /// When the current read was sent.
+    sent: Instant,
+    history: History,
+    run: Run,
+}
+
+/// What the current batch is for.
+#[derive(Clone, Debug)]
+enum State {
+    /// Looking for a success without the lock. This step follows if there is none.
+    Peeking(Step),
+    Reading {
+        is_retry: bool,
+    },
+    Starting {
+        deadline: Instant,
+    },
+    Recording {
+        deadline: Instant,
+    },
+    /// This step follows, whatever the replies.
+    Before(Step),
+}
+
+impl Job {
+    /// A job under the lock `key`, of a client with this prefix.
+    pub fn new(key: &Key, prefix: &[u8], terms: Terms) -> Self {
+        Self {
+            keys: Keys::new(key, prefix, &terms.period),
+            run: Run { period: terms.period.clone(), runner: terms.runner.clone(), ..Run::default() },
+            terms,
+            state: State::Before(Step::Connect),
+            sent: Instant::default(),
+            history: History::default(),
+        }
+    }
+
+    /// The number of the attempt that [`Step::Start`] begins, from 1.
+    pub fn attempt(&self) -> u32 {
+        self.run.attempt
+    }
+
+    /// A period that is done needs no lock, and so does not wait for the run of another period.
+    pub fn handle_connected(&mut self, context: Context) -> Step {
+        self.peek(Step::Lock, context)
+    }
+
+    /// The lock was acquired, or another client has it.
+    pub fn handle_lock(&mut self, is_acquired: bool, context: Context) -> Step {
+        match is_acquired {
+            true => self.read(State::Reading { is_retry: false }, Duration::ZERO, Until::Exhaustive, context),
+            false => self.peek(Step::End(End::InProgress), context),
+        }
+    }
+
+    /// The batch has ended. `replies` has a list for each call, with an entry for each node.
+    pub fn handle_replies(&mut self, replies: &[Vec<Reply>], context: Context) -> Step {
+        let reading = Reading::new(replies, context.now.since(self.sent));
+        let first = replies.first().map_or(&[][..], Vec::as_slice);
+        let is_confirmed = is_recorded(context.quorum, first);
+        let is_forbidden = || {
+            !context
+                .quorum
+                .is_reached_without(nodes_where(first, |reply| matches!(reply, Reply::Forbidden(_))))
+        };
+        match self.state.clone() {
+            State::Before(step) => step,
+            State::Peeking(otherwise) => self.skip_if_done(&reading, context).unwrap_or(otherwise),
+            State::Reading { is_retry } => self.decide(&reading, is_retry, context),
+            State::Starting { .. } if is_confirmed && !context.validity.is_zero() => self.start(context),
+            State::Starting { deadline } if context.now < deadline && !is_confirmed && !is_forbidden() => {
+                self.record_start(PAUSE, context)
+            }
+            State::Starting { .. } => Step::End(End::StartUnrecorded(first.to_vec())),
+            State::Recording { deadline } if context.now < deadline && !is_confirmed => {
+                self.record_success(PAUSE, context)
+            }
+            State::Recording { .. } => Step::End(End::Finished { recorded: is_confirmed }),
+        }
+    }
+
+    /// The work has succeeded, or failed for this reason. A success is recorded even if the lock has ended.
+    pub fn handle_result(&mut self, result: Result<(), String>, context: Context) -> Step {
+        let has_succeeded = result.is_ok();
+        self.run.ended = Some((context.wall, result));
+        if has_succeeded {
+            self.state = State::Recording { deadline: context.now.after(context.validity) };
+            return self.record_success(Duration::ZERO, context);
+        }
+        // The count is written again, so that its retention begins after the work, like that of a success.
+        let calls = self.under_lock([self.count(context), self.log(context)], context);
+        self.send_before(Step::End(End::Finished { recorded: false }), calls, Until::Replied)
+    }
+
+    fn peek(&mut self, otherwise: Step, context: Context) -> Step {
+        match self.terms.again {
+            true => otherwise,
+            false => self.read(State::Peeking(otherwise), Duration::ZERO, Until::Replied, context),
+        }
+    }
+
+    fn read(&mut self, state: State, delay: Duration, until: Until, context: Context) -> Step {
+        (self.state, self.sent) = (state, context.now.after(delay));
+        Step::Send(Batch { delay, calls: self.keys.read(context.quorum.all()), until })
+    }
+
+    fn skip_if_done(&mut self, reading: &Reading<'_>, context: Context) -> Option<Step> {
+        let Period::Done { missing } = Period::of(context.quorum, reading.done) else { return None };
+        let repair = reading.repair_success(&self.keys, missing).into_iter().collect();
+        (!self.terms.again).then(|| self.send_before(Step::End(End::AlreadyDone), repair, Until::Replied))
+    }
+
+    fn decide(&mut self, reading: &Reading<'_>, is_retry: bool, context: Context) -> Step {
+        if let Some(step) = self.skip_if_done(reading, context) {
+            return step;
+        }
+        let limit = self.terms.max_attempts;
+        let unread = match is_read(context.quorum, reading.done) {
+            true => (limit.is_some() && !reading.is_counted(context.quorum)).then_some(reading.counts),
+            false => Some(reading.done),
+        };
+        match unread {
+            Some(replies) if is_retry => return Step::End(End::Unknown(replies.to_vec())),
+            Some(_) => {
+                return self.read(State::Reading { is_retry: true }, PAUSE, Until::Exhaustive, context);
+            }
+            None => {}
+        }
+        let attempts = reading.attempts();
+        self.history = reading.history();
+        if !self.terms.again && limit.is_some_and(|limit| attempts >= limit) {
+            let last = self.history.runs().iter().find(|run| run.period == self.terms.period).cloned();
+            let repair = reading.repair_count(&self.keys).into_iter().collect();
+            return self.send_before(Step::End(End::Exhausted { attempts, last }), repair, Until::Replied);
+        }
+        (self.run.serial, self.run.attempt) = (self.history.next_serial(), attempts.saturating_add(1));
+        self.run.started = context.wall;
+        match limit {
+            None => self.start(context),
+            Some(_) if context.validity.is_zero() => Step::End(End::StartUnrecorded(reading.counts.to_vec())),
+            Some(_) => {
+                self.state = State::Starting { deadline: context.now.after(context.validity) };
+                self.record_start(Duration::ZERO, context)
+            }
+        }
+    }
+
+    fn record_start(&self, delay: Duration, context: Context) -> Step {
+        Step::Send(Batch { delay, calls: vec![self.count(context)], until: Until::Confirmed })
+    }
+
+    /// Without a limit the count only serves the history, so the work does not wait for it.
+    fn start(&mut self, context: Context) -> Step {
+        let count = self.terms.max_attempts.is_none().then(|| self.count(context));
+        let calls = self.under_lock(count.into_iter().chain([self.log(context)]), context);
+        self.send_before(Step::Start, calls, Until::Sent)
+    }
+
+    fn record_success(&self, delay: Duration, context: Context) -> Step {
+        let mut calls = vec![self.write(&self.keys.done, &self.run.encode(), context)];
+        calls.extend(self.under_lock([self.log(context)], context));
+        Step::Send(Batch { delay, calls, until: Until::Replied })
+    }
+
+    fn send_before(&mut self, next: Step, calls: Vec<Call>, until: Until) -> Step {
+        if calls.is_empty() {
+            return next;
+        }
+        self.state = State::Before(next);
+        Step::Send(Batch { delay: Duration::ZERO, calls, until })
+    }
+
+    /// Drops writes that could replace those of the next holder.
+    fn under_lock(&self, calls: impl IntoIterator<Item = Call>, context: Context) -> Vec<Call> {
+        calls.into_iter().filter(|_| !context.validity.is_zero()).collect()
+    }
+
+    /// A limit needs a count that a late write cannot lower. That takes a script, which other jobs must not depend on.
+    fn count(&self, context: Context) -> Call {
+        let (count, ttl) = (self.run.attempt, self.terms.retention);
+        let plain = self.write(&self.keys.attempts, &count.to_string(), context);
+        match self.terms.max_attempts {
+            Some(_) => Call { request: Auxiliary::RaiseCount { count, ttl }, ..plain },
+            None => plain,
+        }
+    }
+
+    fn log(&self, context: Context) -> Call {
+        self.write(&self.keys.history, &self.history.encode_with(&self.run), context)
+    }
+
+    fn write(&self, key: &Key, value: &str, context: Context) -> Call {
+        let request = Auxiliary::WriteRecord { value: value.as_bytes().into(), ttl: self.terms.retention };
+        Call { nodes: context.quorum.all(), key: key.clone(), request }
+    }
+}

@@ -1,0 +1,191 @@
+//! The keys of a job, and what the nodes' replies say about one period.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::history::{History, Run};
+use crate::protocol::message::{
+    ATTEMPTS_SUFFIX, Auxiliary, DONE_SUFFIX, Data, HISTORY_SUFFIX, Key, Reply, auxiliary_key,
+};
+use crate::protocol::primitives::nodes_where;
+use crate::protocol::quorum::{NodeSet, Quorum};
+use crate::protocol::validity::Ttl;
+
+/// The longest period id, in bytes.
+pub const MAX_PERIOD: usize = 128;
+
+/// The record of a period's success. Its existence is what counts: release 09c2398 stores `1` and ignores the value.
+pub fn record_key(key: &Key, prefix: &[u8], period: &[u8]) -> Key {
+    period_key(key, prefix, period, DONE_SUFFIX)
+}
+
+/// The record of a job's latest periods.
+pub fn history_key(key: &Key, prefix: &[u8]) -> Key {
+    auxiliary_key(key, prefix, HISTORY_SUFFIX)
+}
+
+/// The id is in hex, so that no two pairs of key and id share a record.
+fn period_key(key: &Key, prefix: &[u8], period: &[u8], suffix: &[u8]) -> Key {
+    auxiliary_key(key, prefix, &[b":", hex(period).as_bytes(), suffix].concat())
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// One request to some nodes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Call {
+    /// The recipients.
+    pub nodes: NodeSet,
+    /// The record.
+    pub key: Key,
+    /// What to do with it.
+    pub request: Auxiliary,
+}
+
+/// The records that one period reads and writes.
+#[derive(Clone, Debug)]
+pub(super) struct Keys {
+    pub(super) done: Key,
+    pub(super) attempts: Key,
+    pub(super) history: Key,
+}
+
+impl Keys {
+    pub(super) fn new(key: &Key, prefix: &[u8], period: &[u8]) -> Self {
+        Self {
+            done: record_key(key, prefix, period),
+            attempts: period_key(key, prefix, period, ATTEMPTS_SUFFIX),
+            history: history_key(key, prefix),
+        }
+    }
+
+    /// The calls whose replies make a [`Reading`].
+    pub(super) fn read(&self, nodes: NodeSet) -> Vec<Call> {
+        let requests = [
+            (&self.done, Auxiliary::ReadRecord),
+            (&self.done, Auxiliary::ReadTtl),
+            (&self.attempts, Auxiliary::ReadRecord),
+            (&self.attempts, Auxiliary::ReadTtl),
+            (&self.history, Auxiliary::ReadLongRecord),
+        ];
+        requests.map(|(key, request)| Call { nodes, key: key.clone(), request }).into()
+    }
+}
+
+/// What the nodes know of a period's success.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Period {
+    /// A node has the record. Only a finished job writes one, so one copy is proof.
+    Done {
+        /// The nodes that lack it.
+        missing: NodeSet,
+    },
+    /// A quorum has no record.
+    Due,
+    /// Too few nodes replied.
+    Unknown,
+}
+
+impl Period {
+    /// Reads each node's reply to a read of the record.
+    pub fn of(quorum: Quorum, replies: &[Reply]) -> Self {
+        let missing = nodes_where(replies, |reply| *reply == Reply::Absent);
+        if replies.iter().any(|reply| stored(reply).is_some()) {
+            Self::Done { missing }
+        } else if quorum.is_reached_by(missing) {
+            Self::Due
+        } else {
+            Self::Unknown
+        }
+    }
+}
+
+/// Whether a quorum has confirmed a write.
+pub fn is_recorded(quorum: Quorum, replies: &[Reply]) -> bool {
+    quorum.is_reached_by(nodes_where(replies, Reply::is_granted))
+}
+
+/// Whether a quorum has replied to a read, with or without a record.
+pub fn is_read(quorum: Quorum, replies: &[Reply]) -> bool {
+    quorum.is_reached_by(nodes_where(replies, |reply| *reply == Reply::Absent || stored(reply).is_some()))
+}
+
+/// The latest run that the replies to a read of a success describe.
+pub fn success(replies: &[Reply]) -> Option<Run> {
+    replies.iter().filter_map(|reply| Run::decode(stored(reply)?)).max_by_key(|run| run.started)
+}
+
+pub(super) fn stored(reply: &Reply) -> Option<&Arc<[u8]>> {
+    if let Reply::Data(Data::Record(value)) = reply { Some(value) } else { None }
+}
+
+/// The attempts that one node has counted; `None` if it did not tell.
+fn count(reply: &Reply) -> Option<u32> {
+    match reply {
+        Reply::Absent => Some(0),
+        _ => str::from_utf8(stored(reply)?).ok()?.parse().ok(),
+    }
+}
+
+/// Every node's replies to [`Keys::read`].
+pub(super) struct Reading<'a> {
+    pub(super) done: &'a [Reply],
+    done_ttls: &'a [Reply],
+    pub(super) counts: &'a [Reply],
+    count_ttls: &'a [Reply],
+    histories: &'a [Reply],
+    /// The time since the read was sent, by which the TTLs may have shrunk.
+    age: Duration,
+}
+
+impl<'a> Reading<'a> {
+    pub(super) fn new(replies: &'a [Vec<Reply>], age: Duration) -> Self {
+        let [done, done_ttls, counts, count_ttls, histories] =
+            std::array::from_fn(|call| replies.get(call).map_or(&[][..], Vec::as_slice));
+        Self { done, done_ttls, counts, count_ttls, histories, age }
+    }
+
+    /// The highest count on any node.
+    pub(super) fn attempts(&self) -> u32 {
+        self.counts.iter().filter_map(count).max().unwrap_or_default()
+    }
+
+    /// Whether a quorum has told its count.
+    pub(super) fn is_counted(&self, quorum: Quorum) -> bool {
+        quorum.is_reached_by(nodes_where(self.counts, |reply| count(reply).is_some()))
+    }
+
+    pub(super) fn history(&self) -> History {
+        History::merge(self.histories)
+    }
+
+    /// Copies the success to the nodes that lack it.
+    pub(super) fn repair_success(&self, keys: &Keys, nodes: NodeSet) -> Option<Call> {
+        let copies = self.done.iter().zip(self.done_ttls);
+        let (value, ttl) = copies
+            .filter_map(|(reply, ttl)| Some((stored(reply)?.clone(), self.left(ttl)?)))
+            .max_by_key(|(_, ttl)| ttl.duration())?;
+        let request = Auxiliary::RestoreRecord { value, ttl };
+        (!nodes.is_empty()).then(|| Call { nodes, key: keys.done.clone(), request })
+    }
+
+    /// Copies the count to the nodes that have a lower one.
+    pub(super) fn repair_count(&self, keys: &Keys) -> Option<Call> {
+        let highest = self.attempts();
+        let nodes = nodes_where(self.counts, |reply| count(reply).is_some_and(|count| count < highest));
+        let copies =
+            self.counts.iter().zip(self.count_ttls).filter(|(reply, _)| count(reply) == Some(highest));
+        let ttl = copies.filter_map(|(_, ttl)| self.left(ttl)).max_by_key(|ttl| ttl.duration())?;
+        let request = Auxiliary::RaiseCount { count: highest, ttl };
+        (!nodes.is_empty()).then(|| Call { nodes, key: keys.attempts.clone(), request })
+    }
+
+    /// The TTL of a copy that expires with its original. With a full retention, copies would renew each other for ever.
+    fn left(&self, reply: &Reply) -> Option<Ttl> {
+        let Reply::Data(Data::Ttl(ttl)) = reply else { return None };
+        let millis = u64::try_from(ttl.saturating_sub(self.age).as_millis()).ok()?;
+        (millis > 0).then(|| Ttl::unchecked(Duration::from_millis(millis)))
+    }
+}

@@ -1,0 +1,50 @@
+//! Retries for callers that give up only if someone else has the lock.
+//!
+//! The hosts of a scheduled job start together and do not wait for each other. If they split the votes and all left,
+//! nobody would run the job.
+
+use std::time::Duration;
+
+use super::holder::Occupancy;
+use crate::protocol::backoff::{Backoff, RetryReason};
+use crate::protocol::time::Instant;
+
+/// How often a split vote is retried whatever the deadline.
+const SPLIT_RETRIES: u32 = 8;
+
+/// Why an acquire failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Setback {
+    /// It met other clients, and an inspection then showed this.
+    Contention(Occupancy),
+    /// No quorum is expected for this long, which is zero if it is not known.
+    Outage(Duration),
+}
+
+/// The retries of one request.
+#[derive(Clone, Debug)]
+pub struct Turnout {
+    deadline: Instant,
+    backoff: Backoff,
+    splits: u32,
+}
+
+impl Turnout {
+    /// Outages and split votes are retried until `deadline`.
+    pub fn new(deadline: Instant, backoff: Backoff) -> Self {
+        Self { deadline, backoff, splits: 0 }
+    }
+
+    /// The pause before the next attempt; `None` to give up.
+    pub fn handle_setback(&mut self, setback: &Setback, random: u64, now: Instant) -> Option<Duration> {
+        let retries = match setback {
+            Setback::Contention(Occupancy::Held(_)) => false,
+            Setback::Contention(Occupancy::Vacant | Occupancy::Unknown) => {
+                self.splits = self.splits.saturating_add(1);
+                self.splits <= SPLIT_RETRIES || now < self.deadline
+            }
+            Setback::Outage(lasts) => now.after(*lasts) < self.deadline,
+        };
+        retries.then(|| self.backoff.next(RetryReason::Unavailable, random))
+    }
+}
