@@ -19,7 +19,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let guard = redlock.acquire("invoice:4711").await?;
     println!("held for another {:?}", guard.remaining());
 
-    // Meanwhile every other task and machine is refused. The error says that this client itself has the lock.
+    // Meanwhile every other task and machine is refused.
     match redlock.try_acquire("invoice:4711").await {
         Err(error @ AcquireError::Held { .. }) => println!("as it should be: {error}"),
         other => println!("strange: {other:?}"),

@@ -14,9 +14,11 @@ async fn main() -> Result<(), redquorum::Error> {
     let licences = redlock.semaphore("licences", 2);
     let mut jobs = tokio::task::JoinSet::new();
     for job in 1..=5 {
-        jobs.spawn(licences.acquire().with(async move |permit| {
+        // `run` renews the permit. One that is only awaited would expire after the TTL.
+        jobs.spawn(licences.acquire().run(async move |permit| -> Result<(), redquorum::Error> {
             println!("job {job} uses licence {}", permit.slot());
             tokio::time::sleep(Duration::from_millis(100)).await;
+            Ok(())
         }));
     }
     for outcome in jobs.join_all().await {

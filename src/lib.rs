@@ -96,6 +96,8 @@ mod deprecated;
 #[cfg(all(doc, not(doctest)))]
 pub mod docs;
 #[cfg(feature = "runtime")]
+mod macros;
+#[cfg(feature = "runtime")]
 mod metrics;
 #[doc(hidden)]
 pub mod node;

@@ -66,7 +66,7 @@ fn parse_and_run() -> u8 {
         _ => Verbosity::Verbose,
     };
     let output = Output::new(global.json, verbosity, global.color);
-    output::log::init(global.json, global.verbose, cli.command.shown_warnings());
+    output::log::init(global.json, global.verbose, cli.command.shown_warnings(), cli.command.takes_locks());
     if let Some(key) = cli.command.key().filter(|key| key.ends_with('\r') || key.starts_with('\u{feff}')) {
         tracing::warn!(
             safety = true,

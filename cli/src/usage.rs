@@ -5,7 +5,7 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
 use redquorum::IntoNode;
 
-use crate::commands::{Cli, Command};
+use crate::commands::{Cli, Command, run};
 use crate::exit::{self, Failure};
 use crate::output::format::{escape_controls, may_be_secret};
 use crate::output::{Output, Verbosity, print_json_error, stderr};
@@ -67,7 +67,16 @@ fn with_usage_of_help() -> clap::Command {
             *sub = std::mem::take(sub).override_usage(usage.to_owned());
         }
     }
-    command
+    command.mut_subcommand("run", |run| run.mut_args(shorten_help))
+}
+
+/// Keeps the whole text of a flag of `run` for `--help`.
+fn shorten_help(flag: clap::Arg) -> clap::Arg {
+    let long = flag.get_long_help().or(flag.get_help()).cloned().unwrap_or_default();
+    match run::Args::SHORT_HELP.iter().find(|(id, _)| flag.get_id() == id) {
+        Some((_, short)) => flag.long_help(long).help(short),
+        None => flag.hide_short_help(true),
+    }
 }
 
 fn report(mut error: clap::Error) -> u8 {

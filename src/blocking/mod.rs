@@ -1,8 +1,14 @@
 //! The lock API for synchronous code.
 //!
 //! Guarantees and errors are those of the async API. Each call blocks its thread, and a request ends with `.acquire()`
-//! instead of `.await`. Beyond that, [`Redlock::list`] takes its limit as an argument, a permit with options starts
-//! with [`Semaphore::request`], and a job that runs once has only [`LockRequest::once`], without `begin_once`.
+//! instead of `.await`. These are the only other differences:
+//!
+//! | Async | Blocking |
+//! | --- | --- |
+//! | `Semaphore::acquire` | Takes a permit immediately. For options or `run`, use [`Semaphore::request`]: `request().wait(limit).acquire()` |
+//! | `Semaphore::try_acquire` | Likewise: `request().without_waiting()` |
+//! | `Redlock::list` | Takes the limit as an argument. For options, use [`Redlock::list_request`], and end with `.list()` |
+//! | `LockRequest::with_boxed` | [`LockRequest::with`], since there is no future to box |
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -55,6 +61,7 @@
 //! use a `ManualClock` instead.
 
 mod guard;
+mod listing;
 mod once;
 mod primitives;
 mod request;
@@ -67,6 +74,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::guard::LockGuard;
+pub use self::listing::ListRequest;
 pub use self::once::{OnceGuard, OnceRequest, OnceStart};
 pub use self::primitives::{
     Election, Leadership, MultiLockGuard, ReadGuard, RwLock, Semaphore, SemaphorePermit,

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use super::runtime::Runtime;
 use super::{LockGuard, LockRequest, Redlock};
-use crate::client::{
-    AcquireError, Leader, LeaderError, ListError, Listing, ReleaseError, RevokeError, Revoked,
-};
+use crate::client::{AcquireError, Leader, LeaderError, LockParts, ReleaseError, RevokeError, Revoked};
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::message::Key;
 
@@ -44,16 +42,14 @@ impl Redlock {
         Election { inner: self.inner.election(name), runtime: self.runtime.clone() }
     }
 
-    /// Up to `limit` held locks whose names match `pattern`. See [`redquorum::Redlock::list`](crate::Redlock::list).
-    pub fn list(&self, pattern: impl AsRef<[u8]>, limit: usize) -> Result<Listing, ListError> {
-        self.runtime
-            .wait(self.inner.list(pattern).limit(limit).into_future())
-            .unwrap_or(Err(ListError::Closed))
-    }
-
     /// Stops a holder from extending its lock. See [`redquorum::Redlock::revoke`](crate::Redlock::revoke).
     pub fn revoke(&self, key: impl AsRef<[u8]>, value: &str) -> Result<Revoked, RevokeError> {
         self.runtime.wait(self.inner.revoke(key, value)).unwrap_or(Err(RevokeError::Closed))
+    }
+
+    /// Frees a revoked lock for its holder. See [`redquorum::Redlock::release_revoked`](crate::Redlock::release_revoked).
+    pub fn release_revoked(&self, parts: &LockParts) -> bool {
+        self.runtime.wait(self.inner.release_revoked(parts)) == Some(true)
     }
 }
 

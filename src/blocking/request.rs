@@ -223,6 +223,12 @@ impl ResumeRequest {
         self
     }
 
+    /// See [`redquorum::ResumeRequest::keep_metadata`](crate::ResumeRequest::keep_metadata).
+    pub fn keep_metadata(mut self) -> Self {
+        self.inner = self.inner.keep_metadata();
+        self
+    }
+
     /// Resumes the lock, and blocks until a quorum has confirmed it or the attempt has failed.
     ///
     /// # Errors

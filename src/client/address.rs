@@ -77,6 +77,17 @@ impl IntoNode for redis::Client {
 }
 
 /// Host, port and database, without credentials.
+/// The addresses in a list, with an error at the position of each bad one.
+pub(super) fn entries_of(list: &str) -> Vec<Result<NodeAddress, BuildError>> {
+    match url::split_list(list) {
+        Ok(entries) => entries.into_iter().map(IntoNode::into_node).collect(),
+        // The entries before it are unknown, and only keep the position.
+        Err((index, error)) => {
+            (0..index).map(|_| "localhost".into_node()).chain([Err(error.into())]).collect()
+        }
+    }
+}
+
 impl fmt::Display for NodeAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.name())
@@ -99,8 +110,7 @@ impl NodeAddress {
     ///
     /// As with [`parse_each`](Self::parse_each).
     pub fn parse_list(list: &str) -> Result<Vec<Self>, BuildError> {
-        let entries = url::split_list(list);
-        Self::parse_each(entries.map_err(|(index, error)| at_position(error.into(), "node", index))?)
+        collect_list("node", entries_of(list).into_iter())
     }
 
     /// Parses one address from each item.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use crate::client::Redlock;
-use crate::client::address::{IntoNode, NodeAddress, collect_list};
+use crate::client::address::{IntoNode, NodeAddress, collect_list, entries_of};
 use crate::client::connect::{connected, refuse_if_behind};
 use crate::client::epochs::{Epochs, Settings};
 use crate::client::error::BuildError;
@@ -116,9 +116,7 @@ impl RedlockBuilder {
     ///
     /// ```
     /// # use redquorum::Redlock;
-    /// // From a list in the environment, for example.
-    /// let nodes = "redis://10.0.0.1 redis://10.0.0.2 redis://10.0.0.3";
-    /// let builder = Redlock::builder().nodes(nodes.split_whitespace());
+    /// let builder = Redlock::builder().nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]);
     /// ```
     pub fn nodes<N: IntoNode>(mut self, nodes: impl IntoIterator<Item = N>) -> Self {
         self.nodes.extend(nodes.into_iter().map(IntoNode::into_node));
@@ -144,6 +142,25 @@ impl RedlockBuilder {
     /// ```
     pub fn next_nodes<N: IntoNode>(mut self, nodes: impl IntoIterator<Item = N>) -> Self {
         self.next.extend(nodes.into_iter().map(IntoNode::into_node));
+        self
+    }
+
+    /// Adds [`nodes`](Self::nodes) from text, in which commas or white space separate the addresses.
+    ///
+    /// ```no_run
+    /// # fn example() -> Result<(), std::env::VarError> {
+    /// let builder = redquorum::Redlock::builder().node_list(std::env::var("NODES")?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn node_list(mut self, list: impl AsRef<str>) -> Self {
+        self.nodes.extend(entries_of(list.as_ref()));
+        self
+    }
+
+    /// Adds [`next_nodes`](Self::next_nodes) from such text, which may be empty.
+    pub fn next_node_list(mut self, list: impl AsRef<str>) -> Self {
+        self.next.extend(entries_of(list.as_ref()));
         self
     }
 

@@ -11,13 +11,14 @@ use crate::client::error::{ExtendError, ReleaseError};
 use crate::client::report::Report;
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::lease::{Event, NotExtended, Released};
-use crate::protocol::message::{Key, Owner};
+use crate::protocol::message::{Key, Owner, Reply};
 use crate::protocol::renewal;
 use crate::protocol::round::Round;
 use crate::protocol::validity::Ttl;
 use crate::runtime::driver::Driver;
 use crate::runtime::loss::{Lost, Watched};
 use crate::runtime::primitives::rw_lock::Gate;
+use crate::runtime::release::{clear_tombstones, repeat};
 use crate::runtime::renewal::{Renewal, RenewalHandle};
 use crate::runtime::retries::Retries;
 use crate::runtime::shared::{Counted, Shared};
@@ -68,12 +69,13 @@ impl LockGuard {
     /// Wraps a held lease. With `kept`, the renewal task extends it by the given TTL.
     pub(super) fn new(
         shared: Arc<Shared>,
-        driver: Driver,
+        mut driver: Driver,
         mut lease: Counted,
         kept: Option<(&Arc<Renewal>, Ttl)>,
     ) -> Self {
         lease.hold(driver.lease().owner(), driver.watched().clone());
         let (key, token) = (driver.lease().key().clone(), driver.lease().fencing_token());
+        driver.is_renewed = Some(kept.is_some());
         let hold = match kept {
             Some((renewal, ttl)) => Hold::Renewed(renewal.keep(driver, lease, ttl)),
             None => Hold::Own { driver, lease },
@@ -336,7 +338,7 @@ impl LockGuard {
     ///
     /// If you drop the future, the release goes on in the background.
     pub async fn release(mut self) -> Result<(), ReleaseError> {
-        let (key, gate) = (self.key.clone(), self.gate.take());
+        let (key, gate, was_valid) = (self.key.clone(), self.gate.take(), self.is_valid());
         let Some((_lease, shared, mut driver)) = self.dissolve().await else { return Ok(()) };
         driver.take_answers();
         if driver.release_postponed().is_some() {
@@ -346,9 +348,16 @@ impl LockGuard {
         drop(gate);
         let event = driver.event().instrument(tracing::debug_span!("release", %key)).await;
         let Event::Released(released) = event else { return Ok(()) };
-        if released == Released::Confirmed {
-            return Ok(());
-        }
+        // Boxed, so that the usual release does not pay for their size.
+        let released = match released {
+            Released::Confirmed => return Ok(()),
+            Released::Unconfirmed if Box::pin(repeat(&shared, &driver, was_valid)).await => return Ok(()),
+            Released::Unconfirmed => released,
+            Released::TakenOver | Released::Gone => {
+                let cleared = Box::pin(clear_tombstones(&shared, &key, driver.lease().owner())).await;
+                if cleared.iter().any(Reply::is_granted) { Released::TakenOver } else { released }
+            }
+        };
         let report = Report::new(&driver.round(), &shared.nodes).of_a_release();
         Err(match released {
             Released::TakenOver => ReleaseError::TakenOver { key, report },

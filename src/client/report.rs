@@ -352,6 +352,18 @@ impl Report {
             && !self.quorum.may_hold(may_have_it)
     }
 
+    /// A clause that names the nodes without a connection, if they alone rule out a quorum.
+    pub(crate) fn unconnected(&self) -> Option<String> {
+        let down =
+            self.who(|outcome| matches!(outcome, Outcome::NotSent(why) if why.starts_with("not connected")));
+        let names: Vec<_> = down.map(|node| node.to_string()).collect();
+        let (last, others) = names.split_last().filter(|_| !self.quorum.is_reached_without(down))?;
+        Some(match others {
+            [] => format!("{last} is not connected"),
+            _ => format!("{} and {last} are not connected", others.join(", ")),
+        })
+    }
+
     fn who(&self, counts: impl Fn(&Outcome) -> bool) -> NodeSet {
         let nodes = self.nodes.iter().enumerate().filter(|(_, node)| counts(&node.outcome));
         nodes.map(|(index, _)| NodeId::new(index)).collect()

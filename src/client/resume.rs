@@ -71,7 +71,12 @@ impl Redlock {
     /// # }
     /// ```
     pub fn resume(&self, parts: LockParts) -> ResumeRequest {
-        ResumeRequest { redlock: self.clone(), parts, options: Options::of(self.epochs.config()) }
+        ResumeRequest {
+            redlock: self.clone(),
+            parts,
+            options: Options::of(self.epochs.config()),
+            keeps_metadata: false,
+        }
     }
 }
 
@@ -105,6 +110,7 @@ pub struct ResumeRequest {
     redlock: Redlock,
     parts: LockParts,
     options: Options,
+    keeps_metadata: bool,
 }
 
 impl ResumeRequest {
@@ -133,8 +139,15 @@ impl ResumeRequest {
         self
     }
 
+    /// Keeps the lock's [`metadata`](crate::LockRequest::metadata) visible, at the cost of one more round trip. Otherwise it
+    /// expires with the TTL that the lock had before.
+    pub fn keep_metadata(mut self) -> Self {
+        self.keeps_metadata = true;
+        self
+    }
+
     async fn resume(self) -> Result<LockGuard, ResumeError> {
-        let Self { redlock, parts, options } = self;
+        let Self { redlock, parts, options, keeps_metadata } = self;
         let (epoch, terms, keeping, name, resumed) = loop {
             let epoch = redlock.epochs.present();
             let shared = &epoch.shared;
@@ -156,7 +169,7 @@ impl ResumeRequest {
                 break (epoch, terms, keeping, name, resumed);
             }
         };
-        let (driver, lease) = resumed.map_err(|why| match why {
+        let (mut driver, lease) = resumed.map_err(|why| match why {
             NotResumed::Closed => ResumeError::Closed,
             NotResumed::RuntimeEnded => ResumeError::RuntimeEnded,
             NotResumed::Unknowable => ResumeError::NotPortable { key: name },
@@ -169,6 +182,9 @@ impl ResumeRequest {
                 ResumeError::Lost { key: name, report: Report::new(&round, &epoch.shared.nodes) }
             }
         })?;
+        if keeps_metadata {
+            driver.adopt_record().await;
+        }
         let kept = keeping.alive.then_some((&epoch.renewal, terms.ttl));
         Ok(LockGuard::new(epoch.shared.clone(), driver, lease, kept))
     }

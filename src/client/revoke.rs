@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use crate::client::Redlock;
 use crate::client::error::{NodeTroubles, RevokeError};
+use crate::client::{LockParts, Redlock};
 use crate::protocol::message::{Auxiliary, Data, Reply};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::revocation::{self, Obstacle};
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::inspect;
+use crate::runtime::release::clear_tombstones;
+use crate::runtime::shared::Shared;
 
 /// After this many attempts a revocation is reported as unconfirmed.
 const MAX_ATTEMPTS: u32 = 3;
@@ -24,7 +26,8 @@ pub struct Revoked {
 }
 
 impl Redlock {
-    /// Stops the holder with this `value` from extending the lock `key`, which then ends with its current TTL.
+    /// Stops the holder with this `value` from extending the lock `key`, which then ends with its current TTL, or
+    /// when that holder releases it.
     ///
     /// No key is deleted or shortened, so there is never a second holder. A holder that keeps the lock alive gets
     /// [`Lost::TakenOver`](crate::Lost::TakenOver) at its next extension. It works on locks of other Redlock libraries too.
@@ -46,8 +49,29 @@ impl Redlock {
     ///
     /// If the future is dropped, the revocation may or may not take effect. Repeating the call is safe.
     pub async fn revoke(&self, key: impl AsRef<[u8]>, value: &str) -> Result<Revoked, RevokeError> {
+        loop {
+            let epoch = self.epochs.present();
+            match Self::revoke_on(&epoch.shared, key.as_ref(), value).await {
+                // A change of nodes has closed the connections.
+                Err(RevokeError::Unconfirmed { .. } | RevokeError::Closed)
+                    if self.epochs.is_after(&epoch) => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Frees a lock that was revoked from the holder of `parts`, and returns whether it found one. Call it once that
+    /// holder's work has stopped, if [`resume`](Self::resume) reports a loss. Releasing a guard does the same.
+    ///
+    /// If the future is dropped, the lock may or may not be freed.
+    pub async fn release_revoked(&self, parts: &LockParts) -> bool {
         let shared = self.shared();
-        let (key, quorum) = (shared.config.key(key.as_ref())?, shared.quorum);
+        let Ok((key, owner)) = parts.read(&shared.config) else { return false };
+        clear_tombstones(&shared, &key, owner).await.iter().any(Reply::is_granted)
+    }
+
+    async fn revoke_on(shared: &Shared, name: &[u8], value: &str) -> Result<Revoked, RevokeError> {
+        let (key, quorum) = (shared.config.key(name)?, shared.quorum);
         if shared.serves_no_more() {
             return Err(RevokeError::Closed);
         }
@@ -65,7 +89,7 @@ impl Redlock {
                 RevokeError::Unconfirmed { key, nodes }
             }
         };
-        let mut replies = inspect::inspect(&shared, &key).await;
+        let mut replies = inspect::inspect(shared, &key).await;
         let target = match revocation::target(quorum, &replies, value) {
             Ok(target) => target,
             Err(Obstacle::NotHeld) => return Err(RevokeError::NotHeld { key }),
@@ -78,7 +102,7 @@ impl Redlock {
                 shared.clock.pause(RETRY_PAUSE).await;
             }
             replies =
-                Broadcast::send(&shared, quorum.all(), &key, Auxiliary::Revoke(target.clone())).all().await;
+                Broadcast::send(shared, quorum.all(), &key, Auxiliary::Revoke(target.clone())).all().await;
             if let Some(free_in) = revocation::free_in(quorum, &replies) {
                 tracing::info!(%key, ?free_in, "lock revoked");
                 return Ok(Revoked { free_in });

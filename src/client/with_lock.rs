@@ -217,5 +217,6 @@ pub(crate) fn released<T>(release: Result<(), ReleaseError>, output: T) -> Resul
             return Ok(output);
         }
     };
+    tracing::warn!(%key, why = %reason, "lock lost before its work had ended");
     Err(WithLockError::Lost { key, reason, output: Some(output) })
 }

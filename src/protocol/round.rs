@@ -279,6 +279,16 @@ impl Round {
         self.nodes_where(Reply::denies_ownership)
     }
 
+    /// Whether this round of releases is confirmed together with the `replies` to its repetition. On nodes that are known to
+    /// have `kept` the key until then, its absence shows that the first release arrived.
+    pub fn is_released_after(&self, replies: &[Reply], kept: NodeSet) -> bool {
+        let confirms = |node: &NodeId| {
+            let reply = replies.get(node.index());
+            reply.is_some_and(|reply| reply.is_granted() || reply.denies_ownership() && kept.contains(*node))
+        };
+        self.quorum.is_reached_by(self.granted() | self.quorum.all().filter(confirms).collect())
+    }
+
     /// Whether a quorum would be possible but for exhausted fencing counters.
     pub fn is_spent(&self) -> bool {
         let spent = self.nodes_where(|reply| matches!(reply, Reply::CounterExhausted));

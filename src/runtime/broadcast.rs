@@ -34,6 +34,11 @@ impl<'a> Broadcast<'a> {
         Self::start(shared, nodes, &Operation::Auxiliary { key: key.clone(), request }, timeouts)
     }
 
+    /// Sends any other operation that needs no cleanup.
+    pub(crate) fn operation(shared: &'a Shared, nodes: NodeSet, operation: &Operation) -> Self {
+        Self::start(shared, nodes, operation, shared.timeouts())
+    }
+
     /// Asks every node for the state of a key.
     pub(crate) fn inspect(shared: &'a Shared, key: &Key) -> Self {
         let operation = Operation::Inspect { key: key.clone() };

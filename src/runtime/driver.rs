@@ -4,6 +4,7 @@
 //! nothing. Dropping it at any `await` releases everything that was set. That one `Drop` implements cancel safety: the nodes
 //! own every call that they admitted, and the cleanups travel with the releases.
 
+mod expiry;
 mod extras;
 
 use std::fmt;
@@ -39,6 +40,8 @@ pub(crate) struct Driver {
     /// If the owner waited in the queue: the client listens for it until its releases have been handed to the nodes.
     listening: Option<Box<Listening>>,
     extras: Option<Box<extras::Extras>>,
+    /// `None` until the lease has a guard.
+    pub(crate) is_renewed: Option<bool>,
     /// The nodes that owe the reply to an undo.
     undoing: NodeSet,
     shared: Arc<Shared>,
@@ -55,6 +58,7 @@ impl Driver {
             hold,
             listening: None,
             extras: None,
+            is_renewed: None,
             undoing: NodeSet::EMPTY,
             shared,
         };
@@ -312,7 +316,9 @@ impl Drop for Driver {
         if self.extras.is_some() {
             self.postpone_release();
         }
+        let lapse = self.unreported_lapse();
         self.abandon();
+        lapse.inspect(|why| self.report_lapse(*why));
     }
 }
 

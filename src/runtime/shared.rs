@@ -45,6 +45,8 @@ pub(crate) struct Shared {
     pub(crate) restart_delay_is_short: AtomicBool,
     /// Acquires wait until nodes are old enough to vote, and the log says so.
     pub(crate) waits_for_young_nodes: AtomicBool,
+    /// When the next expired guard may be logged, in nanoseconds.
+    pub(crate) next_expiry_warning: AtomicU64,
     pub(crate) clock: Clock,
     pub(crate) alarm: Arc<Alarm>,
     /// No new locks are taken here: the client closes, or has other nodes for them.

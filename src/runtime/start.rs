@@ -133,6 +133,7 @@ pub(crate) fn start(
         delay,
         restart_delay_is_short: AtomicBool::new(false),
         waits_for_young_nodes: AtomicBool::new(false),
+        next_expiry_warning: AtomicU64::new(0),
         alarm: Arc::new(Alarm::new(clock.clone())),
         clock,
         closing,

@@ -94,7 +94,7 @@ fn each_layer_imports_only_from_those_before_it() {
 #[test]
 fn each_part_has_its_layer() {
     let root = harness::top().join("src");
-    let known = |name: &str| row(name).is_some() || ["lib", "docs", "bin"].contains(&name);
+    let known = |name: &str| row(name).is_some() || ["lib", "docs", "macros", "bin"].contains(&name);
     for (path, layer) in files(&root, None) {
         assert!(known(&layer), "{} is in no layer", path.display());
     }

@@ -2,6 +2,7 @@
 //!
 //! `cli/tests/cli/documentation.rs` compares the page of the command line tool with the tool's output.
 
+mod blocking;
 mod layers;
 
 use std::collections::BTreeSet;

@@ -46,6 +46,9 @@ pub fn draw(random: &mut StdRng) -> Operation {
         9..11 => Operation::Claim { key: either, owner, ttl, fence: None },
         11 => Operation::Release { key: either, owner, asks: false },
         12 => Operation::Auxiliary { key: either, request: Auxiliary::Revoke(owner.to_hex().into()) },
+        13 if random.random() => {
+            Operation::Auxiliary { key: either, request: Auxiliary::ClearTombstone(owner) }
+        }
         13 => Operation::Auxiliary { key, request: Auxiliary::CountReaders },
         14 => Operation::Auxiliary { key: key.clone(), request: Auxiliary::Probe([key, gate].into()) },
         _ => {

@@ -55,10 +55,7 @@ fn shows(name: &str, lines: &[&str]) {
 /// A lock is held, refused to others, and free again.
 #[test]
 fn basic_shows_a_lock() {
-    shows(
-        "basic",
-        &["held for another 9.", "is held by this client itself", "held again, by the votes of: "],
-    );
+    shows("basic", &["held for another 9.", "is held by another", "held again, by the votes of: "]);
 }
 
 /// Work under a kept lock goes on beyond the TTL, and ends with the longest hold.
@@ -87,8 +84,8 @@ fn invoices_are_booked_exactly_once() {
 }
 
 #[test]
-fn leader_shows_each_candidate_in_turn() {
-    shows("leader", &["a leads in term", "observers see a", "observers see b", "observers see c"]);
+fn leader_campaigns_again_and_resigns() {
+    shows("leader", &["a leads in term", "observers see b", "a steps down", "b steps down", "has resigned"]);
 }
 
 #[test]

@@ -9,5 +9,6 @@ mod metrics;
 mod nodes;
 mod one_node;
 mod primitives;
+mod reporting;
 mod runtime;
 mod users_service;

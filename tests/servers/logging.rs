@@ -86,6 +86,16 @@ async fn one_change_is_one_warning() {
     // The time of one more look than needed.
     tokio::time::sleep(LOOK + ms(1_000)).await;
     eventually(2 * SOON, "they count again", all_count).await;
+    let is_logged = |server: &Server| {
+        logs.text()
+            .lines()
+            .any(|line| line.contains("votes again") && line.ends_with(&format!(":{}", server.port())))
+    };
+    let flushed = changed.iter().filter(|(.., change)| matches!(change, Change::Command(_)));
+    eventually(LOOK + SOON, "their return is logged", || {
+        flushed.clone().all(|(server, ..)| is_logged(server))
+    })
+    .await;
     drop(listening);
 
     let heard = logs.text();

@@ -230,3 +230,25 @@ async fn close_ends_at_its_deadline() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_is_confirmed_although_its_connections_close() {
+    // The connections close before the nodes get the release, or before the client gets their replies.
+    for lose in [Proxy::requests, Proxy::replies] {
+        let cluster = Cluster::start(3);
+        let proxies = cluster.proxies();
+        let redlock = clients::client(proxies.iter().map(Proxy::url)).await;
+        let guard = clients::held_on_all(&redlock, "k").await;
+        proxies.iter().for_each(|proxy| lose(proxy, harness::Mode::Drop));
+
+        let close = async {
+            tokio::time::sleep(ms(50)).await;
+            for proxy in &proxies {
+                proxy.pass();
+                proxy.reset();
+            }
+        };
+        tokio::join!(guard.release(), close).0.expect("released");
+        assert_eq!(quorum_value(&cluster, "k"), None);
+    }
+}

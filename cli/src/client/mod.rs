@@ -2,6 +2,7 @@
 
 pub mod errors;
 pub mod history;
+pub mod identity;
 pub mod lock_view;
 pub mod nested;
 pub mod nodes;

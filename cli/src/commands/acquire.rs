@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use crate::client::errors::refusal;
+use crate::client::identity::{identity, parse_reason};
 use crate::client::nested::refuse_nested;
 use crate::client::nodes::warn_about_rejected_logins;
 use crate::client::parts_file::{CLOSE_TIMEOUT, check_overwrite, print_result, save_parts};
@@ -45,6 +46,10 @@ pub struct Args {
     #[arg(short, long)]
     pub fenced: bool,
 
+    /// Why the lock is held, for `status` and `list`: up to 400 bytes. They also show the host, process id and start time
+    #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
+    pub reason: Option<String>,
+
     /// The lock's name
     pub key: String,
 }
@@ -60,7 +65,10 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let redlock = config.client(ttl, wait).await?;
     warn_about_rejected_logins(&redlock);
     refuse_nested(&redlock, &args.key).await?;
-    let mut request = wait.of(redlock.lock(&args.key), began).without_keep_alive();
+    let mut request = wait
+        .of(redlock.lock(&args.key), began)
+        .without_keep_alive()
+        .metadata(identity(args.reason.as_deref()));
     if args.fenced {
         request = request.fenced();
     }

@@ -33,7 +33,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let ttl = args.ttl.unwrap_or(Duration::from_millis(saved.ttl_ms));
     let draft = AtomicFile::new(&args.parts, OWNER)?;
     let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
-    let extended = match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().await {
+    let extended = match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().keep_metadata().await {
         // If it cannot be written, the file is as before, and as good.
         Ok(guard) => save_parts(guard, draft, &saved.key, ttl).await.map_err(|(failure, _)| failure),
         Err(error) => Err(resume_error(&saved.key, error)),

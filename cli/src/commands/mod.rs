@@ -128,6 +128,10 @@ impl Command {
         }
     }
 
+    pub fn takes_locks(&self) -> bool {
+        !matches!(self, Self::Status(_) | Self::List(_) | Self::Revoke(_))
+    }
+
     /// The lock that the command is about, if it is one.
     pub fn key(&self) -> Option<&str> {
         match self {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use redquorum::ReleaseError;
+use redquorum::{ReleaseError, ResumeError};
 
 use crate::client::nodes::straggler_grace;
 use crate::client::parts_file::{
@@ -31,7 +31,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let ttl = Duration::from_millis(saved.ttl_ms);
     let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
     let began = Instant::now();
-    let released = match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().await {
+    let released = match redlock.resume(saved.parts.clone()).ttl(ttl).without_keep_alive().await {
         Ok(guard) => match guard.release().await {
             Ok(()) => Ok(true),
             Err(error @ (ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })) => {
@@ -40,6 +40,10 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             // The client goes on to release it on the nodes that did not answer.
             Err(_) => Ok(false),
         },
+        Err(ResumeError::Lost { .. }) if redlock.release_revoked(&saved.parts).await => {
+            Err(lost_error(&saved.key, "it was revoked, and this release has freed it")
+                .next("find out who revoked it, and why"))
+        }
         Err(error) => Err(resume_error(&saved.key, error)),
     };
     // Once a quorum has confirmed, a key left on the other nodes blocks nobody.

@@ -2,17 +2,20 @@
 
 use std::time::Duration;
 
+use redquorum::RevokeError;
+
 use crate::client::lock_view::LockView;
 use crate::client::nodes::{connect_observer, try_all_nodes};
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
+use crate::config::endpoint::pasteable;
 use crate::exit::{self, Failure};
 use crate::output::format::{escape_controls, millis, time};
 use crate::output::{Output, json};
 
 /// Stops a lock's holder from extending it.
 ///
-/// The lock is free when its current TTL ends. No key is deleted or shortened, so there is never a second holder. A
+/// The lock is free when its current TTL ends, or when that holder releases it. No key is deleted or shortened, so there is never a second holder. A
 /// `redquorum run` that holds the lock stops its command at its next extension.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed")]
@@ -26,26 +29,75 @@ pub struct Args {
 }
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
-    let redlock = connect_observer(&Config::find(global)?).await?;
+    let config = Config::find(global)?;
+    let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;
     let found = LockView::fetch(&redlock, &args.key).await?;
     // No holder has the empty value, so the library tells why there is none.
     let holder = args.holder.as_deref().or(found.value()).unwrap_or_default();
-    let free_in = redlock.revoke(&args.key, holder).await?.free_in;
+    let revoked = redlock.revoke(&args.key, holder).await;
     redlock.close(Duration::ZERO).await;
+    let deletion = Deletion::of(&config, &args.key, &found, holder);
+    let free_in = match revoked {
+        Ok(revoked) => revoked.free_in,
+        Err(error @ RevokeError::NotRevocable { .. }) if found.details().readers.is_some() => {
+            if output.json {
+                return Err(Failure::from(error).next(format!(
+                    "{} {}",
+                    deletion.risk,
+                    deletion.commands.join("; ")
+                )));
+            }
+            deletion.show(output)?;
+            return Err(Failure::from(error)
+                .next("stop the readers' processes, and the lock is free within their TTL"));
+        }
+        Err(error) => return Err(error.into()),
+    };
     if output.json {
         output.value(&json::Revoke {
             key: args.key.clone(),
             holder: holder.to_owned(),
             free_in_ms: millis(free_in),
+            delete_commands: deletion.commands,
         })?;
     } else {
         let who = found.who().unwrap_or_else(|| holder.to_owned());
-        output.line(escape_controls(&format!(
-            "lock \"{}\" is free in {}: revoked from {who}",
-            args.key,
-            time(free_in)
-        )))?;
+        let text = format!("lock \"{}\" is free in {}: revoked from {who}", args.key, time(free_in));
+        output.line(escape_controls(&text) + "\n")?;
+        deletion.show(output)?;
     }
     Ok(exit::OK)
+}
+
+/// How to free a lock at once. Only a person can know that its holder has stopped, so this is never done for them.
+struct Deletion {
+    risk: &'static str,
+    /// One for each node. They leave a later exclusive holder alone.
+    commands: Vec<String>,
+}
+
+impl Deletion {
+    fn of(config: &Config, name: &str, found: &LockView, holder: &str) -> Self {
+        let owner = holder.trim_matches('"').trim_start_matches("revoked:");
+        let is_owner = owner.len() == 32 && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let (risk, value) = match found.details().readers {
+            Some(_) => (
+                "These commands free the lock at once. A writer can then start beside any reader that is still running:",
+                "redquorum:readers".to_owned(),
+            ),
+            None => (
+                "If the holder is dead, these commands free the lock at once. If it is not, there can be two holders:",
+                format!("revoked:{}", if is_owner { owner } else { "" }),
+            ),
+        };
+        let (key, nodes) =
+            (format!("{}{name}", config.prefix), config.all_nodes().filter_map(|node| config.endpoint(node)));
+        Self { risk, commands: nodes.map(|node| node.delete_if(key.as_bytes(), &value)).collect() }
+    }
+
+    fn show(&self, output: &Output) -> Result<(), Failure> {
+        output.line(self.risk)?;
+        pasteable(&self.commands).iter().try_for_each(|command| output.line(format!("  {command}")))
+    }
 }

@@ -97,10 +97,20 @@ impl Endpoint {
     /// be pasted late, or twice.
     pub fn delete_endless(&self, key: &[u8]) -> String {
         const SCRIPT: &str = "return redis.call([[PTTL]],KEYS[1])==-1 and redis.call([[DEL]],KEYS[1])";
+        self.eval(SCRIPT, key)
+    }
+
+    /// The command line that deletes a key if its value still begins with `value`, which has only letters, digits and colons.
+    pub fn delete_if(&self, key: &[u8], value: &str) -> String {
+        let found = format!("redis.call([[GETRANGE]],KEYS[1],0,{})", value.len().saturating_sub(1));
+        self.eval(&format!("return {found}==[[{value}]] and redis.call([[DEL]],KEYS[1])"), key)
+    }
+
+    fn eval(&self, script: &str, key: &[u8]) -> String {
         let cli = self.cli() + &self.database();
         match readable(key) {
-            Some(key) => format!("{cli} EVAL '{SCRIPT}' 1 {}", shell_quote(key)),
-            None => format!("{cli} --quoted-input EVAL '\"{SCRIPT}\"' 1 {}", escaped(key)),
+            Some(key) => format!("{cli} EVAL '{script}' 1 {}", shell_quote(key)),
+            None => format!("{cli} --quoted-input EVAL '\"{script}\"' 1 {}", escaped(key)),
         }
     }
 

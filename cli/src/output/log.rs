@@ -19,10 +19,15 @@ pub const SAFETY: &str = "safety";
 /// The field of the warning about address options without effect.
 pub const IGNORED_OPTIONS: &str = "ignored_options";
 
+/// The field of the warning that this client's restart delay is too short, which matters only if it takes locks.
+const RESTART_DELAY: &str = "delay";
+
 /// Installs the log. Events with one of the `shown` fields become warnings, whatever `verbose` and RUST_LOG say.
-pub fn init(json: bool, verbose: u8, shown: &'static [&'static str]) {
-    let is_warning =
-        move |event: &Metadata<'_>| shown.iter().any(|name| event.fields().field(name).is_some());
+pub fn init(json: bool, verbose: u8, shown: &'static [&'static str], takes_locks: bool) {
+    let is_warning = move |event: &Metadata<'_>| {
+        let has = |name: &&str| event.fields().field(name).is_some();
+        shown.iter().any(has) && (takes_locks || !has(&RESTART_DELAY))
+    };
     let directives = match verbose {
         0 => std::env::var("RUST_LOG").unwrap_or_default(),
         1 => "redquorum=info".to_owned(),

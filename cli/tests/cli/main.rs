@@ -9,6 +9,7 @@ mod doctor;
 mod doctor_fixes;
 mod documentation;
 mod general;
+mod holders;
 mod jobs;
 mod launch;
 mod login;

@@ -43,8 +43,8 @@ fn a_lock_that_outlives_the_restart_delay_is_a_warning() {
     let server = Server::start();
     server.command(&["SET", "job", "somebody", "EX", "3600"]);
     let call = |args: &[&str]| cli_without_nodes(&[&["-n", &server.url()], args].concat());
-    assert!(err(&run_to_end(call(&["status", "job"]))).contains("set --restart-delay"));
-    spawn(call(&["run", "job", "--", "true"])).wait_for_stderr("second holder");
+    assert_eq!(err(&run_to_end(call(&["status", "job"]))), "", "it takes no lock");
+    spawn(call(&["run", "job", "--", "true"])).wait_for_stderr("set --restart-delay");
 }
 
 #[test]

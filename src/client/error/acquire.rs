@@ -136,15 +136,17 @@ impl fmt::Display for AcquireError {
                 let name = slot.rsplit_once(":slot:").map_or(&*slot, |(name, _)| name);
                 write!(f, "no permit of semaphore \"{name}\" is free")?;
             }
-            Self::Held { key, report } if report.is_own() => {
-                write!(f, "lock \"{key}\" is held by this client itself: another of its guards has it")?;
-            }
             Self::Held { key, report }
                 if report.holder() == Some(&HolderValue::read(READERS).to_string()) =>
             {
                 write!(f, "lock \"{key}\" is held by readers")?;
             }
             Self::Held { key, .. } => write!(f, "lock \"{key}\" is held by another")?,
+            Self::NoQuorum { key, report } if report.unconnected().is_some() => {
+                let (nodes, needed) = (report.nodes().len(), report.needed());
+                let missing = report.unconnected().unwrap_or_default();
+                write!(f, "no quorum for lock \"{key}\": need {needed} of {nodes} nodes, but {missing}")?;
+            }
             Self::NoQuorum { key, report } => {
                 let (granted, nodes, needed) = (report.granted(), report.nodes().len(), report.needed());
                 write!(

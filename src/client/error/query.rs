@@ -1,5 +1,7 @@
 //! The errors of `leader`, `list` and `revoke`.
 
+use std::fmt::{self, Formatter};
+
 use thiserror::Error;
 
 use super::{InvalidRequest, NodeTroubles};
@@ -10,7 +12,7 @@ use crate::protocol::message::Key;
 #[non_exhaustive]
 pub enum LeaderError {
     /// Too few nodes replied.
-    #[error("cannot determine the leader of \"{key}\": too few nodes replied")]
+    #[error(fmt = no_leader)]
     #[non_exhaustive]
     NoQuorum {
         /// The key on the servers.
@@ -39,7 +41,7 @@ pub enum LeaderError {
 #[non_exhaustive]
 pub enum ListError {
     /// Too few nodes were scanned to the end, so a held lock could be missing.
-    #[error("too few nodes could be scanned to list the locks")]
+    #[error(fmt = unscanned)]
     #[non_exhaustive]
     NoQuorum {
         /// Each node's reply.
@@ -47,7 +49,7 @@ pub enum ListError {
         nodes: NodeTroubles,
     },
     /// The client's ACL user lacks a permission that listing needs.
-    #[error("this user may not list locks: allow SCAN, GETRANGE and scripts")]
+    #[error(fmt = may_not_list)]
     #[non_exhaustive]
     Forbidden {
         /// Each node's reply.
@@ -90,7 +92,7 @@ pub enum RevokeError {
         reason: &'static str,
     },
     /// The client's ACL user lacks a permission that revoking needs.
-    #[error("this user may not revoke lock \"{key}\": allow the key, SET, PTTL and scripts")]
+    #[error(fmt = may_not_revoke)]
     #[non_exhaustive]
     Forbidden {
         /// The key on the servers.
@@ -100,7 +102,7 @@ pub enum RevokeError {
         nodes: NodeTroubles,
     },
     /// Too few nodes confirmed. The holder may or may not lose the lock; try again.
-    #[error("too few nodes confirmed the revocation of lock \"{key}\"")]
+    #[error(fmt = unconfirmed)]
     #[non_exhaustive]
     Unconfirmed {
         /// The key on the servers.
@@ -122,7 +124,7 @@ pub enum RevokeError {
 #[non_exhaustive]
 pub enum HistoryError {
     /// Too few nodes replied.
-    #[error("too few nodes replied to tell the history of job \"{key}\"")]
+    #[error(fmt = no_history)]
     #[non_exhaustive]
     NoQuorum {
         /// The key on the servers.
@@ -137,4 +139,37 @@ pub enum HistoryError {
     /// A job cannot have this name.
     #[error("invalid request: {0}")]
     Invalid(InvalidRequest),
+}
+
+/// Writes a sentence, to which `{:#}` adds each node's reply.
+fn with_replies(f: &mut Formatter<'_>, sentence: fmt::Arguments<'_>, nodes: &NodeTroubles) -> fmt::Result {
+    if f.alternate() { write!(f, "{sentence}: {nodes}") } else { f.write_fmt(sentence) }
+}
+
+fn no_leader(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
+    with_replies(f, format_args!("cannot determine the leader of \"{key}\": too few nodes replied"), nodes)
+}
+
+fn unscanned(nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
+    with_replies(f, format_args!("too few nodes could be scanned to list the locks"), nodes)
+}
+
+fn may_not_list(nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
+    with_replies(f, format_args!("this user may not list locks: allow SCAN, GETRANGE and scripts"), nodes)
+}
+
+fn may_not_revoke(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
+    with_replies(
+        f,
+        format_args!("this user may not revoke lock \"{key}\": allow the key, SET, PTTL and scripts"),
+        nodes,
+    )
+}
+
+fn unconfirmed(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
+    with_replies(f, format_args!("too few nodes confirmed the revocation of lock \"{key}\""), nodes)
+}
+
+fn no_history(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
+    with_replies(f, format_args!("cannot read the history of job \"{key}\": too few nodes replied"), nodes)
 }

@@ -10,9 +10,8 @@ impl Redlock {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let permit = redlock.semaphore("licences", 5).acquire().await?;
-    /// println!("using licence {}", permit.slot());
-    /// permit.release().await?;
+    /// let licences = redlock.semaphore("licences", 5);
+    /// licences.acquire().run(async |permit| std::fs::write(format!("export-{}", permit.slot()), "…")).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -38,7 +37,8 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// A request for one permit, which waits as [`Redlock::acquire`] does.
+    /// A request for one permit, which waits as [`Redlock::acquire`] does. End it with [`run`](LockRequest::run): a permit
+    /// that is only awaited expires after one TTL.
     pub fn acquire(&self) -> LockRequest<SemaphorePermit> {
         LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Slots(self.permits), |acquired| {
             SemaphorePermit { slot: acquired.slot, locks: acquired.into_locks() }

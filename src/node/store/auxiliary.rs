@@ -34,6 +34,11 @@ impl Store {
             }
             Auxiliary::CountReaders => Reply::Data(Data::Readers(self.readers(key, now).len() as u32)),
             Auxiliary::Revoke(value) => self.revoke(key, value, now),
+            Auxiliary::ClearTombstone(owner) => {
+                let revoked = self.holder(key, now).and_then(|holder| holder.value.revoked());
+                let is_ours = revoked == Some(HolderValue::Owner(*owner));
+                if is_ours && self.remove(key) { Reply::Granted } else { Reply::NotOurs }
+            }
             Auxiliary::Probe(keys) => {
                 Reply::Data(Data::Taken(keys.iter().map(|key| self.live(key, now).is_some()).collect()))
             }

@@ -2,7 +2,7 @@
 
 use super::{End, Event, Failure, Lease, Phase, Purpose, Released};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
-use crate::protocol::message::{NotSent, Reply};
+use crate::protocol::message::{NotSent, Operation, Reply};
 use crate::protocol::quorum::{NodeId, NodeSet, majority};
 use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
@@ -40,6 +40,12 @@ impl Lease {
         } else if let (true, Some(node)) = (std::mem::take(&mut self.can_surrender), self.voted_by) {
             self.unsent.insert(node);
         }
+    }
+
+    /// The release without its hand-over, which the pending cleanups carry out.
+    pub fn plain_release(&self) -> Operation {
+        let release = Operation::Release { key: self.key.clone(), owner: self.owner, asks: false };
+        self.reader.iter().fold(release, |release, reader| self.for_reader(reader, release))
     }
 
     /// Sets a minimum hold, capped at the current validity.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Found, Key};
+use super::{Found, Key, Owner};
 use crate::protocol::validity::Ttl;
 
 /// The value of a key that readers share.
@@ -55,6 +55,8 @@ pub enum Auxiliary {
     CountReaders,
     /// Replace this value with its tombstone, and keep the key's expiry.
     Revoke(Arc<[u8]>),
+    /// Delete the key if it is this owner's tombstone. Only that owner may ask, once it has stopped working.
+    ClearTombstone(Owner),
     /// Tell which of these keys exist.
     Probe(Arc<[Key]>),
     /// Find locks in one part of the database. The operation's key is the client's prefix.

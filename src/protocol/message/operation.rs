@@ -286,6 +286,7 @@ impl Operation {
             Self::Reader { action: ReaderAction::Release { .. }, .. } => "release",
             Self::Auxiliary { request, .. } if request.writes_record() => "record",
             Self::Auxiliary { request: Auxiliary::Revoke(_), .. } => "revoke",
+            Self::Auxiliary { request: Auxiliary::ClearTombstone(_), .. } => "release",
             Self::Auxiliary { .. } => "inspect",
         }
     }

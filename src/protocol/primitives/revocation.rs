@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::holder::{Occupancy, value_in};
 use super::nodes_where;
 use crate::protocol::message::{Data, Found, HolderValue, READERS, Reply, TOMBSTONE};
-use crate::protocol::quorum::Quorum;
+use crate::protocol::quorum::{NodeSet, Quorum, majority};
 
 /// The longest value whose tombstone an inspection is known to show whole.
 const MAX_VALUE: usize = 63 - TOMBSTONE.len();
@@ -60,8 +60,18 @@ pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
         Reply::Data(Data::Revoked(remaining)) => Some(*remaining),
         _ => None,
     };
-    let others = nodes_where(replies, |reply| remaining(reply).is_none());
-    replies.iter().filter_map(remaining).max().filter(|_| !quorum.may_hold(others))
+    let (revoked, denied) = (
+        nodes_where(replies, |reply| remaining(reply).is_some()),
+        nodes_where(replies, Reply::denies_ownership),
+    );
+    // During a change of nodes the holder may know only one list. The other one never had its key, and cannot keep it alive.
+    let used: Vec<_> = quorum.lists().filter(|list| (*list - denied).len() >= majority(*list)).collect();
+    // Healing can restore a missing key, so only tombstones count against the holder.
+    let is_stopped = |list: &NodeSet| (*list - revoked).len() < majority(*list);
+    replies.iter().filter_map(remaining).max().filter(|_| match used[..] {
+        [] => quorum.lists().any(|list| is_stopped(&list)),
+        _ => used.iter().all(is_stopped),
+    })
 }
 
 fn original(value: &HolderValue) -> HolderValue {

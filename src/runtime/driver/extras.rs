@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::Driver;
-use crate::protocol::message::{Auxiliary, HOLDER_SUFFIX, Key, auxiliary_key};
+use crate::protocol::message::{Auxiliary, Data, HOLDER_SUFFIX, Key, Reply, auxiliary_key};
 use crate::protocol::primitives::holder::HolderRecord;
 use crate::protocol::time::Instant;
 use crate::runtime::broadcast::Broadcast;
@@ -26,6 +26,24 @@ impl Driver {
             HolderRecord { token, acquired, metadata: metadata.to_owned() }.encode(self.lease.owner());
         let key = auxiliary_key(self.lease.key(), &self.shared.config.prefix, HOLDER_SUFFIX);
         self.extras.get_or_insert_default().record = Some((key, record.into()));
+        self.publish();
+    }
+
+    /// Goes on publishing the metadata that another process stored for this owner.
+    pub(crate) async fn adopt_record(&mut self) {
+        let (shared, owner) = (&*self.shared, self.lease.owner());
+        let key = auxiliary_key(self.lease.key(), &shared.config.prefix, HOLDER_SUFFIX);
+        let find = |replies: &[Reply]| {
+            replies.iter().find_map(|reply| match reply {
+                Reply::Data(Data::Record(stored)) => {
+                    HolderRecord::decode(stored, owner).map(|_| stored.clone())
+                }
+                _ => None,
+            })
+        };
+        let read = Broadcast::send(shared, shared.quorum.all(), &key, Auxiliary::ReadRecord);
+        let record = find(&read.until(|replies| find(replies).is_some()).await);
+        self.extras.get_or_insert_default().record = record.map(|record| (key, record));
         self.publish();
     }
 
@@ -72,6 +90,7 @@ impl Driver {
                 hold,
                 listening,
                 extras: None,
+                is_renewed: None,
                 undoing: Default::default(),
                 shared,
             });

@@ -8,6 +8,7 @@ use clap::ValueHint;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 
 use super::period::{Every, Period, parse_id, parse_retention};
+use crate::client::identity::parse_reason;
 use crate::config::duration::{WaitArgs, parse_duration};
 use crate::exit::Failure;
 
@@ -21,7 +22,7 @@ use crate::exit::Failure;
 /// The command finds the key in REDQUORUM_KEY, the TTL in milliseconds in REDQUORUM_TTL_MS, and with --fenced the fencing
 /// token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so that the resource can refuse a late one.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = RUN_EXAMPLES, override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>...")]
+#[command(after_help = MORE, after_long_help = RUN_EXAMPLES, override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>...")]
 pub struct Args {
     /// How long the lock stays held after a crash. The restart delay of every client of this lock must cover it: see
     /// --restart-delay [default: 10s]
@@ -92,7 +93,7 @@ pub struct Args {
     pub writer: bool,
 
     /// Skips the command, with exit code 0, if it has succeeded in this hour, day, week or month of the local time zone
-    #[arg(long, value_name = "UNIT", groups = ["kind", "period"], help_heading = JOBS)]
+    #[arg(long, value_name = "UNIT", hide_possible_values = true, groups = ["kind", "period"], help_heading = JOBS)]
     pub every: Option<Every>,
 
     /// The same for a period that you name, such as a date. The command finds the period in REDQUORUM_PERIOD
@@ -125,6 +126,19 @@ pub struct Args {
 }
 
 impl Args {
+    /// The flags that `-h` shows, with texts that keep it to one screen.
+    pub const SHORT_HELP: [(&str, &str); 9] = [
+        ("ttl", "How long a crash blocks others [default: 10s]"),
+        ("wait", "How long to wait [default: 30s]"),
+        ("nonblock", "Exits with 75 at once if the lock is held"),
+        ("fenced", "Sets REDQUORUM_FENCING_TOKEN for the command"),
+        ("max_hold", "Stops the command after this time"),
+        ("quiet", "Prints errors only"),
+        ("every", "Runs once per hour, day, week or month"),
+        ("attempts", "Limits the starts in that period"),
+        ("nodes", "The nodes [env: REDQUORUM_NODES]"),
+    ];
+
     /// The names of all locks, in the order given.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         [&self.key].into_iter().chain(&self.also).map(String::as_str)
@@ -156,19 +170,13 @@ impl Args {
 const KINDS: &str = "Kinds of lock";
 const JOBS: &str = "Scheduled jobs";
 
-/// Leaves room for the host and the process id within the library's limit for metadata.
-const MAX_REASON: usize = 400;
-
-fn parse_reason(text: &str) -> Result<String, String> {
-    match text.len() {
-        0..=MAX_REASON => Ok(text.to_owned()),
-        length => Err(format!("it has {length} bytes, at most {MAX_REASON} are allowed")),
-    }
-}
-
 fn no_key() -> Failure {
     Failure::usage("the name of the lock is missing").next("redquorum run KEY -- COMMAND")
 }
+
+const MORE: &str = "\
+Example: redquorum run --every day --wait 1h billing -- ./billing.sh
+--help has the rest: semaphores, readers, signals, TLS and exit codes.";
 
 const RUN_EXAMPLES: &str = "\
 Examples:
@@ -179,7 +187,8 @@ Examples:
   redquorum run --fenced job -- sh -c 'curl -H \"X-Fence: $REDQUORUM_FENCING_TOKEN\" …'
 
 Exit codes: the command's own, 128+n if signal n ended it, and of the tool:
-  75 held   69 no quorum   76 lost   79 no attempt left   124 --max-hold   64 usage   126, 127 not run";
+  75 held by another   69 no quorum   76 lost   79 no attempt left
+  124 --max-hold   64 usage   126, 127 not run";
 
 /// Any text. Shells offer the usual signals.
 #[derive(Clone, Copy, Debug)]

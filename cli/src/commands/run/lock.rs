@@ -11,6 +11,7 @@ use redquorum::{
 use super::args::Args;
 use super::job::Job;
 use crate::client::errors::{describe_holder, refusal};
+use crate::client::identity::identity;
 use crate::client::nodes::warn_about_rejected_logins;
 use crate::config::duration::Wait;
 use crate::exit::{self, Failure};
@@ -159,11 +160,4 @@ impl Options<'_> {
         let request = if *fenced { request.fenced() } else { request };
         if *shared { request } else { request.metadata(identity(reason.as_deref())) }
     }
-}
-
-/// Who runs the command. Its arguments may be secret, and are left out.
-fn identity(reason: Option<&str>) -> String {
-    let host = nix::unistd::gethostname().unwrap_or_default();
-    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-    format!("pid {} on {:.64}{reason}", std::process::id(), host.to_string_lossy())
 }

@@ -89,6 +89,8 @@ pub struct Revoke {
     pub key: String,
     pub holder: String,
     pub free_in_ms: f64,
+    /// Shell commands that free the lock at once. Unless the holder is dead, they can admit a second one.
+    pub delete_commands: Vec<String>,
 }
 
 /// A lock on one node.

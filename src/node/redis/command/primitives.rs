@@ -6,11 +6,11 @@ use std::sync::LazyLock;
 
 use redis::{Cmd, Value};
 
-use super::scripts::{Source, script};
+use super::scripts::{RELEASE, Source, script};
 use super::values::{holder, remaining};
 use crate::protocol::message::{
     Auxiliary, Data, Found, Key, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, Operation, OwnerHex, POLLS_SUFFIX,
-    READERS_SUFFIX, ReaderAction, Reply, Scanned, auxiliary_key,
+    READERS_SUFFIX, ReaderAction, Reply, Scanned, TOMBSTONE, auxiliary_key,
 };
 
 pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "primitives/reader");
@@ -27,6 +27,7 @@ pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
         Auxiliary::RaiseCount { .. } => Some(&RAISE_COUNT),
         Auxiliary::CountReaders => Some(&READER),
         Auxiliary::Revoke(_) => Some(&REVOKE),
+        Auxiliary::ClearTombstone(_) => Some(&RELEASE),
         Auxiliary::Probe(_) => Some(&PROBE),
         Auxiliary::Scan { .. } => Some(&SCAN),
     }
@@ -74,6 +75,9 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
             reader_keys(cmd, key, None, prefix).arg("count").arg("").arg(0).arg(MAX_READERS)
         }
         Auxiliary::Revoke(value) => cmd.arg(1).arg(key.as_bytes()).arg(&value[..]),
+        Auxiliary::ClearTombstone(owner) => {
+            cmd.arg(1).arg(key.as_bytes()).arg([TOMBSTONE, &owner.to_hex()].concat())
+        }
         Auxiliary::Probe(keys) => keys.iter().fold(cmd.arg(keys.len()), |cmd, key| cmd.arg(key.as_bytes())),
         Auxiliary::Scan { pattern, cursor, count } => {
             let glob: Vec<u8> = escaped(key, b"\\[]*?").chain(escaped(pattern, b"\\[]")).collect();
@@ -124,6 +128,8 @@ pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
         | (Auxiliary::Revoke(_), Value::Int(0)) => {
             return Some(Reply::Absent);
         }
+        (Auxiliary::ClearTombstone(_), Value::Int(1)) => return Some(Reply::Granted),
+        (Auxiliary::ClearTombstone(_), Value::Int(0) | Value::Array(_)) => return Some(Reply::NotOurs),
         (Auxiliary::CountReaders, Value::Int(count)) => Data::Readers(u32::try_from(*count).ok()?),
         (Auxiliary::Revoke(_), Value::Array(parts)) => match parts.as_slice() {
             [Value::Int(left)] => Data::Revoked(remaining(*left)?),

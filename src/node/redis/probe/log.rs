@@ -22,12 +22,24 @@ pub(crate) struct Log {
     eligibility: Eligibility,
     polls: bool,
     unmarked: bool,
+    /// Whether the node had no vote after the last probe.
+    is_excluded: bool,
 }
 
 impl Log {
     pub(super) fn new(node: NodeId, address: Arc<str>) -> Self {
-        let (episode, missing, evicts, polls, unmarked) = Default::default();
-        Self { node, address, episode, missing, evicts, eligibility: Eligibility::COUNTS, polls, unmarked }
+        let (episode, missing, evicts, polls, unmarked, is_excluded) = Default::default();
+        Self {
+            node,
+            address,
+            episode,
+            missing,
+            evicts,
+            eligibility: Eligibility::COUNTS,
+            polls,
+            unmarked,
+            is_excluded,
+        }
     }
 
     /// A handshake has ended. `polls` is why wake-ups do not arrive.
@@ -101,6 +113,10 @@ impl Log {
             _ => {}
         }
         self.eligibility = eligibility;
+        let votes = eligibility.objection(now).is_none();
+        if std::mem::replace(&mut self.is_excluded, !votes) && votes {
+            tracing::info!(%node, %address, "this node votes again");
+        }
         let is_change = self.episode.handle(cause, eligibility, now);
         let (Some(cause), Eligibility::CountsFrom(_)) = (cause, eligibility) else { return };
         let remaining = eligibility

@@ -1,0 +1,21 @@
+//! How this process describes itself as a lock's holder.
+
+/// Leaves room for the host and the process id within the library's limit for metadata.
+const MAX_REASON: usize = 400;
+
+pub fn parse_reason(text: &str) -> Result<String, String> {
+    match text.len() {
+        0..=MAX_REASON => Ok(text.to_owned()),
+        length => Err(format!("it has {length} bytes, at most {MAX_REASON} are allowed")),
+    }
+}
+
+/// The command line may be secret, and is left out.
+pub fn identity(reason: Option<&str>) -> String {
+    #[cfg(unix)]
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    #[cfg(not(unix))]
+    let host = std::env::var_os("COMPUTERNAME").unwrap_or_default();
+    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+    format!("pid {} on {:.64}{reason}", std::process::id(), host.to_string_lossy())
+}

@@ -1,0 +1,36 @@
+//! Logging a guard that is dropped after its validity has ended. Other losses are logged where an extension finds them.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Driver;
+use crate::runtime::loss::Lost;
+
+/// Code that outlives its locks does so on every call, so a client warns of it no more often than this.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Driver {
+    /// Why the guard's validity has ended, if the lease has not noticed yet.
+    pub(super) fn unreported_lapse(&self) -> Option<Lost> {
+        self.is_renewed.and(self.lease.validity())?;
+        let lost = self.watched.lost_by(self.shared.clock.now());
+        // A subscriber that panics during unwinding would abort the process.
+        lost.filter(|why| matches!(why, Lost::Expired | Lost::MaxHoldReached) && !std::thread::panicking())
+    }
+
+    pub(super) fn report_lapse(&self, why: Lost) {
+        let (key, now) = (self.lease.key(), self.shared.clock.now());
+        if self.is_renewed == Some(true) {
+            return tracing::warn!(%key, %why, "auto-renewed lock lost");
+        }
+        let silence = |until| (now.as_nanos() >= until).then(|| now.after(WARNING_INTERVAL).as_nanos());
+        if self.shared.next_expiry_warning.fetch_update(Ordering::Relaxed, Ordering::Relaxed, silence).is_ok()
+        {
+            tracing::warn!(
+                %key,
+                "a guard was dropped after its lock had expired, so its work may have overlapped with another holder's: use \
+                 `run` or `keep_alive` to renew the lock"
+            );
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! What the library says about locks that have ended, and about its own errors.
+
+use std::time::Duration;
+
+use harness::LogCapture;
+use redquorum::testing::{MemoryCluster, MemoryNode};
+use redquorum::{Error, Redlock, ReleaseError};
+use tokio::time::sleep;
+
+const TTL: Duration = Duration::from_secs(10);
+
+async fn start() -> (MemoryCluster, Redlock) {
+    let cluster = MemoryCluster::new(3);
+    let redlock = cluster.builder().build().await.unwrap();
+    (cluster, redlock)
+}
+
+fn warnings(logs: &LogCapture, text: &str) -> usize {
+    logs.text().lines().filter(|line| line.starts_with("WARN") && line.contains(text)).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn guards_that_are_dropped_after_their_expiry_warn_once_a_minute() {
+    let (_cluster, redlock) = start().await;
+    let (logs, _listening) = LogCapture::start();
+    drop(redlock.acquire("in time").await.unwrap());
+    redlock.lock("renewed").with(async |_| sleep(2 * TTL).await).await.unwrap();
+    assert_eq!(warnings(&logs, ""), 0, "{}", logs.text());
+
+    let pool = redlock.semaphore("pool", 3);
+    let permits = tokio::try_join!(pool.acquire(), pool.acquire(), pool.acquire()).unwrap();
+    let reader = redlock.rw_lock("data").read().await.unwrap();
+    sleep(TTL).await;
+    drop(permits);
+    assert_eq!(warnings(&logs, "`run` or `keep_alive`"), 1, "{}", logs.text());
+    sleep(6 * TTL).await;
+    drop(reader);
+    assert_eq!(warnings(&logs, "`run` or `keep_alive`"), 2, "{}", logs.text());
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_loss_under_running_work_is_logged_once() {
+    let faults: [(fn(&MemoryNode), _); 4] = [
+        (MemoryNode::crash, 9 * TTL),
+        (MemoryNode::hang, 9 * TTL),
+        (MemoryNode::wipe, 9 * TTL),
+        (MemoryNode::wipe, TTL / 10),
+    ];
+    for (fault, takes) in faults {
+        let (cluster, redlock) = start().await;
+        let (logs, _listening) = LogCapture::start();
+        let work = async |_: &_| {
+            cluster.majority().iter().for_each(fault);
+            sleep(takes).await;
+        };
+        redlock.with_lock("report", work).await.unwrap_err();
+        sleep(TTL).await;
+        assert_eq!((warnings(&logs, "lock lost"), warnings(&logs, "keep_alive")), (1, 0), "{}", logs.text());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_on_the_old_nodes_is_revoked_during_a_change() {
+    let cluster = MemoryCluster::new(6);
+    let (old, new) = cluster.nodes().split_at(3);
+    let build =
+        |next: &[MemoryNode]| Redlock::builder().without_restart_delay().nodes(old).next_nodes(next).build();
+    let (holder, operator) = (build(&[]).await.unwrap(), build(new).await.unwrap());
+    let mut guard = holder.acquire("report").await.unwrap();
+
+    operator.revoke("report", &guard.value().unwrap()).await.unwrap();
+    assert!(guard.extend(TTL).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_release_by_its_own_holder_frees_a_revoked_lock() {
+    let (_cluster, redlock) = start().await;
+    let stale = redlock.acquire("report").await.unwrap().into_parts().await.unwrap();
+    sleep(2 * TTL).await;
+    let mut guard = redlock.acquire("report").await.unwrap();
+    redlock.revoke("report", &guard.value().unwrap()).await.unwrap();
+    guard.extend(TTL).await.unwrap_err();
+    assert!(!redlock.release_revoked(&stale).await);
+    assert!(redlock.try_acquire("report").await.unwrap_err().is_contention());
+
+    assert!(matches!(guard.release().await, Err(ReleaseError::TakenOver { .. })));
+    redlock.try_acquire("report").await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_name_the_nodes_that_are_missing() {
+    let (cluster, redlock) = start().await;
+    cluster.nodes()[1..].iter().for_each(MemoryNode::crash);
+    sleep(TTL).await;
+    let refused = redlock.try_acquire("k").await.unwrap_err().to_string();
+    assert_eq!(refused, "no quorum for lock \"k\": need 2 of 3 nodes, but n2 and n3 are not connected");
+
+    let errors: [Error; 4] = [
+        redlock.election("k").leader().await.unwrap_err().into(),
+        redlock.list("*").await.unwrap_err().into(),
+        redlock.revoke("k", "v").await.unwrap_err().into(),
+        redlock.history("k").await.unwrap_err().into(),
+    ];
+    for error in errors {
+        assert!(format!("{error:#}").contains("n3 memory-3 not connected"), "{error:#}");
+        assert!(!error.to_string().contains("memory-"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_line_converts_every_error_into_an_applications_own() {
+    struct AppError(Error);
+    impl From<Error> for AppError {
+        fn from(error: Error) -> Self {
+            Self(error)
+        }
+    }
+    redquorum::impl_from_errors!(AppError);
+
+    let (_cluster, redlock) = start().await;
+    let work = async || -> Result<(), AppError> {
+        redlock.with_lock("k", async |_| ()).await?;
+        let guard = redlock.acquire("k").await?;
+        redlock.try_acquire("k").await?.release().await?;
+        Ok(guard.release().await?)
+    };
+    assert!(work().await.is_err_and(|AppError(error)| error.is_contention()));
+}
+
+#[tokio::test]
+async fn the_builder_takes_lists_as_text() {
+    let text = Redlock::builder().node_list(String::from("a:1, b:2")).next_node_list("c:3\n");
+    assert_eq!(
+        format!("{text:?}"),
+        format!("{:?}", Redlock::builder().nodes(["a:1", "b:2"]).next_nodes(["c:3"]))
+    );
+    let error = Redlock::builder().node_list("a:1,redis://:Zebra@b:x").build().await.unwrap_err().to_string();
+    assert!(error.matches("node 2").count() == 1 && !error.contains("Zebra"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn metadata_is_shown_as_typed_and_can_follow_the_parts() {
+    let (_cluster, redlock) = start().await;
+    let mut parts =
+        redlock.lock("k").metadata("नमस्ते \"é\"\u{202e}").await.unwrap().into_parts().await.unwrap();
+    for _ in 0..3 {
+        sleep(TTL / 2).await;
+        parts = redlock.resume(parts).keep_metadata().await.unwrap().into_parts().await.unwrap();
+    }
+    assert_eq!(redlock.inspect("k").await.unwrap().holder_info().unwrap().to_string(), "नमस्ते \"é\"\\u{202e}");
+}
