@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(settings: &Settings) -> crate::Outcome {
     let mut table = Table::new(["waiters", "seconds", "ratio", "peak MB above idle", "ratio"]);
-    let redlock = |urls| Redlock::builder().nodes(urls).without_restart_delay().wait_forever().build();
+    let redlock = |urls| Redlock::builder().nodes(urls).wait_forever().build();
     let cluster = Cluster::start(5);
     let redlock = redlock(cluster.urls()).await?;
     let (idle, fewer, mut first) = (peak_megabytes(), if settings.quick { 200 } else { 2_000 }, None);

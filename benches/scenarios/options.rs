@@ -13,7 +13,7 @@ pub fn run(settings: &Settings) -> crate::Outcome {
         let ours = Ours::connect(&nodes.urls(N), How::Plain).await?;
         let busy = Ours::connect(&nodes.urls(N), How::Plain).await?.keeping(1_000).await?;
         let joint = redquorum::Redlock::builder().nodes(nodes.urls(N)).next_nodes(&nodes.urls(N + 2)[2..]);
-        let joint = Ours::from(joint.without_restart_delay().build().await?);
+        let joint = Ours::from(joint.build().await?);
         Ok(vec![
             Entrant::new(BASELINE, HEALTHY, N, Baseline::connect(&nodes.urls(N), None).await?),
             Entrant::new(OURS, HEALTHY, N, ours.clone()),

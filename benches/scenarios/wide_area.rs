@@ -61,12 +61,7 @@ async fn connect(
 ) -> Result<(Redlock, Vec<Proxy>), redquorum::BuildError> {
     let proxies = cluster.proxies();
     proxies.iter().zip(links).for_each(|(proxy, link)| proxy.replies(link));
-    let redlock = Redlock::builder()
-        .nodes(proxies.iter().map(Proxy::url))
-        .ttl(ttl)
-        .without_restart_delay()
-        .build()
-        .await?;
+    let redlock = Redlock::builder().nodes(proxies.iter().map(Proxy::url)).ttl(ttl).build().await?;
     eventually(ms(10_000), "all nodes connect", || {
         redlock.nodes().iter().all(|node| node.health == Health::Up)
     })

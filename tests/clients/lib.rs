@@ -38,10 +38,10 @@ pub async fn a_moment(longest: Duration) {
     }
 }
 
-/// A client's builder with the numbers above. The restart delay is off: the servers of most tests were just started, hold
-/// nothing, and may vote at once. The delay has tests of its own.
+/// A client's builder with the numbers above, and the restart delay that follows from them: a minute. The harness's servers
+/// vote at once, but not after a restart or a flush.
 pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    Redlock::builder().nodes(nodes).ttl(TTL).max_ttl(2 * TTL).without_restart_delay()
+    Redlock::builder().nodes(nodes).ttl(TTL).max_ttl(2 * TTL)
 }
 
 /// A client of these nodes, with all of them connected.
@@ -57,6 +57,21 @@ pub async fn connected(builder: RedlockBuilder) -> Redlock {
     redlock
 }
 
+/// Clients without a restart delay, for tests that make a node lose data for another purpose.
+pub mod undelayed {
+    use super::{IntoNode, Redlock, RedlockBuilder, connected};
+
+    /// [`super::builder`] without the delay.
+    pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
+        super::builder(nodes).without_restart_delay()
+    }
+
+    /// [`super::client`] without the delay.
+    pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
+        connected(builder(nodes)).await
+    }
+}
+
 /// Clients for tests that wait for a reply to time out. All others use the default, which adapts to a busy machine.
 pub mod fixed_timeout {
     use super::{IntoNode, REPLY, Redlock, RedlockBuilder, connected};
@@ -69,6 +84,21 @@ pub mod fixed_timeout {
     /// [`super::client`] with the timeout [`REPLY`].
     pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
         connected(builder(nodes)).await
+    }
+
+    /// The same as [`super::undelayed`], with the timeout [`REPLY`].
+    pub mod undelayed {
+        use super::{IntoNode, Redlock, RedlockBuilder, connected};
+
+        /// [`super::builder`] without the delay.
+        pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
+            super::builder(nodes).without_restart_delay()
+        }
+
+        /// [`super::client`] without the delay.
+        pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
+            connected(builder(nodes)).await
+        }
     }
 }
 
@@ -192,9 +222,12 @@ pub fn sets(server: &Server) -> u64 {
     server.commandstats("set")
 }
 
-/// How many scripts, or native commands in their place, a server has executed.
+/// How many scripts, or native commands in their place, a server has executed. Those of probes are left out: each is sent
+/// together with one `CLIENT CACHING`, which Redis 6.2 counts as `CLIENT`.
 pub fn scripts(server: &Server) -> u64 {
-    ["evalsha", "eval", "delifeq", "delex"].iter().map(|command| server.commandstats(command)).sum()
+    let [probes, old_probes, scripts @ ..] =
+        server.commandstats_of(["client|caching", "client", "evalsha", "eval", "delifeq", "delex"]);
+    scripts.iter().sum::<u64>().saturating_sub(probes + old_probes)
 }
 
 /// The value that a majority of the servers has under a key, if there is one.

@@ -35,6 +35,7 @@ fn user(cluster: &Cluster, rules: &[&str]) {
 /// A server that does not know HELLO is spoken to in the old protocol.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_hello_the_old_protocol_serves() {
+    use clients::undelayed::client;
     let cluster = Cluster::start_with(3, |_| {
         Server::builder().args(["--rename-command", "HELLO", "", "--requirepass", "p@ss/w:rd %"])
     });
@@ -53,6 +54,7 @@ async fn without_hello_the_old_protocol_serves() {
 /// A plain lock needs only SET, scripts, and the commands that the scripts call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_with_few_rights_is_enough() {
+    use clients::undelayed::builder;
     let cluster = Cluster::start(3);
     for rules in [
         &["~*", "+@all", "-client", "-info"][..],
@@ -132,6 +134,7 @@ async fn missing_rights_are_named() {
 /// once, although others wait. The same is true if another type of data has the queue's name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_line_out_of_reach_keeps_no_lock() {
+    use clients::undelayed::{builder, client};
     let cluster = Cluster::start(3);
     user(&cluster, &["~*", "&*", "+@all", "-@sortedset", "-@hash"]);
     let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
@@ -189,6 +192,7 @@ async fn forgotten_scripts_are_sent_again() {
 /// Addresses may have Unix sockets, database numbers and users, and one client may mix them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kind_of_address_serves() {
+    use clients::undelayed::client;
     let cluster = Cluster::start(3);
     user(&cluster, &["~*", "+@all"]);
     let nodes = [
@@ -393,6 +397,7 @@ async fn watched(cluster: &Cluster, user: &str, prefix: &str) -> (bool, bool) {
 
 /// Tries everything as this user, under a prefix of its own, and returns what works.
 async fn probe(cluster: &Cluster, user: &str, prefix: &str) -> BTreeSet<&'static str> {
+    use clients::undelayed::builder;
     let urls: Vec<_> = cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
     let builder = builder(urls).prefix(prefix).client_name(user).reply_timeout(ms(2_000));
     let redlock = builder.connect_timeout(SOON).build().await.expect("nodes");
@@ -540,6 +545,7 @@ fn refused(server: &Server, user: &str) -> BTreeSet<String> {
 /// documentation names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_documented_right_is_needed_for_what_is_documented() {
+    use clients::undelayed::builder;
     let cluster = Cluster::start_with(3, |_| Server::builder().aof().args(["--acllog-max-len", "100000"]));
     let documented = documented_rules();
     let rights: Vec<_> = documented.iter().filter_map(|rule| rule.strip_prefix('+')).collect();
@@ -613,12 +619,13 @@ async fn each_documented_right_is_needed_for_what_is_documented() {
 /// leaves no key without an end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_may_not_be_given_an_end_is_not_written() {
-    let cluster = Cluster::start(3);
+    use clients::undelayed::builder;
+    let cluster = Cluster::just_started(3);
     let rules = documented_rules();
     set_user(&cluster, "app", rules.iter().map(String::as_str).filter(|rule| *rule != "+expire"));
     cluster.command(&["SET", "app:k", "somebody's", "PX", "60000"]);
     let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
-    let redlock = builder(urls).prefix("app:").without_restart_delay().build().await.expect("nodes");
+    let redlock = builder(urls).prefix("app:").build().await.expect("nodes");
 
     redlock.lock("k").wait(ms(300)).await.expect_err("it is held");
 

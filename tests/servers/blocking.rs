@@ -34,7 +34,7 @@ fn memory() -> (MemoryCluster, Redlock) {
 }
 
 fn on_servers(cluster: &Cluster) -> Redlock {
-    let builder = Redlock::builder().nodes(cluster.urls()).ttl(TTL).without_restart_delay();
+    let builder = Redlock::builder().nodes(cluster.urls()).ttl(TTL);
     builder.build_blocking().expect("a quorum of nodes")
 }
 
@@ -355,11 +355,7 @@ fn a_script_leaves_nothing_behind() {
 #[ignore = "started by another test"]
 fn script() {
     let Ok(nodes) = std::env::var("NODES") else { return };
-    let redlock = Redlock::builder()
-        .nodes(nodes.split(' '))
-        .without_restart_delay()
-        .build_blocking()
-        .expect("three nodes");
+    let redlock = Redlock::builder().nodes(nodes.split(' ')).build_blocking().expect("three nodes");
     let guard = redlock.lock(KEY).keep_alive().acquire().expect("it is free");
     println!("held by the script: {}", guard.is_valid());
     if cfg!(target_os = "linux") {

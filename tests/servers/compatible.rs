@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clients::{SOON, builder, client, ms};
+use clients::{SOON, ms};
 use harness::Quirk::{self, *};
 use harness::{Cluster, Kvrocks, Server, StandIn};
 use redquorum::{AcquireError, Redlock};
@@ -122,6 +122,7 @@ async fn messages_as_arrays() {
 
 /// While two clients hand a lock back and forth, each reply reaches its own request.
 async fn wake_ups_shift_no_reply(url: &str) {
+    use clients::undelayed::builder;
     let mut raw = redis::Client::open(url).and_then(|client| client.get_connection()).expect("connected");
     redis::cmd("SET").arg("held").arg("foreign").exec(&mut raw).expect("set");
     let work = async |id: u32| {
@@ -151,6 +152,7 @@ async fn wake_ups_shift_no_reply(url: &str) {
 /// A node whose clock matches its forged counter does not lift the counters of the others.
 #[tokio::test]
 async fn one_wrong_clock_exhausts_no_tokens() {
+    use clients::undelayed::client;
     const FORGED: u64 = 8_999_999_999_999_996;
     let liar = StandIn::start(&[Time(FORGED / 1_000_000)]);
     liar.server.set_fencing_counter("{k}:redquorum:fence", FORGED);

@@ -113,7 +113,7 @@ async fn own_roots_and_client_certificates() {
     );
     let pem =
         |server: &Server, name: &str| std::fs::read(server.ca().with_file_name(name)).expect("a PEM file");
-    let to = |url: String| Redlock::builder().node(url).without_restart_delay();
+    let to = |url: String| Redlock::builder().node(url);
     let identified =
         |url| to(url).tls_client_certificate(pem(&server, "server.pem"), pem(&server, "server.key"));
 

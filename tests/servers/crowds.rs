@@ -101,6 +101,7 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
 /// was a replica gets a new marker, so the queue may be at another node from then on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_refuses_for_a_moment_keeps_its_queue() {
+    use clients::undelayed::client;
     for (code, begin, end) in REFUSALS {
         let cluster = Cluster::start(3);
         let redlock = client(cluster.urls()).await;
@@ -346,7 +347,7 @@ async fn a_crowd_costs_linear_requests_even_when_starved() {
         [(1, 0, 0), (200, 300, 0), (1_500, 3_200, 0), (1_000, 0, 800)]
     {
         let cluster = Cluster::start(1);
-        let redlock = Redlock::builder().nodes(cluster.urls()).without_restart_delay().wait_forever();
+        let redlock = Redlock::builder().nodes(cluster.urls()).wait_forever();
         let redlock = redlock.build().await.expect("a node");
         let waiters: tokio::task::JoinSet<_> = (0..WAITERS)
             .map(|number| {

@@ -93,7 +93,7 @@ async fn asked_without_pause(rival: &Redlock, since: Instant) -> (Duration, u32,
 /// millisecond. It is refused from its first try until the restart delay is over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_forget_together_stand_aside_at_once() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     aged(&cluster, DELAY).await;
     let rival = client(&cluster).await;
     for forget in [&["FLUSHALL"][..], &["FLUSHDB"], &["FLUSHALL", "ASYNC"], &["DEL", "redquorum:node"]] {
@@ -122,7 +122,7 @@ fn a_flush_behind_a_stopped_client_is_noticed() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (stopped, running) = (runtime(), runtime());
     let longer = 5 * TTL;
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     let build = || delayed(cluster.urls()).ttl(longer);
     running.block_on(aged(&cluster, longer.mul_f64(1.01)));
     let (known, guard) = stopped.block_on(async {
@@ -147,7 +147,7 @@ fn a_promotion_behind_a_stopped_client_is_noticed() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (stopped, running) = (runtime(), runtime());
     let longer = 5 * TTL;
-    let cluster = Cluster::start(2);
+    let cluster = Cluster::just_started(2);
     let (primary, replica) = (&cluster[0], &cluster[1]);
     if !primary.version().at_least((7, 0), (0, 0)) {
         harness::skip("Redis 6.2 hands scripts on to replicas");
@@ -181,7 +181,7 @@ fn a_promotion_behind_a_stopped_client_is_noticed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_try_in_five_seconds_after_a_flush_succeeds() {
     let (ttl, delay) = (Duration::from_secs(5), Duration::from_millis(5_052));
-    let cluster = Cluster::start(5);
+    let cluster = Cluster::just_started(5);
     aged(&cluster, delay).await;
     let rival = counting(SOON, || delayed(cluster.urls()).ttl(ttl)).await;
     a_moment(LOOK).await;
@@ -201,7 +201,7 @@ async fn no_try_in_five_seconds_after_a_flush_succeeds() {
 async fn news_of_a_flush_overtakes_no_answer() {
     const TRIES: usize = 30;
     const SHORT: Duration = Duration::from_millis(40);
-    let clusters: Vec<_> = (0..5).map(|_| Cluster::start(1)).collect();
+    let clusters: Vec<_> = (0..5).map(|_| Cluster::just_started(1)).collect();
     for cluster in &clusters {
         aged(cluster, SHORT).await;
     }
@@ -239,7 +239,7 @@ async fn news_of_a_flush_overtakes_no_answer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushes_are_handed_over_before_later_answers() {
     const TRIES: u64 = 5_000;
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let pushes = Arc::<AtomicU64>::default();
     let count = pushes.clone();
     let config = redis::AsyncConnectionConfig::new().set_push_sender(
@@ -278,7 +278,7 @@ async fn pushes_are_handed_over_before_later_answers() {
 /// votes when its uptime is long enough.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rights_that_are_missing_are_done_without() {
-    let server = Server::builder().aof().start();
+    let server = Server::builder().just_started().aof().start();
     let rights = "~* &* +@all -client +client|setname -hget -hincrby -hkeys";
     let user = ["ACL", "SETUSER", "app", "on", ">pw"].into_iter().chain(rights.split(' '));
     server.command(&user.clone().collect::<Vec<_>>());
@@ -301,7 +301,8 @@ async fn rights_that_are_missing_are_done_without() {
 
 /// RESP2 servers, and a client that has just been paused for more than two probes. Needs a current-thread runtime.
 async fn paused_without_pushes() -> (Cluster, Redlock) {
-    let cluster = Cluster::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
+    let cluster =
+        Cluster::start_with(3, |_| Server::builder().just_started().args(["--rename-command", "HELLO", ""]));
     aged(&cluster, DELAY).await;
     let redlock = client(&cluster).await;
     until(&redlock, SOON, "all count", all_count).await;
@@ -429,7 +430,8 @@ async fn refused_while_valid(rival: &Redlock, guard: &LockGuard) {
 /// first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promoted_replica_behind_the_address_stands_aside() {
-    let (primary, replica) = (Server::builder().aof().start(), Server::builder().aof().start());
+    let (primary, replica) =
+        (Server::builder().just_started().aof().start(), Server::builder().aof().start());
     let address = VirtualAddress::of(&primary, false);
     aged(std::slice::from_ref(&replica), DELAY).await;
     let (holder, rival) = holder_and_rival(&address).await;
@@ -453,7 +455,7 @@ async fn a_promoted_replica_behind_the_address_stands_aside() {
 /// two looks of the client. The new server is no restart of the old one, and may lack a lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_moves_by_replication_stands_aside() {
-    let primary = Server::builder().aof().args(["--repl-diskless-sync-delay", "0"]).start();
+    let primary = Server::builder().just_started().aof().args(["--repl-diskless-sync-delay", "0"]).start();
     let address = VirtualAddress::of(&primary, false);
     aged(std::slice::from_ref(&primary), DELAY).await;
     let (holder, rival) = holder_and_rival(&address).await;
@@ -463,7 +465,7 @@ async fn a_node_that_moves_by_replication_stands_aside() {
     eventually(LOOK + SOON, "a look", || looks() != before).await;
     a_moment(ms(500)).await;
 
-    let new = Server::builder().aof().start();
+    let new = Server::builder().just_started().aof().start();
     new.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
     eventually(SOON, "in step", || new.get("redquorum:node").is_some()).await;
     // A copy that goes on writes its file anew, and is not durable meanwhile.
@@ -493,8 +495,9 @@ async fn newcomers_learn_of_losses_that_others_noticed() {
         let longer = 5 * TTL;
         // Redis 6.2 does not know this setting, and allows the command.
         let start = || {
-            let allowed = Server::builder().args(["--enable-debug-command", "yes"]).try_start();
-            allowed.unwrap_or_else(|_| Server::start())
+            let allowed =
+                Server::builder().just_started().args(["--enable-debug-command", "yes"]).try_start();
+            allowed.unwrap_or_else(|_| Server::builder().just_started().start())
         };
         let (node, replica) = (start(), start());
         let address = VirtualAddress::of(&node, false);
@@ -543,7 +546,7 @@ async fn newcomers_learn_of_losses_that_others_noticed() {
 /// Otherwise they would keep each other from counting the node's vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crowd_settles_on_one_marker() {
-    let node = Server::start();
+    let node = Server::builder().just_started().start();
     let proxy = Proxy::start(&node);
     proxy.requests(Mode::Delay(ms(20)));
     proxy.replies(Mode::Delay(ms(20)));
@@ -600,7 +603,7 @@ async fn newcomers_learn_of_a_clock_that_was_set() {
 /// uptime. If the node has its own last state, it votes at once for clients that were connected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_state_of_a_durable_node_is_noticed() {
-    let server = Server::builder().aof().start();
+    let server = Server::builder().just_started().aof().start();
     let longer = 4 * TTL;
     let build = || delayed([server.url()]).ttl(longer);
     let old = counting(2 * SOON, build).await;
@@ -641,7 +644,7 @@ async fn an_older_state_of_a_durable_node_is_noticed() {
 /// earlier time. An older state has the same count, and the client does not take that for a proof.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_count_from_earlier_looks_proves_nothing() {
-    let server = Server::builder().aof().start();
+    let server = Server::builder().just_started().aof().start();
     let redlock = counting(3 * SOON, || delayed([server.url()]).ttl(4 * TTL)).await;
     let copy = server.command(&["DUMP", "redquorum:beat"]);
     let redis::Value::BulkString(copy) = copy else { panic!("no counts: {copy:?}") };
@@ -663,7 +666,7 @@ async fn a_count_from_earlier_looks_proves_nothing() {
 /// them notices is seen by the next client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_sign_is_left_again() {
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::just_started(1);
     let _redlock = client(&cluster).await;
     let scripts = || cluster[0].info("memory", "number_of_cached_scripts").expect("a number");
     cluster[0].command(&["SCRIPT", "FLUSH"]);
@@ -680,13 +683,17 @@ fn with_movable_clocks(movable: usize) -> Option<(TempPath, Cluster)> {
         harness::skip("libfaketime is not installed");
         return None;
     };
-    let moving = || Server::builder().clock_in(&library, &*clock);
+    let moving = || Server::builder().just_started().clock_in(&library, &*clock);
     if let Err(log) = moving().try_start() {
         assert!(log.contains("libfaketime"), "the server did not start: {log}");
         harness::skip("this server does not start with libfaketime");
         return None;
     }
-    let cluster = Cluster::start_with(3, |index| if index < movable { moving() } else { Server::builder() });
+    let cluster =
+        Cluster::start_with(
+            3,
+            |index| if index < movable { moving() } else { Server::builder().just_started() },
+        );
     Some((clock, cluster))
 }
 
@@ -749,7 +756,7 @@ async fn another_password_gives_no_vote_back() {
 /// turn, the client sees that they are several, and neither votes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_that_alternate_behind_one_connection_have_no_vote() {
-    let (one, other) = (Server::start(), Server::start());
+    let (one, other) = (Server::builder().just_started().start(), Server::start());
     let address = VirtualAddress::of(&one, true);
     aged(std::slice::from_ref(&other), DELAY).await;
     let redlock = counting(SOON, || delayed([address.url()])).await;
@@ -783,7 +790,7 @@ async fn servers_that_alternate_behind_one_connection_have_no_vote() {
 /// restart delay, and not from each new client again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_marker_without_a_date_is_replaced() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     let year_2100 = format!("{}:4102444800000000", "ab".repeat(16));
     let markers = ["no marker", &year_2100, &"x".repeat(100_000)];
     for (server, marker) in cluster.iter().zip(markers) {

@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use clients::{SLACK, SOON, builder, connected, ms, sets, until_votes};
+use clients::{SLACK, SOON, connected, ms, sets, until_votes};
 use harness::{Cluster, Server, eventually};
 use redquorum::Outcome;
 
@@ -52,9 +52,10 @@ fn write(hosts: &Path, address: &str) {
 }
 
 async fn follow(hosts: &Path) {
+    use clients::undelayed::builder;
     let cluster = Cluster::start(3);
     let port = cluster[0].port().to_string();
-    let second = Server::builder().args(["--bind", "127.0.0.2", "--port", &port]).start();
+    let second = Server::builder().just_started().args(["--bind", "127.0.0.2", "--port", &port]).start();
     let nodes = [format!("redis://{NAME}:{port}"), cluster[1].url(), cluster[2].url()];
     let redlock = connected(builder(nodes)).await;
     assert_eq!(sets(&second), 0);

@@ -80,6 +80,7 @@ async fn tokens_rise_from_holder_to_holder() {
 /// Tokens rise while the nodes lose their memory one after the other, without getting it back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_while_nodes_are_wiped_in_turn() {
+    use clients::undelayed::client;
     let cluster = Cluster::start(3);
     let clients = [client(cluster.urls()).await, client(cluster.urls()).await];
     let mut last = FencingToken::new(0);

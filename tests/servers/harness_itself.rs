@@ -82,7 +82,7 @@ fn is_timeout<T>(answer: &RedisResult<T>) -> bool {
 /// Five servers are independent, and each answers at its own url.
 #[test]
 fn servers_of_a_cluster_are_independent() {
-    let cluster = Cluster::start(5);
+    let cluster = Cluster::just_started(5);
 
     for (i, url) in cluster.urls().iter().enumerate() {
         set(&mut connect(url), &format!("key-{i}")).expect("set");
@@ -96,7 +96,7 @@ fn servers_of_a_cluster_are_independent() {
 /// The harness reads exactly what the server holds.
 #[test]
 fn a_server_shows_what_it_holds() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     server.command(&["SET", "lease", "owner", "PX", "60000"]);
     server.command(&["SET", "marker", "id"]);
 
@@ -118,7 +118,7 @@ fn a_server_shows_what_it_holds() {
 /// Connections and commands of a client are counted, those of the harness are known.
 #[tokio::test]
 async fn a_server_counts_connections_and_commands() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let (received, calls) = (server.total_connections_received(), server.commandstats("SET"));
     assert_eq!((server.connected_clients(), calls), (0, 0));
 
@@ -136,7 +136,7 @@ async fn a_server_counts_connections_and_commands() {
 /// A test can remove all users and connections, and the harness still has access.
 #[test]
 fn the_harness_gets_in_whatever_a_test_forbids() {
-    let server = Server::builder().args(["--requirepass", "p@ss:w/rd %"]).start();
+    let server = Server::builder().just_started().args(["--requirepass", "p@ss:w/rd %"]).start();
 
     let refused = redis::Client::open(server.url()).and_then(|client| client.get_connection());
     assert!(refused.is_err() || ping(&mut refused.unwrap()).is_err());
@@ -155,7 +155,7 @@ fn the_harness_gets_in_whatever_a_test_forbids() {
 /// A server also listens on a Unix socket.
 #[test]
 fn a_server_answers_on_its_unix_socket() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
 
     set(&mut connect(&server.unix_url()), "key").expect("set");
 
@@ -166,8 +166,9 @@ fn a_server_answers_on_its_unix_socket() {
 /// wipe deletes the data in any case.
 #[test]
 fn memory_survives_only_where_it_is_to() {
-    let cluster =
-        Cluster::start_with(2, |i| if i == 0 { Server::builder() } else { Server::builder().aof() });
+    let cluster = Cluster::start_with(2, |i| {
+        if i == 0 { Server::builder().just_started() } else { Server::builder().aof() }
+    });
     let (forgetful, durable) = (&cluster[0], &cluster[1]);
     let before = (forgetful.url(), forgetful.pid());
     cluster.command(&["SET", "key", "value"]);
@@ -192,7 +193,7 @@ fn memory_survives_only_where_it_is_to() {
 /// While a server is down, no other process gets its port.
 #[test]
 fn the_port_of_a_server_that_is_down_stays_reserved() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     server.stop();
 
     let others: Vec<_> =
@@ -208,7 +209,7 @@ fn the_port_of_a_server_that_is_down_stays_reserved() {
 /// connection.
 #[tokio::test]
 async fn a_frozen_server_executes_late() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let mut client = connect(&server.url());
     client.set_read_timeout(Some(SILENCE)).expect("set a timeout");
 
@@ -234,7 +235,7 @@ async fn a_frozen_server_executes_late() {
 /// The version tells Redis from Valkey and old from new.
 #[test]
 fn a_server_tells_its_version() {
-    let version = Server::start().version();
+    let version = Server::builder().just_started().start().version();
 
     assert!(version.at_least((6, 2), (7, 2)), "{version:?}");
     assert!(!version.at_least((99, 0), (99, 0)), "{version:?}");
@@ -247,7 +248,7 @@ fn a_server_speaks_tls() {
         harness::skip("this server program was built without TLS");
         return;
     }
-    let server = Server::builder().tls().start();
+    let server = Server::builder().just_started().tls().start();
     let ca = std::fs::read(server.ca()).expect("the authority's certificate");
     let trusting = |root_cert| redis::TlsCertificates { client_tls: None, root_cert };
     let ping_with = |url: &str, root_cert| {
@@ -290,7 +291,7 @@ async fn servers_die_with_the_test_process() {
 #[test]
 #[ignore = "the child process of another test"]
 fn holds_servers_until_killed() {
-    let cluster = Cluster::start(2);
+    let cluster = Cluster::just_started(2);
     cluster[1].freeze();
     for server in cluster.iter() {
         println!("\nport={}", server.port());
@@ -301,7 +302,7 @@ fn holds_servers_until_killed() {
 /// `no_key` waits for the last node. If a key stays, the error names it.
 #[tokio::test]
 async fn no_key_waits_and_tells() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     cluster[2].command(&["SET", "key", "owner", "PX", "100"]);
     cluster[0].kill9();
 
@@ -323,7 +324,7 @@ async fn no_key_waits_and_tells() {
 /// A copy of a server's directory brings the older state back, even if the server was writing during the copy.
 #[test]
 fn a_copy_brings_an_older_state_back() {
-    let server = Server::builder().aof().start();
+    let server = Server::builder().just_started().aof().start();
     let folder = tempfile::tempdir().expect("a folder");
     let copy = folder.path().join("copy");
     server.command(&["SET", "before", "value"]);
@@ -338,7 +339,7 @@ fn a_copy_brings_an_older_state_back() {
 /// A proxy can lead new connections to another server. Open ones stay.
 #[tokio::test]
 async fn a_proxy_leads_to_another_server() {
-    let (one, other) = (Server::start(), Server::start());
+    let (one, other) = (Server::builder().just_started().start(), Server::start());
     other.command(&["SET", "key", "other"]);
     let proxy = Proxy::start(&one);
     let mut open = dial(proxy.port());
@@ -353,7 +354,7 @@ async fn a_proxy_leads_to_another_server() {
 /// A proxy without orders changes nothing, and counts the bytes.
 #[tokio::test]
 async fn a_proxy_passes() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = dial(proxy.port());
 
@@ -372,7 +373,7 @@ async fn a_proxy_passes() {
 /// Megabytes pass unchanged in both directions, also with a delay.
 #[test]
 fn a_proxy_passes_large_values() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let large = "0123456789abcdef".repeat(256 * 1024);
     proxy.requests(Mode::Delay(Duration::from_millis(10)));
@@ -388,7 +389,7 @@ fn a_proxy_passes_large_values() {
 #[test]
 fn a_proxy_delays_without_narrowing() {
     const DELAY: Duration = Duration::from_millis(50);
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = established(&proxy);
 
@@ -409,7 +410,7 @@ fn a_proxy_delays_without_narrowing() {
 /// A delayed request reaches the server although its client closed meanwhile.
 #[tokio::test]
 async fn a_delayed_request_outlives_its_client() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = established(&proxy);
 
@@ -425,7 +426,7 @@ async fn a_delayed_request_outlives_its_client() {
 /// Dropped requests are never executed, and their connection carries nothing afterwards.
 #[test]
 fn dropped_requests_are_not_executed() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = dial(proxy.port());
     let mut other = established(&proxy);
@@ -443,7 +444,7 @@ fn dropped_requests_are_not_executed() {
 /// If replies are dropped, their commands are executed all the same, and the connection carries no later reply.
 #[tokio::test]
 async fn dropped_replies_belong_to_executed_commands() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = established(&proxy);
 
@@ -464,7 +465,7 @@ async fn dropped_replies_belong_to_executed_commands() {
 /// arrive.
 #[tokio::test]
 async fn a_black_hole_keeps_silent_and_lets_go() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut old = established(&proxy);
     let received = server.total_connections_received();
@@ -489,7 +490,7 @@ async fn a_black_hole_keeps_silent_and_lets_go() {
 /// Held replies belong to executed commands and arrive late.
 #[tokio::test]
 async fn held_replies_arrive_late() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = dial(proxy.port());
 
@@ -505,7 +506,7 @@ async fn held_replies_arrive_late() {
 /// A reset tears all connections off on both sides, and new ones work.
 #[tokio::test]
 async fn a_reset_tears_connections_off() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut clients: Vec<_> = (0..3).map(|_| established(&proxy)).collect();
 
@@ -520,7 +521,7 @@ async fn a_reset_tears_connections_off() {
 /// A refusing proxy refuses new connections, keeps old ones, and accepts again on the same port.
 #[test]
 fn a_proxy_refuses_and_accepts_again() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut old = established(&proxy);
 
@@ -537,7 +538,7 @@ fn a_proxy_refuses_and_accepts_again() {
 #[test]
 fn a_slow_connect_delays_the_first_reply_alone() {
     const DELAY: Duration = Duration::from_secs(2);
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut old = established(&proxy);
     proxy.slow_connect(DELAY);
@@ -557,7 +558,7 @@ fn a_slow_connect_delays_the_first_reply_alone() {
 /// Exactly the next n replies are swallowed. Earlier ones pass, and a later one resets the connection.
 #[test]
 fn the_next_replies_are_dropped_and_no_more() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = established(&proxy);
     let mut other = established(&proxy);
@@ -576,7 +577,7 @@ fn the_next_replies_are_dropped_and_no_more() {
 /// A push is not a reply: it passes while replies are swallowed.
 #[test]
 fn pushes_are_not_counted_as_replies() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = dial(proxy.port());
     client.write_all(b"HELLO 3\r\nSUBSCRIBE wake\r\nPING\r\n").expect("send");
@@ -597,7 +598,7 @@ fn pushes_are_not_counted_as_replies() {
 /// If the server behind a proxy dies, the proxy's connections close. Later ones end at once.
 #[test]
 fn a_dead_server_shows_through_the_proxy() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = established(&proxy);
 
@@ -613,7 +614,7 @@ fn a_dead_server_shows_through_the_proxy() {
 /// Dropping a proxy ends its connections on both sides, and its port, in every mode.
 #[tokio::test]
 async fn a_dropped_proxy_leaves_nothing_behind() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     for mode in [Mode::Pass, Mode::Delay(SOON * 10), Mode::Drop, Mode::Hold] {
         let proxy = Proxy::start(&server);
         let mut client = established(&proxy);
@@ -697,4 +698,17 @@ fn the_framer_bears_garbage() {
             left.drain(..taken);
         }
     }
+}
+
+/// A server looks a day old until it restarts, and its clock is right all along.
+#[test]
+fn a_server_is_backdated_until_it_restarts() {
+    let (server, day) = (Server::start(), Duration::from_secs(86_400));
+    assert!(server.uptime() >= day && server.exists("redquorum:node"));
+    let (seconds, _): (u64, u64) = redis::from_redis_value(server.command(&["TIME"])).expect("a time");
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs();
+    assert!(now.abs_diff(seconds) < 60, "{seconds} at {now}");
+
+    server.restart();
+    assert!(server.uptime() < day && server.dbsize() == 0);
 }

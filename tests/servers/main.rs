@@ -7,6 +7,7 @@ mod compatible;
 mod credentials;
 mod crowds;
 mod data_loss;
+mod defaults;
 mod dns;
 mod environment;
 mod equivalence;

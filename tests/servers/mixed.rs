@@ -198,6 +198,7 @@ async fn a_refusal_names_the_holder_where_some_nodes_cannot() {
 /// A held lock stays held, no caller notices, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_becomes_another_server_under_a_running_client() {
+    use clients::undelayed::builder;
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, 3);
     // One client releases by the servers' own command, if they have one. The other's releases hand the lock over.

@@ -1,6 +1,6 @@
 //! The alert rules and the dashboard in `deploy/` name only metrics that a client emits.
 
-use clients::{SOON, TTL, builder, connected, held_on_all, until_waiting};
+use clients::{SOON, TTL, connected, held_on_all, until_waiting};
 use harness::{Cluster, eventually};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
@@ -9,6 +9,7 @@ const DASHBOARD: &str = include_str!("../../deploy/grafana/dashboard.json");
 
 #[tokio::test]
 async fn alerts_and_dashboard_name_emitted_metrics() {
+    use clients::undelayed::builder;
     serde_json::from_str::<serde_json::Value>(DASHBOARD).expect("valid JSON");
     let recorder = PrometheusBuilder::new().set_buckets(&[1.0]).expect("a bucket").build_recorder();
     let _counting = metrics::set_default_local_recorder(&recorder);

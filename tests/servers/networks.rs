@@ -6,9 +6,8 @@ use clients::{SOON, held_on_all, keys_left, ms};
 use harness::{Cluster, Mode, Proxy, eventually};
 use redquorum::{AcquireError, BuildError, Health, Redlock, RedlockBuilder};
 
-/// Default settings, except that the new servers vote at once.
 fn defaults(urls: impl IntoIterator<Item = String>) -> RedlockBuilder {
-    Redlock::builder().nodes(urls).without_restart_delay()
+    Redlock::builder().nodes(urls)
 }
 
 fn distant(cluster: &Cluster, round_trips: &[u64]) -> Vec<Proxy> {
@@ -130,7 +129,7 @@ async fn requests_wait_for_a_reconnect() {
 /// A failed acquire has deleted its keys when it returns.
 #[tokio::test]
 async fn a_failed_acquire_cleans_up_first() {
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::just_started(1);
     let proxies = cluster.proxies();
     proxies[0].requests(Mode::Delay(ms(100)));
     let ttl = Duration::from_secs(300);

@@ -57,6 +57,7 @@ async fn without(proxies: &[Proxy], away: usize, redlock: &Redlock) {
 /// client has seen one node with the right clock, the other nodes do not hold its tokens back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_rise_though_the_granting_nodes_are_behind() {
+    use clients::undelayed::client;
     let Some((_clock, cluster)) = with_late_clocks(3, 0..2) else { return };
     let offsets: Vec<_> = cluster.iter().map(ahead).collect();
     assert!(offsets[0] < -50 && offsets[1] < -50 && offsets[2].abs() < 2, "{offsets:?}");

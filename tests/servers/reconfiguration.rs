@@ -209,7 +209,7 @@ async fn clients_with_both_lists_get_their_turn() {
     let cluster = Cluster::start(6);
     let urls = cluster.urls();
     let (old, new) = urls.split_at(3);
-    let builder = |nodes| redquorum::Redlock::builder().nodes(nodes).without_restart_delay();
+    let builder = |nodes| redquorum::Redlock::builder().nodes(nodes);
     for single in [old, new] {
         let one = connected(builder(single)).await;
         let both = builder(old).next_nodes(new).build().await.expect("nodes");

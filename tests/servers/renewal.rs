@@ -16,7 +16,7 @@ use redquorum::{LockGuard, Lost, Redlock, ReleaseError, WithLockError};
 const TTL: Duration = Duration::from_secs(2);
 
 async fn client(urls: Vec<String>) -> Redlock {
-    connected(Redlock::builder().nodes(urls).without_restart_delay().ttl(TTL)).await
+    connected(Redlock::builder().nodes(urls).ttl(TTL)).await
 }
 
 async fn kept(redlock: &Redlock, key: &str) -> LockGuard {
@@ -123,8 +123,7 @@ async fn own_error_comes_through_a_black_hole() {
     let proxies = cluster.proxies();
     let reply = ms(50);
     let urls = proxies.iter().map(Proxy::url);
-    let redlock =
-        connected(Redlock::builder().nodes(urls).without_restart_delay().reply_timeout(reply)).await;
+    let redlock = connected(Redlock::builder().nodes(urls).reply_timeout(reply)).await;
     let mut failed = None;
 
     let result: Result<Result<(), &str>, WithLockError<_>> = redlock
@@ -231,7 +230,6 @@ async fn lose(locks: usize) -> Told {
     let redlock = client(proxies.iter().map(Proxy::url).collect()).await;
     let rival = Redlock::builder()
         .nodes(cluster.urls())
-        .without_restart_delay()
         .ttl(TTL)
         .retry_delay(ms(1), ms(20))
         .build()

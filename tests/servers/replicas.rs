@@ -145,6 +145,7 @@ async fn one_server_under_two_names_keeps_no_lock_alive() {
 /// replica, so no connection ends by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_demoted_primary_is_left() {
+    use clients::fixed_timeout::undelayed::builder;
     let (cluster, next) = (Cluster::start(3), Server::start());
     let name = Proxy::start(&cluster[0]);
     let nodes = [name.url(), cluster[1].url(), cluster[2].url()];

@@ -35,7 +35,7 @@ async fn aged(cluster: &Cluster) {
 
 /// Three nodes that have had a client, and have its markers.
 async fn marked() -> Cluster {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     aged(&cluster).await;
     let first = client(&cluster).await;
     until(&first, SOON, "all count", all_count).await;
@@ -83,7 +83,7 @@ async fn second_holder(cluster: &Cluster, rival: impl Fn() -> RedlockBuilder) ->
 /// again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_node_makes_no_second_holder() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
 
     let refused = second_holder(&cluster, || delayed(cluster.urls())).await;
 
@@ -97,7 +97,7 @@ async fn a_wiped_node_makes_no_second_holder() {
 /// can fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_guard_there_would_be_two() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
 
     let granted = second_holder(&cluster, || delayed(cluster.urls()).without_restart_delay()).await;
 
@@ -109,7 +109,7 @@ async fn without_the_guard_there_would_be_two() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_sleeps_until_the_guard_ends() {
     let started = Instant::now();
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     let redlock = client(&cluster).await;
 
     let (once, took) = timed(redlock.try_acquire("k")).await;
@@ -143,7 +143,7 @@ async fn acquire_sleeps_until_the_guard_ends() {
 /// Nodes that were up long before their first use vote at once, for the first client and for the next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_long_up_vote_at_once() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     aged(&cluster).await;
 
     let (first, second) = tokio::join!(client(&cluster), client(&cluster));
@@ -160,7 +160,7 @@ async fn nodes_long_up_vote_at_once() {
 /// never saw the node before notices this too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flushed_nodes_are_not_taken_for_new() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     aged(&cluster).await;
     let first = client(&cluster).await;
     until(&first, SOON, "all count", all_count).await;
@@ -182,7 +182,7 @@ async fn a_sign_is_left_beside_a_nodes_own_marker() {
     let sign = redis::Script::new("return 'redquorum:node 0 '");
     cluster.iter().for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])));
     // Of a server without scripts, because Redis 6.2 replicates them.
-    let primary = Server::start();
+    let primary = Server::builder().just_started().start();
     primary.command(&["SET", "redquorum:node", &cluster[0].get("redquorum:node").expect("a marker")]);
     cluster[2].command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
 
@@ -213,7 +213,7 @@ async fn a_marker_does_not_outlast_the_connect_timeout() {
 /// A FLUSHALL is noticed by the look that every client takes every five seconds; the node is marked and delayed anew.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flush_is_noticed_while_connected() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     let redlock = client(&cluster).await;
     until(&redlock, SOON, "all count", all_count).await;
     let marker = cluster[0].get("redquorum:node");
@@ -236,8 +236,10 @@ async fn a_flush_is_noticed_while_connected() {
 /// waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_durable_nodes_vote_after_a_restart() {
-    let durable = Cluster::start_with(3, |_| Server::builder().aof());
-    let lax = Cluster::start_with(3, |_| Server::builder().aof().args(["--appendfsync", "everysec"]));
+    let durable = Cluster::start_with(3, |_| Server::builder().just_started().aof());
+    let lax = Cluster::start_with(3, |_| {
+        Server::builder().just_started().aof().args(["--appendfsync", "everysec"])
+    });
     // The restart delay must outlast three restarts and the checks after them.
     let client = async |cluster: &Cluster| {
         delayed(cluster.urls()).ttl(5 * TTL).reply_timeout(TTL).build().await.expect("a quorum")
@@ -276,7 +278,7 @@ async fn only_durable_nodes_vote_after_a_restart() {
 /// restart delay, and then votes again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_do_not_vote_and_promoted_ones_are_guarded() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     let redlock = client(&cluster).await;
     until(&redlock, SOON, "all count", all_count).await;
 
@@ -304,7 +306,7 @@ async fn replicas_do_not_vote_and_promoted_ones_are_guarded() {
 /// A promotion is noticed by the first grant of a replica, a fenced one as well, and not only by the next regular look.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotions_are_noticed_by_fenced_grants() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     let redlock = client(&cluster).await;
     until(&redlock, SOON, "all count", all_count).await;
     cluster[0].command(&["REPLICAOF", "127.0.0.1", "1"]);
@@ -326,7 +328,9 @@ async fn promotions_are_noticed_by_fenced_grants() {
 async fn guarded_nodes_count_for_extensions() {
     // Such a node may have lost the last second, for all that the client knows. So it is young after each restart. An orderly
     // one keeps the key for certain.
-    let cluster = Cluster::start_with(3, |_| Server::builder().aof().args(["--appendfsync", "everysec"]));
+    let cluster = Cluster::start_with(3, |_| {
+        Server::builder().just_started().aof().args(["--appendfsync", "everysec"])
+    });
     let redlock = delayed(cluster.urls()).ttl(6 * TTL).build().await.expect("nodes");
     // The grant of a node that is some milliseconds younger than the others does not count for a lock.
     until(&redlock, 2 * SOON, "all count", all_count).await;
@@ -348,7 +352,7 @@ async fn guarded_nodes_count_for_extensions() {
 /// is old enough. Until then the lock is held for the rest of its validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_healed_node_counts_for_extensions_when_it_is_old_enough() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     let redlock = delayed(cluster.urls()).ttl(6 * TTL).build().await.expect("nodes");
     let mut guard = redlock.lock("k").wait(2 * SOON).await.expect("the guard ends");
     eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
@@ -381,7 +385,7 @@ async fn a_healed_node_counts_for_extensions_when_it_is_old_enough() {
 /// The second address does not vote. The client can be built if the other nodes are a quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_server_has_one_vote() {
-    let (one, other) = (Server::start(), Server::start());
+    let (one, other) = (Server::builder().just_started().start(), Server::start());
     for server in [&one, &other] {
         let rules = ["ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", "-info"];
         server.command(&rules);
@@ -420,7 +424,12 @@ async fn one_server_has_one_vote() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_tell_what_they_are() {
     let cluster = Cluster::start_with(2, |_| {
-        Server::builder().args(["--maxmemory-policy", "allkeys-lru", "--requirepass", "s3cret"])
+        Server::builder().just_started().args([
+            "--maxmemory-policy",
+            "allkeys-lru",
+            "--requirepass",
+            "s3cret",
+        ])
     });
     let mut nodes: Vec<_> = cluster.iter().map(|server| server.url_with(None, Some("s3cret"), 0)).collect();
     nodes.push("redis://127.0.0.1:1".to_owned());
@@ -438,4 +447,13 @@ async fn nodes_tell_what_they_are() {
     assert!(matches!(&seen[2].health, redquorum::Health::Down(why) if !why.is_empty()), "{:?}", seen[2]);
     let line = seen[0].to_string();
     assert!(line.contains("votes") && line.contains("allkeys-lru") && !line.contains("s3cret"), "{line}");
+}
+
+/// New nodes wait for each other to date their markers, but not for a share of a long connect timeout.
+#[tokio::test]
+async fn a_hung_node_does_not_hold_up_the_first_client() {
+    let cluster = Cluster::just_started(3);
+    cluster[0].freeze();
+    let building = delayed(cluster.urls()).connect_timeout(Duration::from_secs(600)).build();
+    tokio::time::timeout(3 * SOON, building).await.expect("no wait for minutes").expect("a quorum");
 }

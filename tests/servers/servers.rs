@@ -37,6 +37,7 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
 /// the grants of the others are undone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_are_named_and_undone() {
+    use clients::fixed_timeout::undelayed::client;
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     for (code, begin, end) in REFUSALS {
@@ -141,6 +142,7 @@ async fn save_until(server: &Server, status: &str) {
 /// finds that out, and the other nodes never confirm it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn eviction_is_healed_or_found() {
+    use clients::fixed_timeout::undelayed::client;
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
@@ -215,12 +217,14 @@ async fn an_empty_node_in_place_of_a_full_one() {
 /// logged in, and in the right database.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_loading_server_votes_once_it_is_ready() {
+    use clients::fixed_timeout::undelayed::client;
     // Each key takes the server 100 µs to load. Newer servers can be told to answer during the loading. Older ones are
     // silent.
     let looks = ["--loading-process-events-interval-bytes", "1024"];
     let says_so = Server::builder().args(looks).try_start().is_ok();
     let cluster = Cluster::start_with(3, |_| {
-        let server = Server::builder().args(["--requirepass", "secret", "--key-load-delay", "100"]);
+        let server =
+            Server::builder().just_started().args(["--requirepass", "secret", "--key-load-delay", "100"]);
         if says_so { server.args(looks) } else { server }
     });
     let url = |server: &Server| server.url_with(None, Some("secret"), 3);

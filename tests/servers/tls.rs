@@ -143,7 +143,7 @@ async fn tls_1_2_is_the_least() {
 #[ignore = "the child process of another test"]
 async fn trusts_the_platforms_roots() {
     let Ok(url) = std::env::var("REDQUORUM_CHILD_NODES") else { return };
-    let redlock = builder([url]).without_restart_delay().build().await.expect("the node");
+    let redlock = builder([url]).build().await.expect("the node");
     redlock.try_acquire("k").await.expect("free").release().await.expect("released");
 
     assert!(rustls::crypto::CryptoProvider::get_default().is_none(), "that choice is the application's");

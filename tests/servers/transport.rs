@@ -250,6 +250,7 @@ async fn a_slow_connect_is_no_slow_reply() {
 /// A node dies and comes back again and again, under load. No acquire hangs, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarts_under_load_leave_no_key() {
+    use clients::fixed_timeout::undelayed::client;
     let cluster = Arc::new(Cluster::start(3));
     let redlock = client(cluster.urls()).await;
     let over = Arc::new(AtomicBool::new(false));

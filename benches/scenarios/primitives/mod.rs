@@ -39,7 +39,7 @@ fn report(scenario: impl AsyncFnOnce(&Cluster) -> Fallible<Vec<Figure>>) -> crat
 }
 
 async fn connect(urls: Vec<String>) -> Fallible<Redlock> {
-    Ok(Redlock::builder().nodes(urls).without_restart_delay().build().await?)
+    Ok(Redlock::builder().nodes(urls).build().await?)
 }
 
 /// A client at a round trip of 10 ms, which lasts as long as its proxies.

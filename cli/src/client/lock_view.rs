@@ -197,9 +197,9 @@ impl LockView {
             _ if answered < needed => {
                 format!("not known: {answered} of {nodes} nodes answered, need {needed}")
             }
-            _ if young > 0 => format!(
-                "not known: {answered} of {nodes} nodes answered, but {young} cannot vote during the restart delay"
-            ),
+            _ if young > 0 => {
+                format!("not known: {young} of {answered} replying nodes are in their restart delay")
+            }
             _ => {
                 format!("not known: {answered} of {nodes} nodes answered, and no majority agrees on a holder")
             }

@@ -83,7 +83,7 @@ fn bench_shows_each_node_or_says_why_not() {
 
 #[test]
 fn an_unwritable_page_is_refused_before_measuring() {
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::just_started(1);
     let output = run_to_end(cli(&cluster, &["bench", "--html", "/nonexistent/bench.html"]));
     assert!(code(&output) == 71 && err(&output).contains("bench.html"), "{output:?}");
     assert!(!cluster[0].exists("redquorum:node"), "it connected");

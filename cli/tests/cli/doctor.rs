@@ -21,20 +21,13 @@ fn good_set() -> Cluster {
     Cluster::start_with(3, |_| good())
 }
 
-/// Has the restart delay looked at, too. Else it is off: servers that were just started do not vote with it.
-const YOUNG: &str = "too-young";
-
 /// What a run of the doctor found: its code, and the names of the faults.
 pub fn diagnose(urls: &[String], args: &[&str]) -> (i32, BTreeSet<String>, Value) {
     let mut command = cli_without_nodes(&["--json", "doctor"]);
     if !args.contains(&"--clocks") {
         command.args(["--clocks", "100ms"]);
     }
-    let args: Vec<_> = match args {
-        [YOUNG, args @ ..] => args.to_vec(),
-        args => [&["--no-restart-delay"], args].concat(),
-    };
-    command.args(&args).env("REDQUORUM_NODES", urls.join(","));
+    command.args(args).env("REDQUORUM_NODES", urls.join(","));
     let output = run_to_end(command);
     let value: Value =
         serde_json::from_str(&out(&output)).unwrap_or_else(|error| panic!("{error}: {output:?}"));
@@ -58,7 +51,11 @@ pub fn diagnose(urls: &[String], args: &[&str]) -> (i32, BTreeSet<String>, Value
 #[track_caller]
 fn assert_agrees(urls: &[String], args: &[&str], ended: i32, value: &Value) {
     let mut command = cli_without_nodes(&["--json", "nodes"]);
-    if !args.contains(&"--no-restart-delay") {
+    // Nodes that will vote soon may have begun to since the doctor asked.
+    if value["findings"]
+        .as_array()
+        .is_some_and(|findings| findings.iter().any(|it| it["fault"] == "too-young"))
+    {
         return;
     }
     let mut args = args.iter();
@@ -97,7 +94,7 @@ fn a_good_set_has_nothing_wrong() {
     assert_found(&cluster.urls(), &[], 0, &[]);
     assert_eq!(code(&run_to_end(cli(&cluster, &["run", "--fenced", "job", "--", "true"]))), 0);
     assert_found(&cluster.urls(), &["--ttl", "5s"], 0, &[]);
-    eventually("the guard is over", || diagnose(&cluster.urls(), &[YOUNG, "--ttl", "2s"]).0 == 0);
+    eventually("the guard is over", || diagnose(&cluster.urls(), &["--ttl", "2s"]).0 == 0);
     for server in cluster.iter() {
         assert!(server.keys().iter().all(|key| !key.contains("doctor")), "{:?}", server.keys());
     }
@@ -322,7 +319,7 @@ fn sets_that_are_none_are_found() {
 #[test]
 fn total_outages_are_found() {
     let clustered = Cluster::start_with(3, |_| good().args(["--cluster-enabled", "yes"]));
-    for args in [&[][..], &[YOUNG]] {
+    for args in [&[][..], &[]] {
         let (code, found, value) = diagnose(&clustered.urls(), args);
         assert!(code == 2 && found.contains("no-majority") && found.contains("cluster"), "{value:#}");
         let what = finding(&value, "no-majority")["what"].as_str().expect("text");
@@ -337,7 +334,7 @@ fn total_outages_are_found() {
             server.url_with(Some("app"), Some("s3cret"), 0)
         };
         let urls = [url(&cluster[0]), url(&cluster[1]), cluster[2].url()];
-        let (code, found, value) = diagnose(&urls, &[YOUNG]);
+        let (code, found, value) = diagnose(&urls, &[]);
         assert!(code == 2 && found.contains("lock-command-refused"), "{value:#}");
         let what = finding(&value, "no-majority")["what"].as_str().expect("text");
         assert!(what.starts_with("1 of 3 nodes are fit to vote"), "{what}");
@@ -433,7 +430,8 @@ fn findings_are_reported_once_or_left_out() {
 fn forgetful_nodes_are_found() {
     let cluster = Cluster::start(3);
     assert_found(&cluster.urls(), &[], 1, &["no-append-only-file"]);
-    assert_found(&cluster.urls(), &[YOUNG], 2, &["no-append-only-file", "too-young", "no-majority"]);
+    cluster.iter().for_each(Server::restart);
+    assert_found(&cluster.urls(), &[], 2, &["no-append-only-file", "too-young", "no-majority"]);
 }
 
 /// The finding of a name.
@@ -447,8 +445,8 @@ fn finding<'a>(value: &'a Value, fault: &str) -> &'a Value {
 /// was not.
 #[test]
 fn fresh_nodes_are_no_majority_yet() {
-    let cluster = good_set();
-    let (code, found, value) = diagnose(&cluster.urls(), &[YOUNG]);
+    let cluster = Cluster::start_with(3, |_| good().just_started());
+    let (code, found, value) = diagnose(&cluster.urls(), &[]);
     assert_eq!(code, 2, "{value:#}");
     assert_eq!(found, BTreeSet::from(["too-young", "no-majority"].map(str::to_owned)), "{value:#}");
     let majority = finding(&value, "no-majority");
@@ -537,7 +535,7 @@ fn nodes_in_place_of_others_are_found() {
         cluster[2].info("replication", "master_link_status").as_deref() == Some("up")
     });
     cluster[2].command(&["REPLICAOF", "NO", "ONE"]);
-    assert_found(&cluster.urls(), &[], 0, &["promoted"]);
+    assert_found(&cluster.urls(), &[], 1, &["promoted", "too-young"]);
 
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("redis://{}", listener.local_addr().expect("bound"));
@@ -802,12 +800,12 @@ fn servers_that_tell_less_are_judged_by_what_they_tell() {
     let urls: Vec<_> = caches.iter().map(harness::StandIn::url).collect();
     assert_found(
         &urls,
-        &["--ignore", "no-append-only-file"],
+        &["--no-restart-delay", "--ignore", "no-append-only-file"],
         1,
         &["old-version", "unchecked", "limited-access"],
     );
 
-    let report = diagnose(&urls, &[YOUNG]).2.to_string();
+    let report = diagnose(&urls, &[]).2.to_string();
     let refusal = err(&run_to_end(cli_without_nodes(&[
         "-n",
         &urls.join(","),

@@ -127,9 +127,10 @@ impl Planted {
         Self { cluster, urls, _clients }
     }
 
+    /// Without the restart delay, which follows many a fix.
     #[track_caller]
     fn findings(&self) -> (BTreeSet<String>, Value) {
-        let (_, found, value) = diagnose(&self.urls, &[]);
+        let (_, found, value) = diagnose(&self.urls, &["--no-restart-delay"]);
         (found, value)
     }
 }

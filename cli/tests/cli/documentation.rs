@@ -151,7 +151,7 @@ fn status_is_as_the_page_says() {
 /// How the nodes are.
 #[test]
 fn nodes_are_as_the_page_says() {
-    let home = Home::new();
+    let home = Home::with(Cluster::just_started(5));
     let (calls, printed) = console("redquorum nodes");
     assert_alike(&out(&home.shell(&calls)), &printed);
 }

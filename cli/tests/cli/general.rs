@@ -395,7 +395,7 @@ fn the_metrics_file_has_no_control_characters() {
 
 #[test]
 fn a_long_restart_delay_is_explained_in_hours() {
-    let server = Server::start();
+    let server = Server::builder().just_started().start();
     let output =
         run_to_end(cli_without_nodes(&["-n", &server.url(), "run", "--ttl", "1d", "job", "--", "true"]));
     let text = err(&output);

@@ -1,9 +1,10 @@
 //! The command line tool as a user runs it: the built program, against real servers.
 //!
-//! Servers here were just started and hold nothing, so every call says `--no-restart-delay`, as such a user would.
+//! The restart delay is on. The harness's servers look as if they had been in service for a day, so they vote at once.
 
 mod bench;
 mod config;
+mod defaults;
 mod demo;
 mod doctor;
 mod doctor_fixes;

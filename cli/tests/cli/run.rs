@@ -88,7 +88,7 @@ fn every_end_has_its_code() {
 /// A fresh node may have lost its memory: with the restart delay on, it does not vote, and the error says what to do.
 #[test]
 fn guarded_nodes_are_no_quorum() {
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::just_started(1);
     let mut command = cli_without_nodes(&[
         "--reply-timeout",
         "5s",
@@ -585,7 +585,7 @@ fn the_grace_after_the_longest_hold_is_whole() {
 /// Waiting alone does not help if nodes are in trouble, too: they are named beside the restart delay.
 #[test]
 fn the_restart_delay_hides_no_node_in_trouble() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::just_started(3);
     cluster[0].kill9();
     let mut command = cli_without_nodes(&["run", "--ttl", "10m", "--wait", "0", "job", "--", "true"]);
     command.env("REDQUORUM_NODES", cluster.urls().join(","));

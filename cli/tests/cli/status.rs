@@ -107,7 +107,7 @@ fn free_is_said_only_if_it_is_known() {
     assert_is("unknown", Value::Null, 69);
 
     // Nodes that may have forgotten the lock are no proof that it is free.
-    let young = Cluster::start(3);
+    let young = Cluster::just_started(3);
     let mut command = cli_without_nodes(&["--json", "status", "--free", "job"]);
     command.env("REDQUORUM_NODES", young.urls().join(","));
     let output = run_to_end(command);
@@ -159,7 +159,7 @@ fn one_server_twice_is_shown() {
     let twice = vec![cluster[0].url(), format!("redis://localhost:{}", cluster[0].port())];
     let three = [twice.clone(), vec![cluster[1].url()]].concat();
     for guard in [&["--no-restart-delay"][..], &[]] {
-        for (urls, enough) in [(&three, !guard.is_empty()), (&twice, false)] {
+        for (urls, enough) in [(&three, true), (&twice, false)] {
             let call = |args: &[&str]| {
                 let mut command = cli_without_nodes(guard);
                 command.args(args).env("REDQUORUM_NODES", urls.join(","));
@@ -180,7 +180,7 @@ fn one_server_twice_is_shown() {
 /// Servers tell for how many whole seconds they have been up, and no more is shown.
 #[test]
 fn uptimes_are_whole_seconds() {
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::just_started(1);
     let shown = out(&run_to_end(cli(&cluster, &["nodes"])));
     let row = Regex::new(r"(?m)^n1 .* [0-9]+ s +[0-9.]+ (µs|ms)$").expect("a pattern");
     assert!(row.is_match(&shown), "{shown}");

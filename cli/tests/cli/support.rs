@@ -15,14 +15,14 @@ use harness::Cluster;
 /// How long anything may take that only has to happen.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The CLI with these nodes, none of the user's configuration, and no restart delay.
+/// The CLI with these nodes and none of the user's configuration.
 pub fn cli(cluster: &Cluster, args: &[&str]) -> Command {
     cli_with(&cluster.urls(), args)
 }
 
 pub fn cli_with(urls: &[String], args: &[&str]) -> Command {
-    let mut command = cli_without_nodes(&["--no-restart-delay"]);
-    command.args(args).env("REDQUORUM_NODES", urls.join(","));
+    let mut command = cli_without_nodes(args);
+    command.env("REDQUORUM_NODES", urls.join(","));
     command
 }
 

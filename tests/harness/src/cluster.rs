@@ -17,6 +17,11 @@ impl Cluster {
         Self::start_with(n, |_| Server::builder())
     }
 
+    /// Starts `n` servers that are new, and so do not vote for one restart delay.
+    pub fn just_started(n: usize) -> Self {
+        Self::start_with(n, |_| Server::builder().just_started())
+    }
+
     /// Starts `n` servers, the i-th as `build(i)` says.
     pub fn start_with(n: usize, build: impl Fn(usize) -> ServerBuilder) -> Self {
         let servers = thread::scope(|scope| {

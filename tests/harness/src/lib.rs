@@ -1,7 +1,7 @@
 //! Real servers, and real faults in front of them, for the integration tests.
 //!
-//! The harness knows server processes, sockets and bytes. It knows nothing of locks and uses no item of the library, so that
-//! an error in the library cannot hide itself.
+//! The harness knows server processes, sockets and bytes. Of locks it knows only the marker, and it uses no item of the library,
+//! so that an error in the library cannot hide itself.
 //!
 //! All calls block for milliseconds at most and need no runtime. A [`Proxy`] runs on a thread of its own, so neither a busy
 //! test runtime nor paused tokio time changes the faults that it makes.

@@ -4,7 +4,7 @@
 //! cut, slow or encrypt the TCP port, set a password or lock the default user out, and still look at
 //! what the server holds.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -57,9 +57,17 @@ pub struct ServerBuilder {
     tls: Option<Certificate>,
     clock: Option<(PathBuf, PathBuf)>,
     config_file: bool,
+    just_started: bool,
 }
 
 impl ServerBuilder {
+    /// Starts it as a new server, which does not vote for one restart delay. Otherwise it looks as if it had served clients for a
+    /// day, until its first restart: it reports that uptime, and has a marker of that age for clients without a prefix.
+    pub fn just_started(mut self) -> Self {
+        self.just_started = true;
+        self
+    }
+
     /// Starts it by a configuration file that it may rewrite, and that a restart reads again. Else all is on its command line.
     pub fn config_file(mut self) -> Self {
         self.config_file = true;
@@ -124,11 +132,17 @@ impl ServerBuilder {
         };
         // If a port cannot be reserved, another process may have taken it.
         for _ in 0..3 {
-            match server.launch() {
+            match server.launch(!self.just_started) {
                 Err(log) if log.contains("Address already in use") => {
                     server.port = Port::reserve().expect("reserve a port");
                 }
-                ended => return ended.map(|()| server),
+                Err(log) => return Err(log),
+                Ok(()) => {
+                    if !self.just_started {
+                        server.set_old_marker();
+                    }
+                    return Ok(server);
+                }
             }
         }
         Err("no free port found in three tries".to_owned())
@@ -162,7 +176,7 @@ struct Process {
 }
 
 impl Server {
-    /// Starts a plain server: no persistence, no password, no TLS.
+    /// Starts a plain server: no persistence, no password, no TLS, and a day in service.
     pub fn start() -> Self {
         Self::builder().start()
     }
@@ -273,7 +287,7 @@ impl Server {
     /// It comes back empty, except with [`aof`](ServerBuilder::aof).
     pub fn restart(&self) {
         self.stop();
-        self.launch().unwrap_or_else(|log| panic!("the server did not start again: {log}"));
+        self.launch(false).unwrap_or_else(|log| panic!("the server did not start again: {log}"));
     }
 
     /// Restarts the server at once, and empty, even if it was told to keep its data.
@@ -379,10 +393,16 @@ impl Server {
     /// How often a command was executed since the start (subcommands as in `config|get`). The
     /// harness's own commands count as well: PING, AUTH, INFO, and those that a test sends through it.
     pub fn commandstats(&self, command: &str) -> u64 {
-        let stats = self.info("commandstats", &format!("cmdstat_{}", command.to_lowercase()));
-        stats.map_or(0, |stats| {
-            let calls = stats.split(',').find_map(|field| field.strip_prefix("calls="));
-            calls.and_then(|calls| calls.parse().ok()).expect("calls in commandstats")
+        self.commandstats_of([command])[0]
+    }
+
+    /// The same for several commands at one moment.
+    pub fn commandstats_of<const N: usize>(&self, commands: [&str; N]) -> [u64; N] {
+        let info: String = self.ask(&["INFO", "commandstats"]);
+        commands.map(|command| {
+            let field = format!("cmdstat_{}:calls=", command.to_lowercase());
+            let calls = info.lines().find_map(|line| line.strip_prefix(&field)?.split(',').next());
+            calls.map_or(0, |calls| calls.parse().expect("calls in commandstats"))
         })
     }
 
@@ -455,8 +475,15 @@ impl Server {
 
     // Starting.
 
+    /// Sets the marker that a client would have set at the server's reported start. A server that refuses writes gets none.
+    fn set_old_marker(&self) {
+        let Ok((seconds, _)) = self.query::<(u64, u64)>(&["TIME"]) else { return };
+        let marker = format!("{:016x}{:016x}:{}", self.pid(), self.port(), (seconds - 86_400) * 1_000_000);
+        let _ = self.try_command(&["SET", "redquorum:node", &marker]);
+    }
+
     /// Starts the process and waits until it answers; otherwise says what the log holds.
-    fn launch(&self) -> Result<(), String> {
+    fn launch(&self, backdated: bool) -> Result<(), String> {
         let mut process = self.process();
         assert!(process.is_none(), "the server is running");
         fs::create_dir_all(self.data_dir()).expect("make the data directory");
@@ -464,6 +491,12 @@ impl Server {
         let mut command = Command::new("sh");
         if let Some((library, clock)) = &self.clock {
             super::with_clock_in(&mut command, library, clock);
+        }
+        if backdated {
+            let others = command.get_envs().find_map(|(name, value)| value.filter(|_| name == "LD_PRELOAD"));
+            let libraries =
+                [OsStr::new(env!("BACKDATE_LIBRARY")), others.unwrap_or_default()].join(OsStr::new(" "));
+            command.env("LD_PRELOAD", libraries);
         }
         let mut child = command
             .args(["-c", LAUNCH])
@@ -517,7 +550,7 @@ impl Server {
 
     fn command_line(&self) -> Vec<OsString> {
         let mut line: Vec<OsString> = Vec::new();
-        let mut directive = |name: &str, values: &[&dyn AsRef<std::ffi::OsStr>]| {
+        let mut directive = |name: &str, values: &[&dyn AsRef<OsStr>]| {
             line.push(format!("--{name}").into());
             line.extend(values.iter().map(|value| value.as_ref().to_owned()));
         };

@@ -46,7 +46,7 @@ pub struct StandIn {
 impl StandIn {
     /// Starts a server and its proxy.
     pub fn start(profile: &'static [Quirk]) -> Self {
-        let (server, stopped) = (Server::start(), Arc::<AtomicBool>::default());
+        let (server, stopped) = (Server::builder().just_started().start(), Arc::<AtomicBool>::default());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("listen");
         let port = listener.local_addr().expect("an address").port();
         let (upstream, stop) = (server.port(), stopped.clone());

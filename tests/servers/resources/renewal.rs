@@ -44,7 +44,7 @@ async fn take(redlock: &Redlock, prefix: &'static str, locks: u64) -> Vec<Vec<Lo
 /// Takes locks on five servers and keeps them for three TTLs. `beside` is the memory that buffers may take beside the locks.
 async fn keep(locks: u64, ttl: Duration, beside: u64) {
     let cluster = Cluster::start(5);
-    let redlock = connected(Redlock::builder().nodes(cluster.urls()).without_restart_delay().ttl(ttl)).await;
+    let redlock = connected(Redlock::builder().nodes(cluster.urls()).ttl(ttl)).await;
     // Buffers and the allocator's arenas grow to their size first.
     for _ in 0..10 {
         drop(take(&redlock, "warm-", 200).await);

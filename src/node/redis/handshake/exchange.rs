@@ -10,6 +10,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
 
 use super::pushes::{Pushes, Subscription};
+use crate::config::LONGEST_CONNECT;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, sources};
 use crate::node::redis::names;
@@ -165,7 +166,8 @@ async fn mark(
     // Without a restart delay the client does not need the age of the data, and a date that is too late does no harm.
     let mut adoption = Adoption::Renew;
     if settings.delay.is_some() && !health.has_marker() {
-        let limit = settings.stall_timeout();
+        // A long connect timeout must not let one hung node hold up the handshakes of the others.
+        let limit = settings.stall_timeout().min(LONGEST_CONNECT);
         adoption = settings.node_table.adopt_within(settings.node, limit / 2, &settings.clock).await;
         if adoption == Adoption::Renew {
             tokio::time::sleep(ADOPTED_BY_OTHERS.min(limit / 4)).await;
