@@ -13,7 +13,8 @@ pub(crate) type Kind = Option<&'static str>;
 
 #[cfg(feature = "metrics")]
 mod on {
-    use std::sync::Arc;
+    use std::collections::BTreeSet;
+    use std::sync::{Arc, PoisonError, RwLock};
     use std::time::Duration;
 
     use ::metrics::{
@@ -51,6 +52,27 @@ mod on {
         describe_histogram!("redquorum_release_seconds", Unit::Seconds, "Release time, up to a quorum");
         describe_histogram!("redquorum_node_seconds", Unit::Seconds, "Command latency of a node");
         describe_histogram!("redquorum_queue_place", Unit::Count, "Position on entering a queue, from 1");
+        describe_gauge!("redquorum_node_listed", Unit::Count, "Clients whose current lists have a node");
+        register_failures(None);
+    }
+
+    /// Exports the counters that alerts watch at zero. A counter that first appears at 1 shows no increase.
+    fn register_failures(kind: Kind) {
+        for outcome in ["no_quorum", "too_young", "too_late"] {
+            counter!("redquorum_acquires_total", labels(kind, Some(("outcome", outcome)))).increment(0);
+        }
+        for reason in ["expired", "taken_over", "forgotten", "max_hold_reached"] {
+            counter!("redquorum_locks_lost_total", labels(kind, Some(("reason", reason)))).increment(0);
+        }
+    }
+
+    /// The same for a kind of lock, on its first use in this process.
+    fn register_kind(kind: &'static str) {
+        static KNOWN: RwLock<BTreeSet<&str>> = RwLock::new(BTreeSet::new());
+        if !KNOWN.read().unwrap_or_else(PoisonError::into_inner).contains(kind) {
+            KNOWN.write().unwrap_or_else(PoisonError::into_inner).insert(kind);
+            register_failures(Some(kind));
+        }
     }
 
     fn labels(kind: Kind, other: Option<(&'static str, &'static str)>) -> Vec<Label> {
@@ -68,6 +90,7 @@ mod on {
 
     impl Acquire {
         pub(crate) fn begin(kind: Kind, now: impl FnOnce() -> Instant) -> Self {
+            kind.into_iter().for_each(register_kind);
             Self { began: now(), is_open: true, kind }
         }
 
@@ -136,6 +159,12 @@ mod on {
 
     pub(crate) fn node_up(node: &Arc<str>, up: bool) {
         gauge!("redquorum_node_up", "node" => node.clone()).set(if up { 1.0 } else { 0.0 });
+    }
+
+    /// Counts a node into a client's current lists, or out of them.
+    pub(crate) fn node_listed(node: &Arc<str>, is_listed: bool) {
+        gauge!("redquorum_node_listed", "node" => node.clone()).increment(if is_listed { 1.0 } else { -1.0 });
+        counter!("redquorum_node_too_young_total", "node" => node.clone()).increment(0);
     }
 
     /// Counts a suspected data loss, which starts the node's restart delay.
@@ -297,6 +326,9 @@ mod off {
 
     #[inline(always)]
     pub(crate) fn node_up(_: &Arc<str>, _: bool) {}
+
+    #[inline(always)]
+    pub(crate) fn node_listed(_: &Arc<str>, _: bool) {}
 
     #[inline(always)]
     pub(crate) fn wake_ups_dropped(_: u64) {}

@@ -27,3 +27,30 @@ tests:
         eval_time: 19m
         exp_samples:
           - {labels: '{alertname="RedquorumNodeDown"}', value: 1}
+  - name: replaced nodes stop alerting
+    interval: 1m
+    input_series:
+      - {series: 'redquorum_node_up{node="old"}', values: 0x19}
+      - {series: 'redquorum_node_listed{node="old"}', values: 1x9 0x9}
+      - {series: 'redquorum_node_up{node="new"}', values: 1x19}
+      - {series: 'redquorum_node_listed{node="new"}', values: 1x19}
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{}', value: 2}
+      - expr: count(ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []
+  - name: a restarted process loses another lock
+    interval: 1m
+    input_series:
+      - {series: 'redquorum_locks_lost_total{reason="expired"}', values: 0x4 1x4 stale 0x19 1x4}
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples: []
+      - expr: count(ALERTS{alertstate="firing"})
+        eval_time: 33m
+        exp_samples:
+          - {labels: '{}', value: 1}

@@ -1,16 +1,17 @@
-# A counter appears with its first event, which increase() misses. The `unless` terms catch it.
+# Counters start at zero, but their first event may precede the first scrape, and increase() misses that. Their `unless`
+# terms catch it. Nodes that a reconfiguration removed are left out.
 groups:
   - name: redquorum
     rules:
       - alert: RedquorumNodeDown
-        expr: min by (job, node) (redquorum_node_up) == 0
+        expr: min by (job, node) (redquorum_node_up unless redquorum_node_listed == 0) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: A client cannot reach {{ $labels.node }}, so fault tolerance is reduced.
       # Also fires if callers cancel before an acquire can fail.
       - alert: RedquorumMajorityDown
-        expr: avg by (job, instance) (redquorum_node_up) <= 0.5
+        expr: avg by (job, instance) (redquorum_node_up unless redquorum_node_listed == 0) <= 0.5
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -117,6 +117,7 @@ pub(crate) fn node(
     node_table: Arc<NodeTable>,
 ) -> (Node, Inbox) {
     let trouble: ServerMessage = "connecting".into();
+    metrics::node_listed(&address, true);
     let admission = Arc::new(Admission {
         id,
         address,
@@ -222,7 +223,7 @@ impl Node {
 
     /// Stops reporting this node's state in the metrics, because a newer epoch has taken over.
     pub(crate) fn replace(&self) {
-        self.admission.replaced.store(true, Ordering::Relaxed);
+        self.admission.unlist();
     }
 
     /// Subscribes to the connection's state.
@@ -231,7 +232,19 @@ impl Node {
     }
 }
 
+impl Drop for Admission {
+    fn drop(&mut self) {
+        self.unlist();
+    }
+}
+
 impl Admission {
+    fn unlist(&self) {
+        if !self.replaced.swap(true, Ordering::Relaxed) {
+            metrics::node_listed(&self.address, false);
+        }
+    }
+
     fn trouble(&self) -> ServerMessage {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

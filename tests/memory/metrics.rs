@@ -167,3 +167,30 @@ async fn the_kind_labels_a_lock_from_acquire_to_release() {
     }
     assert!(!text.contains("customer"), "{text}");
 }
+
+/// What the alerts rely on: failure counters exist before the first failure, and a removed node is no longer listed.
+#[tokio::test(start_paused = true)]
+async fn alerts_have_their_baseline() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _counting = metrics::set_default_local_recorder(&recorder);
+    let cluster = MemoryCluster::new(4);
+    let (old, new) = (&cluster.nodes()[..3], &cluster.nodes()[1..]);
+    let redlock = redquorum::Redlock::builder().nodes(old).build().await.expect("nodes");
+    redlock.lock("k").metrics_kind("baseline").await.expect("free").release().await.expect("released");
+
+    redlock.change_nodes(old, new).await.expect("both lists");
+    redlock.change_nodes(new, &new[..0]).await.expect("the new list");
+
+    let text = recorder.handle().render();
+    for expected in [
+        r#"redquorum_locks_lost_total{reason="expired"} 0"#,
+        r#"redquorum_locks_lost_total{reason="expired",kind="baseline"} 0"#,
+        r#"redquorum_acquires_total{outcome="no_quorum"} 0"#,
+        r#"redquorum_node_too_young_total{node="memory-2"} 0"#,
+        r#"redquorum_node_listed{node="memory-1"} 0"#,
+        r#"redquorum_node_listed{node="memory-2"} 1"#,
+        r#"redquorum_node_listed{node="memory-4"} 1"#,
+    ] {
+        assert!(text.lines().any(|line| line == expected), "{expected} is not in {text}");
+    }
+}
