@@ -32,7 +32,7 @@ say() {
 # The line that a server program belongs to, such as redis-7.0; fails if it does not run.
 line_of() {
     "$1" --version 2>/dev/null |
-        sed -nE 's/^(Redis|Valkey) server v=([0-9]+\.[0-9]+)\..*/\L\1\E-\2/p' | grep .
+        sed -nE 's/^(Redis|Valkey) server v=([0-9]+\.[0-9]+)\..*/\1-\2/p' | tr '[:upper:]' '[:lower:]' | grep .
 }
 
 apt_install() {

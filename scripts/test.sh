@@ -26,6 +26,8 @@ set_up() {
         command -v "${entry%:*}" >/dev/null || missing+=("${entry#*:}")
     done
     [ ${#missing[@]} = 0 ] || scripts/apt.sh "${missing[@]}" >/dev/null || echo "cannot install: ${missing[*]}" >&2
+    # Valkey's package has a redis-cli too.
+    command -v redis-cli >/dev/null || [ -z "$REDQUORUM_VALKEY" ] || PATH=$PATH:$(dirname "$REDQUORUM_VALKEY")
     scripts/faketime.sh
     scripts/languages.sh
 

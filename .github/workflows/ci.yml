@@ -20,11 +20,38 @@ jobs:
       REDQUORUM_NO_SKIPS: "1"
       CARGO_INCREMENTAL: "0"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # make compat builds earlier releases
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
       # As root: set-up installs packages, and some tests create namespaces or run the CLI as another user.
       - run: chmod o+x "$HOME" && sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make ${{ matrix.target }}
+
+  # Supported versions that conda-forge lacks, built from their source.
+  servers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {repository: redis/redis, branch: "8.2", program: redis-server}
+          - {repository: valkey-io/valkey, branch: "8.0", program: valkey-server}
+          - {repository: valkey-io/valkey, branch: "8.1", program: valkey-server}
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: |
+          git clone --depth 1 --branch ${{ matrix.branch }} https://github.com/${{ matrix.repository }} "$RUNNER_TEMP/server"
+          make -C "$RUNNER_TEMP/server" -j "$(nproc)" BUILD_TLS=yes
+      - run: |
+          chmod o+x "$HOME"
+          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" \
+            "REDQUORUM_REDIS_SERVER=$RUNNER_TEMP/server/src/${{ matrix.program }}" scripts/test.sh --profile matrix

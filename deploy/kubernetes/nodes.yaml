@@ -19,7 +19,8 @@ metadata:
 spec:
   serviceName: redquorum
   replicas: 5
-  # A failed node must not keep the others from being recreated. Updates still go one at a time.
+  # A failed node must not keep the others from being recreated. Updates still go one at a time, but do not
+  # stop for other failed nodes or for the disruption budget: run `redquorum nodes` before any change.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
   selector:
