@@ -6,18 +6,18 @@ use super::MarkerSeen;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 
-/// After a client was the first on its nodes, nodes that connect within this time count as new as well, because all were
-/// asked at the same time. A node that connects later may have been away, and may have forgotten.
-const ADOPTING: Duration = Duration::from_secs(1);
+/// How long after the first adoption other nodes still count as new. A node that connects later may have been used and
+/// restarted in the meantime.
+const ADOPTION_WINDOW: Duration = Duration::from_secs(1);
 
-/// How a node without a marker is to be marked.
+/// How to date the marker of a node that has none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Adoption {
-    /// No client has met any of these nodes before: its memory is as old as the server.
+    /// No client has used any of the nodes: date it from the server's start.
     Adopt,
-    /// The other nodes were met before, so this one may have lost its marker and more: its memory begins now.
+    /// The nodes may have been used, so this one may have lost data: date it now.
     Renew,
-    /// Too few nodes have been asked to tell.
+    /// Too few nodes have been probed to decide.
     Undecided,
 }
 
@@ -38,18 +38,23 @@ pub struct FirstUse {
     quorum: Quorum,
     probed: NodeSet,
     adopted: NodeSet,
-    /// When the first node was adopted.
-    since: Option<Instant>,
+    first_adopted_at: Option<Instant>,
     was_used: bool,
 }
 
 impl FirstUse {
     /// No node has been probed yet.
     pub fn new(quorum: Quorum) -> Self {
-        Self { quorum, probed: NodeSet::EMPTY, adopted: NodeSet::EMPTY, since: None, was_used: false }
+        Self {
+            quorum,
+            probed: NodeSet::EMPTY,
+            adopted: NodeSet::EMPTY,
+            first_adopted_at: None,
+            was_used: false,
+        }
     }
 
-    /// A node was probed. The canary outlives a flush, and shows that there was a marker.
+    /// Applies a probe. The canary survives a flush, so it proves earlier use even if the marker is gone.
     pub fn handle_probe(&mut self, node: NodeId, marker: MarkerSeen, has_canary: bool) {
         if marker != MarkerSeen::Unread {
             self.probed.insert(node);
@@ -58,10 +63,11 @@ impl FirstUse {
             (has_canary || matches!(marker, MarkerSeen::Found(_))) && !self.adopted.contains(node);
     }
 
-    /// How to mark a node. It is adopted only once, and only after all nodes were probed: any of them may have a marker, which
-    /// shows that the others lost theirs. Unless the caller `can_wait` for the rest, a quorum gets new markers.
+    /// Decides how to date a node's marker. A node is adopted at most once, and only after all nodes were probed,
+    /// because a marker on any of them shows that the others lost theirs. If the caller cannot wait for all nodes, a
+    /// probed quorum gets markers dated now.
     pub fn decide(&mut self, node: NodeId, can_wait: bool, now: Instant) -> Adoption {
-        let is_late = self.since.is_some_and(|since| now.since(since) >= ADOPTING);
+        let is_late = self.first_adopted_at.is_some_and(|first| now.since(first) >= ADOPTION_WINDOW);
         if self.was_used || self.adopted.contains(node) || is_late {
             return Adoption::Renew;
         }
@@ -70,7 +76,7 @@ impl FirstUse {
             return if is_enough { Adoption::Renew } else { Adoption::Undecided };
         }
         self.adopted.insert(node);
-        self.since.get_or_insert(now);
+        self.first_adopted_at.get_or_insert(now);
         Adoption::Adopt
     }
 }

@@ -1,8 +1,8 @@
-//! Which jumps in time are the client's own.
+//! Distinguishes a stepped node clock from a pause of the client's clock.
 //!
-//! A client compares the time of each node with its own. A node that jumps alone was set. Nodes that jump ahead together, by
-//! the same amount, were not set: the client's clock stood still, as in a virtual machine that was paused or restored. Then
-//! the client's locks end sooner than its clock says, and the nodes keep their votes.
+//! Each probe compares the node's time with the client's. If one node jumps forward, its clock was stepped. If a
+//! majority jumps by the same amount, the client's clock was paused, as in a suspended virtual machine. The client then
+//! advances its own clock, which shortens its leases, and the nodes keep their votes.
 
 use std::time::Duration;
 
@@ -10,57 +10,54 @@ use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::time::Instant;
 
-/// Jumps that differ by more are not the same.
-const SAME: Duration = Duration::from_secs(1);
+/// Jumps whose sizes differ by more than this, plus an allowance for drift, are separate events.
+const JUMP_TOLERANCE: Duration = Duration::from_secs(1);
 
-/// Two nodes' clocks differ in rate by less than this part: NTP corrects a clock by 0.05 % at most.
-const RATES: u32 = 1_000;
+/// Node clocks are assumed to differ in rate by less than one part in this many. NTP slews by at most 0.05 %.
+const RATE_ERROR_DIVISOR: u32 = 1_000;
 
-/// A node's clock gained this much on the client's.
+/// A forward jump of a node's clock relative to the client's, between two probes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Jump {
-    /// How much, at most.
+    /// The upper bound of its size.
     pub by: Duration,
-    /// It may be less by this, since messages take time.
+    /// The uncertainty from the probes' round trips: the jump may be smaller by this much.
     pub within: Duration,
-    /// After this moment of the client's clock.
+    /// It happened after this time on the client's clock.
     pub after: Instant,
-    /// Before this one.
+    /// It happened before this time on the client's clock.
     pub before: Instant,
 }
 
 impl Jump {
-    /// Whether the two may be one event: about as far, and at the same time of the client's clock. Rates that differ add to
-    /// what two jumps may differ by.
+    /// Whether two jumps can be one event: their sizes are similar and their time ranges overlap.
     fn is_same(self, other: Self) -> bool {
-        let tolerance = SAME.saturating_add(self.by.max(other.by) / 50);
+        let tolerance = JUMP_TOLERANCE.saturating_add(self.by.max(other.by) / 50);
         self.by.abs_diff(other.by) <= tolerance && self.after < other.before && other.after < self.before
     }
 }
 
-/// The client's clock stood still for a while.
+/// A pause of the client's clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Paused {
     jump: Jump,
-    /// The least of the nodes' jumps.
-    least: Duration,
-    /// Whether several nodes show it. With one node it cannot be known whose clock it was.
+    smallest_jump: Duration,
     is_certain: bool,
 }
 
 impl Paused {
-    /// For how long.
+    /// The upper bound of its length.
     pub fn by(self) -> Duration {
         self.jump.by
     }
 
-    /// It may have been less by this.
+    /// How much shorter it may have been.
     pub fn within(self) -> Duration {
         self.jump.within
     }
 
-    /// A moment that was read before the clock was put forward, on the corrected clock. `None` if it may have been before or
-    /// after the clock stood still.
+    /// Converts a time from before the correction to the corrected clock. `None` if it is unknown on which side of the
+    /// pause it lies.
     pub fn on_corrected(self, moment: Instant) -> Option<Instant> {
         if moment <= self.jump.after {
             Some(moment)
@@ -71,43 +68,45 @@ impl Paused {
         }
     }
 
-    /// Whether this is what the jump of a node shows.
-    pub fn is_that(self, jump: Jump) -> bool {
+    /// Whether a node's jump can be this pause.
+    pub fn matches(self, jump: Jump) -> bool {
         self.jump.is_same(jump)
     }
 
-    /// Whether several nodes show it. With one node it cannot be known whose clock it was.
+    /// Whether several nodes confirm it. With a single node, either clock may be at fault.
     pub fn is_certain(self) -> bool {
         self.is_certain
     }
 
-    /// Whether a node that jumped so is not to blame. If it jumped further than the others, its clock was set as well. The rates
-    /// of clocks may differ by more than [`RATES`], but then a node only waits in vain.
+    /// Whether the pause fully explains a node's jump. A node that jumped further than the others was also stepped. If
+    /// clock rates differ more than assumed, the only cost is an unnecessary restart delay.
     pub fn clears(self, jump: Jump) -> bool {
-        let most = self.least.saturating_add(SAME).saturating_add(self.least / RATES);
-        self.is_certain && jump.by.saturating_sub(jump.within) <= most
+        let limit = self
+            .smallest_jump
+            .saturating_add(JUMP_TOLERANCE)
+            .saturating_add(self.smallest_jump / RATE_ERROR_DIVISOR);
+        self.is_certain && jump.by.saturating_sub(jump.within) <= limit
     }
 }
 
-/// The jumps of all nodes of one client.
+/// The latest jump of each node, and the last pause that they revealed.
 #[derive(Clone, Debug)]
 pub struct ClientClock {
     quorum: Quorum,
     jumps: PerNode<Option<Jump>>,
-    stood: Option<Paused>,
+    last_pause: Option<Paused>,
 }
 
 impl ClientClock {
-    /// Nothing has jumped.
+    /// No jump has been seen.
     pub fn new(quorum: Quorum) -> Self {
-        Self { quorum, jumps: PerNode::new(quorum.places()), stood: None }
+        Self { quorum, jumps: PerNode::new(quorum.places()), last_pause: None }
     }
 
-    /// A node's clock jumped ahead. If that makes a majority, returns by how much to put the client's clock forward: once
-    /// for each time that it stood still.
+    /// Records a node's jump. Returns the pause once a quorum shows the same jump; each pause is returned once.
     pub fn handle_jump(&mut self, node: NodeId, jump: Jump) -> Option<Paused> {
         *self.jumps.get_mut(node.index())? = Some(jump);
-        if self.stood.is_some_and(|stood| stood.jump.is_same(jump)) {
+        if self.last_pause.is_some_and(|pause| pause.jump.is_same(jump)) {
             return None;
         }
         let same = || self.jumps.iter().flatten().filter(|other| other.is_same(jump));
@@ -116,28 +115,28 @@ impl ClientClock {
         if !self.quorum.is_reached_by(jumped.map(|(index, _)| NodeId::new(index)).collect()) {
             return None;
         }
-        // An end that is a little too early does no harm.
+        // Take the largest estimate: ending a lease early is safe.
         let by = same().map(|jump| jump.by).max().unwrap_or(jump.by);
         let after = same().map(|jump| jump.after).max().unwrap_or(jump.after);
         let before = same().map(|jump| jump.before).min().unwrap_or(jump.before);
         let within = same().map(|jump| jump.within).max().unwrap_or(jump.within);
-        // Jumps that are the same may differ.
+        // The uncertainty must also cover the spread between the nodes.
         let shortest = same().map(|jump| jump.by.saturating_sub(jump.within)).min().unwrap_or(by);
         let within = within.max(by.saturating_sub(shortest));
-        let least = same().map(|jump| jump.by).min().unwrap_or(by);
+        let smallest_jump = same().map(|jump| jump.by).min().unwrap_or(by);
         let jump = Jump { by, within, after, before };
-        self.stood = Some(Paused { jump, least, is_certain: self.quorum.all().len() > 1 });
-        self.stood
+        self.last_pause = Some(Paused { jump, smallest_jump, is_certain: self.quorum.all().len() > 1 });
+        self.last_pause
     }
 
-    /// The client's clock was found to have stood still, by the jumps of other nodes, and was put forward.
-    pub fn handle_pause(&mut self, stood: Paused) {
-        self.stood = Some(stood);
+    /// Records a pause that another node list of this client has already corrected.
+    pub fn handle_pause(&mut self, pause: Paused) {
+        self.last_pause = Some(pause);
     }
 
-    /// When the client's clock stood still last.
+    /// The most recent pause.
     pub fn paused(&self) -> Option<Paused> {
-        self.stood
+        self.last_pause
     }
 }
 
@@ -166,28 +165,27 @@ mod tests {
         clock.handle_jump(NodeId::new(node), jump).map(Paused::by)
     }
 
-    /// If a majority jumps by the same amount at the same time, it is the client's clock. It is reported once, with the
-    /// largest of the jumps, which also explains later nodes.
+    /// Equal, simultaneous jumps on a majority are one pause of the client, as long as the largest of them.
     #[test]
-    fn a_majority_that_jumps_is_the_clients_clock() {
+    fn equal_jumps_on_a_majority_are_a_client_pause() {
         let mut clock = clock(5);
         assert_eq!(handle(&mut clock, 0, jump(60_000, 10, 15)), None);
         assert_eq!(handle(&mut clock, 3, jump(60_300, 11, 14)), None);
         assert_eq!(handle(&mut clock, 1, jump(59_900, 12, 16)), Some(Duration::from_millis(60_300)));
         assert_eq!(handle(&mut clock, 2, jump(60_100, 9, 13)), None, "told once");
-        let stood = clock.paused().unwrap();
-        assert_eq!(stood.within(), Duration::from_millis(400), "the least of them may be the right one");
-        assert!(stood.is_that(jump(60_100, 9, 13)) && stood.is_that(jump(60_000, 10, 15)));
-        assert!(stood.is_certain() && stood.clears(jump(60_300, 11, 14)));
-        assert_eq!(stood.on_corrected(at(12)), Some(at(12)), "before");
-        assert_eq!(stood.on_corrected(at(13)), None);
-        assert_eq!(stood.on_corrected(at(14)), Some(at(14).after(stood.by())), "after");
-        assert!(!stood.is_that(jump(90_000, 10, 15)) && !stood.is_that(jump(60_000, 20, 25)));
+        let pause = clock.paused().unwrap();
+        assert_eq!(pause.within(), Duration::from_millis(400), "the smallest of them may be the right one");
+        assert!(pause.matches(jump(60_100, 9, 13)) && pause.matches(jump(60_000, 10, 15)));
+        assert!(pause.is_certain() && pause.clears(jump(60_300, 11, 14)));
+        assert_eq!(pause.on_corrected(at(12)), Some(at(12)), "before");
+        assert_eq!(pause.on_corrected(at(13)), None);
+        assert_eq!(pause.on_corrected(at(14)), Some(at(14).after(pause.by())), "after");
+        assert!(!pause.matches(jump(90_000, 10, 15)) && !pause.matches(jump(60_000, 20, 25)));
     }
 
-    /// Nodes that jump by different amounts, or at different times, or too few of them, were set.
+    /// Jumps of different sizes, at different times, or on a minority are steps of the nodes' clocks.
     #[test]
-    fn others_were_set() {
+    fn unrelated_jumps_are_no_pause() {
         let mut apart = clock(3);
         assert_eq!(handle(&mut apart, 0, jump(60_000, 10, 15)), None);
         assert_eq!(handle(&mut apart, 1, jump(30_000, 10, 15)), None, "another amount");
@@ -198,30 +196,29 @@ mod tests {
         assert_eq!(handle(&mut alone, 0, jump(60_000, 10, 15)), None, "one node counts once");
     }
 
-    /// With one node both are possible: the client's locks end earlier, and the node is blamed.
+    /// With one node both causes are assumed: the client's leases shorten, and the node's restart delay starts.
     #[test]
-    fn a_single_node_is_blamed_as_well() {
+    fn a_single_node_is_not_cleared_by_a_pause() {
         let mut clock = clock(1);
         assert_eq!(handle(&mut clock, 0, jump(60_000, 10, 15)), Some(Duration::from_secs(60)));
-        let stood = clock.paused().unwrap();
-        assert!(!stood.is_certain() && !stood.clears(jump(60_000, 10, 15)));
+        let pause = clock.paused().unwrap();
+        assert!(!pause.is_certain() && !pause.clears(jump(60_000, 10, 15)));
     }
 
-    /// A long pause does not hide that a node's clock was set meanwhile, by more than a second and what clocks differ in rate.
+    /// A long pause does not hide a step of one node's clock during it.
     #[test]
-    fn a_node_that_jumped_further_was_set_as_well() {
+    fn a_larger_jump_is_not_explained_by_the_pause() {
         let mut clock = clock(3);
         assert_eq!(handle(&mut clock, 1, jump(612_000, 10, 15)), None);
         assert_eq!(handle(&mut clock, 0, jump(600_000, 10, 15)), Some(Duration::from_secs(612)));
-        let stood = clock.paused().unwrap();
+        let pause = clock.paused().unwrap();
         for (millis, clears) in [(600_000, true), (601_600, true), (601_601, false), (612_000, false)] {
-            assert_eq!(stood.clears(jump(millis, 10, 15)), clears, "{millis} ms");
+            assert_eq!(pause.clears(jump(millis, 10, 15)), clears, "{millis} ms");
         }
     }
 
-    /// Two standstills are reported twice.
     #[test]
-    fn a_clock_may_stand_still_again() {
+    fn each_pause_is_reported() {
         let mut clock = clock(2);
         for (after, before) in [(10, 15), (20, 25)] {
             assert_eq!(handle(&mut clock, 0, jump(60_000, after, before)), None);

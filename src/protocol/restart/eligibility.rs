@@ -1,4 +1,4 @@
-//! What the grants of a node are worth, and for how long a look is valid.
+//! Whether a node's reply counts as a vote, and how long a probe stays valid.
 
 use std::time::Duration;
 
@@ -6,13 +6,13 @@ use crate::protocol::message::{Reply, Uncounted};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
 
-/// A client looks at each of its nodes this often.
+/// How often a client probes each node.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a look is valid, on a clock that counts time in suspend. Two intervals, so that one late look costs nothing.
+/// How long a probe stays valid, including time in suspend. Two intervals, so that one late probe suspends no vote.
 pub const PROBE_VALIDITY: Duration = Duration::from_secs(10);
 
-/// What a node's grants are worth in acquire rounds.
+/// Whether a node's grants count towards a quorum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Eligibility {
     /// They count in rounds that began at this moment or later.
@@ -21,18 +21,18 @@ pub enum Eligibility {
     Replica,
     /// They do not count: the node is the same server as an earlier one of the list.
     SameAs(NodeId),
-    /// They do not count: several servers answer in turn at this address.
+    /// They do not count: several servers alternate behind this address.
     Several,
 }
 
 impl Eligibility {
-    /// A node without any doubt.
+    /// A node whose grants count in every round.
     pub const COUNTS: Eligibility = Eligibility::CountsFrom(Instant::from_nanos(0));
 
-    /// A node that is to be looked at before its grants count.
+    /// A node whose grants do not count until it has been probed.
     pub const UNSEEN: Eligibility = Eligibility::CountsFrom(Instant::FAR_FUTURE);
 
-    /// How much longer the grants do not count, if only time is missing and it is known how much.
+    /// The rest of the restart delay, if one is running and its end is known.
     pub fn remaining(self, now: Instant) -> Option<Duration> {
         match self {
             Self::CountsFrom(from) if from > now && from != Instant::FAR_FUTURE => Some(from.since(now)),
@@ -40,8 +40,8 @@ impl Eligibility {
         }
     }
 
-    /// The standing at `now`, if the last look began at `probed` and is valid for this time. The node may have forgotten
-    /// since, and a client that stood still would not know.
+    /// The eligibility at `now`, given a last probe that was sent at `probed` and is valid for `lasts`. An older probe
+    /// is no evidence: the node may have lost data while the client was paused.
     pub fn as_seen(self, probed: Instant, lasts: Duration, now: Instant) -> Self {
         match self {
             Self::CountsFrom(_) if now.since(probed) > lasts => Self::UNSEEN,
@@ -49,8 +49,8 @@ impl Eligibility {
         }
     }
 
-    /// Why a grant in a round that began at `started` does not count, if it does not. The node executed it later than that,
-    /// and its memory was older then.
+    /// Why a grant does not count in a round that began at `started`, or `None` if it counts. The start is the earliest
+    /// time at which the node can have executed the request.
     pub fn objection(self, started: Instant) -> Option<Uncounted> {
         match self {
             Self::CountsFrom(from) if from <= started => None,
@@ -61,7 +61,7 @@ impl Eligibility {
         }
     }
 
-    /// The vote of an answer in an acquire round that began at `started`.
+    /// Turns a grant that does not count in an acquire round that began at `started` into [`Reply::Uncounted`].
     pub fn weigh(self, reply: Reply, started: Instant) -> Reply {
         match (reply, self.objection(started)) {
             (Reply::Granted | Reply::Fenced(_), Some(why)) => Reply::Uncounted(why),
@@ -69,8 +69,8 @@ impl Eligibility {
         }
     }
 
-    /// The vote of an answer to an extension. A node that may have forgotten a lock still knows whether it has this one. But a
-    /// server that answers for two nodes has one vote, and so has a replica together with its primary.
+    /// The same for an extension. The restart delay does not apply: a node that lost other keys can still attest that
+    /// it has this one. Replicas and duplicates remain excluded, since each server has one vote.
     pub fn weigh_extension(self, reply: Reply) -> Reply {
         match self {
             Self::CountsFrom(_) => reply,

@@ -1,29 +1,29 @@
-//! Which nodes of a client are one server, and which of them carries another's marker as a copy.
+//! Detects nodes that are the same server, or that inherited another node's marker through replication.
 //!
-//! The run of a server shows whether two addresses lead to it. A marker is copied with the data: a replica has that of its
-//! primary, and keeps it when it is promoted. So only markers of nodes that are not replicas are compared. A promoted node,
-//! not its former primary, has no vote until it has a marker of its own.
+//! Equal run IDs prove that two addresses lead to one server. Equal markers suggest it, but a replica has its primary's
+//! marker and keeps it after promotion. Markers are therefore compared only between primaries, and the promoted node is
+//! the one that loses its vote until it has its own marker.
 
 use super::{Id, Role};
 
-/// What a node told about its identity; `None` for what it did not tell.
+/// The identifiers that a node reported. A field is `None` if it was not reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Identity {
-    /// The run of the server.
+    /// Its run ID.
     pub run: Option<Id>,
     /// Its role.
     pub role: Option<Role>,
     /// Its marker.
     pub marker: Option<Id>,
-    /// Its replication history.
+    /// Its replication ID.
     pub replication: Option<Id>,
-    /// The history that its present one follows on, as told by a promoted replica.
+    /// Its previous replication ID, which a promoted replica reports.
     pub former: Option<Id>,
     /// The marker that it had when it was last seen as a replica.
-    pub followed_with: Option<Id>,
+    pub marker_as_replica: Option<Id>,
 }
 
-/// Why a node has no vote beside another node.
+/// How a node duplicates another, which costs it its vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Double {
     /// It is the same server as this earlier node, or cannot be distinguished from it.
@@ -33,7 +33,7 @@ pub enum Double {
 }
 
 impl Double {
-    /// The other node.
+    /// The index of the node that keeps its vote.
     pub fn other(self) -> usize {
         match self {
             Self::SameAs(other) | Self::CopyOf(other) => other,
@@ -42,40 +42,40 @@ impl Double {
 }
 
 impl Identity {
-    fn is_run(&self, other: &Self) -> bool {
+    fn has_same_run(&self, other: &Self) -> bool {
         self.run.is_some() && self.run == other.run
     }
 
-    fn has_marker_of(&self, other: &Self) -> bool {
+    fn has_same_marker(&self, other: &Self) -> bool {
         let may_own_it = |node: &Self| node.role != Some(Role::Replica);
         self.marker.is_some() && self.marker == other.marker && may_own_it(self) && may_own_it(other)
     }
 
-    /// Whether its marker, which is the other's as well, is a copy made by replication.
-    fn replicated(&self, other: &Self) -> bool {
+    /// Given that both have the same marker, whether this node got it by replication.
+    fn inherited_marker_from(&self, other: &Self) -> bool {
         let promoted = self.former.is_some() && self.former == other.replication;
-        promoted || self.followed_with == self.marker
+        promoted || self.marker_as_replica == self.marker
     }
 }
 
-/// Why the node of this number has no vote beside the others, if it has none. Of two nodes one always keeps its vote.
+/// Whether the node at this index duplicates another. Of two duplicates, one always keeps its vote.
 pub fn double(nodes: &[Identity], node: usize) -> Option<Double> {
     let this = nodes.get(node)?;
     let others = nodes.iter().enumerate().filter(|(number, _)| *number != node);
-    let mut alike = others.filter_map(|(number, other)| {
-        if this.is_run(other) {
+    let mut duplicates = others.filter_map(|(number, other)| {
+        if this.has_same_run(other) {
             return (number < node).then_some(Double::SameAs(number));
         }
-        if !this.has_marker_of(other) {
+        if !this.has_same_marker(other) {
             return None;
         }
-        match (this.replicated(other), other.replicated(this)) {
+        match (this.inherited_marker_from(other), other.inherited_marker_from(this)) {
             (true, false) => Some(Double::CopyOf(number)),
             (false, true) => None,
             (true, true) | (false, false) => (number < node).then_some(Double::SameAs(number)),
         }
     });
-    alike.next()
+    duplicates.next()
 }
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ mod tests {
         (0..nodes.len()).map(|node| double(nodes, node)).collect()
     }
 
-    /// Two addresses of one run are one server, also of a replica's; of two servers with one marker the later has no vote.
+    /// Of two nodes with the same run ID or marker, the later one loses its vote.
     #[test]
     fn the_later_of_two_has_no_vote() {
         let nodes = [primary("a", "x"), primary("b", "y"), primary("a", "z"), primary("c", "y")];
@@ -108,9 +108,9 @@ mod tests {
         assert_eq!(doubles(&[Identity::default(), Identity::default()]), [None, None]);
     }
 
-    /// If neither of them tells its history, there is no evidence of a promotion. The result names the other node.
+    /// Missing replication IDs are no evidence of a promotion.
     #[test]
-    fn what_is_not_told_is_no_evidence() {
+    fn missing_replication_ids_show_no_promotion() {
         let silent = Identity { replication: None, ..primary("a", "x") };
         assert_eq!(doubles(&[silent, primary("b", "x")]), [None, Some(Double::SameAs(0))]);
         assert_eq!([Double::SameAs(2), Double::CopyOf(3)].map(Double::other), [2, 3]);
@@ -118,7 +118,7 @@ mod tests {
 
     /// A replica's marker is no evidence, in either order of the two.
     #[test]
-    fn a_replica_takes_nobodys_vote() {
+    fn a_replica_never_displaces_its_primary() {
         let replica = Identity { role: Some(Role::Replica), ..primary("a", "x") };
         assert_eq!(doubles(&[replica, primary("b", "x")]), [None, None]);
         assert_eq!(doubles(&[primary("b", "x"), replica]), [None, None]);
@@ -129,8 +129,8 @@ mod tests {
     fn a_promoted_replica_is_the_copy() {
         let primary_of_it = primary("b", "x");
         let by_history = Identity { former: primary_of_it.replication, ..primary("a", "x") };
-        let by_sight = Identity { followed_with: id("x"), ..primary("a", "x") };
-        for promoted in [by_history, by_sight] {
+        let seen_as_replica = Identity { marker_as_replica: id("x"), ..primary("a", "x") };
+        for promoted in [by_history, seen_as_replica] {
             assert_eq!(doubles(&[promoted, primary_of_it]), [Some(Double::CopyOf(1)), None]);
             assert_eq!(doubles(&[primary_of_it, promoted]), [None, Some(Double::CopyOf(0))]);
             // With a marker of its own it is a node like any other.
@@ -138,11 +138,11 @@ mod tests {
             assert_eq!(doubles(&[renewed, primary_of_it]), [None, None]);
         }
         // Each was the other's replica: one of them keeps its vote.
-        let both = [by_sight, Identity { followed_with: id("x"), ..primary_of_it }];
+        let both = [seen_as_replica, Identity { marker_as_replica: id("x"), ..primary_of_it }];
         assert_eq!(doubles(&both), [None, Some(Double::SameAs(0))]);
     }
 
-    /// Whatever two nodes tell, one of them keeps its vote.
+    /// Whatever two nodes report, one of them keeps its vote.
     #[test]
     fn one_always_votes() {
         let roles = [None, Some(Role::Primary), Some(Role::Replica)];
@@ -153,8 +153,8 @@ mod tests {
             .flat_map(|run| roles.iter().map(move |role| (run, role)))
             .flat_map(|(run, role)| ids.map(|former| (*run, *role, former)))
         {
-            let (marker, replication, followed_with) = (id("x"), id("p"), former);
-            each.push(Identity { run, role, marker, replication, former, followed_with });
+            let (marker, replication, marker_as_replica) = (id("x"), id("p"), former);
+            each.push(Identity { run, role, marker, replication, former, marker_as_replica });
         }
         for one in &each {
             for other in &each {

@@ -6,51 +6,51 @@ use super::eligibility::Eligibility;
 use super::memory::Memory;
 use super::{MarkerSeen, Reading};
 
-/// A marker's date may be this far ahead of the node's time, in microseconds: administrators set clocks back a little.
-const FUTURE: u64 = 60_000_000;
+/// How far a marker's date may be ahead of the node's time. This tolerates small backward clock corrections.
+const MAX_FUTURE_MICROS: u64 = 60_000_000;
 
-/// A new marker in place of another is dated this far ahead, in microseconds. Clients that probed shortly before it was set see
-/// that it is newer than their probe, and do not replace it once more.
-const DATED_AHEAD: u64 = 200_000;
+/// How far ahead a replacement marker is dated. Other clients that detected the same loss then see that it is newer
+/// than their probe, and leave it alone.
+const REPLACEMENT_LEAD_MICROS: u64 = 200_000;
 
 /// The date of a new marker for data of this `age`. `now` is the node's time, in microseconds.
 pub fn marker_date(now: u64, age: Duration, replaces: bool) -> u64 {
-    let ahead = if replaces { DATED_AHEAD } else { 0 };
+    let ahead = if replaces { REPLACEMENT_LEAD_MICROS } else { 0 };
     now.saturating_add(ahead).saturating_sub(u64::try_from(age.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// The state of one node's marker. `shares_server` means that the address leads to another node of the list, which has lost
-/// nothing.
+/// Decides when to write one node's marker. In its methods, `shares_server` means that another node of the list is the
+/// same server or has the same marker; what looks like a loss then is none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MarkerPolicy {
     /// `None` if it cannot be read.
     is_present: Option<bool>,
-    /// It has no date, or one from the node's future. Each new client would wait for a restart delay.
+    /// Its date is missing or in the future, so every new client would wait for a full restart delay.
     is_undated: bool,
     /// The server has refused to set a marker on this connection.
     is_forbidden: bool,
 }
 
 impl MarkerPolicy {
-    /// Takes in a reading, and whether the server refused to set the marker in it.
+    /// Applies a probe. `was_refused` says that the server rejected an attempt to write the marker.
     pub fn handle_reading(&mut self, reading: &Reading, is_new_connection: bool, was_refused: bool) {
         self.is_present =
             (reading.marker != MarkerSeen::Unread).then_some(reading.marker != MarkerSeen::Absent);
         self.is_undated = matches!((reading.marker, reading.time), (MarkerSeen::Found(marker), Some(time))
-            if marker.since > time.saturating_add(FUTURE));
+            if marker.since > time.saturating_add(MAX_FUTURE_MICROS));
         self.is_forbidden = was_refused || (self.is_forbidden && !is_new_connection);
     }
 
-    /// Whether the marker is missing, undated, or older than a loss that new clients cannot notice. An existing one is replaced
-    /// in one step: without a marker, a new client might take the node for a new one.
+    /// Whether the marker is missing, undated, or older than a loss that new clients cannot detect. An existing marker
+    /// must be replaced atomically, because a new client might take a node without one for unused.
     pub fn needs_marker(&self, memory: &Memory, shares_server: bool) -> bool {
         let is_unusable = self.is_undated || (memory.is_marker_outdated() && !shares_server);
         self.is_present == Some(false)
             || (is_unusable && !self.is_forbidden && memory.eligibility() != Eligibility::Replica)
     }
 
-    /// Whether the canary may be loaded. Not on a replica, where it would hide a later promotion, and not beside an outdated
-    /// marker, which new clients have to notice.
+    /// Whether the canary may be loaded. On a replica it would hide a later promotion, and with an outdated marker it
+    /// would make new clients trust that marker.
     pub fn may_leave_canary(&self, memory: &Memory, shares_server: bool) -> bool {
         self.is_present == Some(true)
             && memory.eligibility() != Eligibility::Replica

@@ -1,4 +1,4 @@
-//! The age of a node's memory, from readings of the node, without a clock.
+//! Derives a node's memory age from successive probes.
 
 use std::time::Duration;
 
@@ -10,233 +10,235 @@ use super::{
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Drift;
 
-/// A node's clock that gained or lost more than this between two readings, beyond drift, was set.
-const CLOCK_JUMP: Duration = Duration::from_secs(1);
+/// A node's clock counts as stepped if it gains or loses more than this between two probes, in addition to drift.
+const CLOCK_STEP_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// After this time, other nodes have shown whether a jump was the client's own.
+/// How long the other nodes get to show that a clock jump was a pause of the client's own clock.
 pub const CLOCK_SETTLES: Duration = Duration::from_secs(1);
 
-/// If a node began to run later than this after the last look, its older state may be newer than that look.
-const LONGEST_ABSENCE: Duration = Duration::from_secs(60);
+/// A durable restart is trusted only if it happened this soon after the last probe. The probe counter cannot reveal the
+/// loss of writes made after that probe.
+const MAX_RESTART_GAP: Duration = Duration::from_secs(60);
 
-/// The number of earlier runs that are remembered. If several servers are behind one address, one returns within as many
-/// changes.
-const REMEMBERED_RUNS: usize = 8;
+/// How many earlier run IDs are kept to recognise servers that alternate behind one address.
+const RUN_HISTORY_LEN: usize = 8;
 
-/// After this time without a change, servers that alternated count as one again.
-const ALTERNATE_FOR: Duration = Duration::from_secs(60);
+/// How long the run ID must stay the same before an address with alternating servers votes again.
+const ALTERNATION_HOLDOFF: Duration = Duration::from_secs(60);
 
-/// What is known of the memory behind one address.
+/// The evidence of data loss for one address, kept across connections.
 ///
-/// The memory age is the least of three. One is the uptime less 1 s, another the node's time less its marker's. The third is
-/// the client's own time since it noticed a loss. Losses are a restart, another role or marker, a history that continues
-/// another one, an older state, and a set clock.
+/// The memory age is the smallest of three values: the uptime minus 1 s, the age of the marker, and the time since this
+/// client detected a possible loss. A restart, a changed role, marker or replication history, a rollback and a clock
+/// step each count as a possible loss.
 ///
-/// A restart is no loss under four conditions. Both runs write every change to disk before they answer. The marker is the same.
-/// The node has what was written at the last look. And the restart came after that look, a minute at most.
+/// A restart is exempt if both runs fsync every write, the marker is unchanged, the probe counter is intact, and the
+/// new run began within a minute after the last probe.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Memory {
     delay: Option<RestartDelay>,
-    from: Instant,
-    /// The same for a clock that was set ahead, until it turns out to be the client's.
-    clock_from: Instant,
-    unmarked: bool,
+    /// When the restart delay ends.
+    votes_from: Instant,
+    /// When the delay for a forward clock step ends. Separate from `votes_from`, because it is withdrawn if the jump
+    /// turns out to be a pause of the client.
+    clock_delay_until: Instant,
+    lacks_marker: bool,
     run: Option<Run>,
-    /// The moments around the reading of its uptime.
-    run_read: (Instant, Instant),
-    /// Runs before that one, and how many there were.
-    ran: [Option<Id>; REMEMBERED_RUNS],
-    changes: usize,
-    /// Until then the runs alternate.
-    several_until: Instant,
-    several: bool,
+    /// When the probe that read `run` was sent and answered.
+    run_probed: (Instant, Instant),
+    /// A ring buffer of earlier run IDs, indexed by `run_changes`.
+    earlier_runs: [Option<Id>; RUN_HISTORY_LEN],
+    run_changes: usize,
+    alternates_until: Instant,
+    is_alternating: bool,
     replication: Option<Id>,
     role: Option<Role>,
     marker: Option<Marker>,
     probe_counter: ProbeCounter,
-    /// When the last look began.
-    probed: Option<Instant>,
-    /// The node's time and the own moments around it.
+    last_probe_sent: Option<Instant>,
+    /// The node's time at the last probe, and when that probe was sent and answered.
     time: Option<(u64, Instant, Instant)>,
-    /// What the node's clock gained on the client's at the last look, if that was a jump.
+    /// The forward jump that the last probe showed, if any.
     jump: Option<Jump>,
-    /// The last jump that the node is blamed for.
-    blamed: Option<Jump>,
-    /// `clock_from` and `set_ahead` from before that jump. They hold again if the jump was the client's.
+    /// The most recent forward jump that no pause of the client has explained.
+    unexplained_jump: Option<Jump>,
+    /// `clock_delay_until` and `pending_step` as they were before that jump, to restore if a pause explains it.
     before_jump: (Instant, Option<(Id, Instant)>),
-    /// When the client's clock last stood still, as far as this node's task has heard.
-    stood: Option<Paused>,
-    /// The marker that is older than a loss which a new client cannot notice.
-    outdated: Option<Id>,
-    /// The same for a clock that was set ahead, and when that was noticed, until it is clear whose clock it was.
-    set_ahead: Option<(Id, Instant)>,
+    /// The last pause of the client's clock that has been applied to the fields above.
+    applied_pause: Option<Paused>,
+    /// A marker that predates a loss which new clients cannot detect. It must be replaced to warn them.
+    outdated_marker: Option<Id>,
+    /// The marker at the time of a forward jump, and when the jump was seen. It becomes outdated after
+    /// [`CLOCK_SETTLES`], unless a pause of the client explains the jump.
+    pending_step: Option<(Id, Instant)>,
 }
 
 impl Memory {
-    /// Nothing is known yet. Without a delay every memory is old enough.
+    /// A node that has not been probed. Without a `delay`, data loss never suspends its vote.
     pub fn new(delay: Option<RestartDelay>) -> Self {
         Self { delay, ..Self::default() }
     }
 
-    /// Takes in what the node told. Returns why its grants count later than before, if they do.
+    /// Applies a probe. If it postpones the node's vote, returns the reason.
     pub fn handle_reading(&mut self, reading: &Reading) -> Option<Evidence> {
-        let mut doubts = Doubts { least: None, cause: Evidence::Restarted, hidden: false };
+        let mut bound = AgeBound { age: None, cause: Evidence::Restarted, is_hidden: false };
         let before = (self.marker, self.time.map(|(time, ..)| time));
-        let same_marker = self.judge_marker(reading, &mut doubts);
-        self.judge_run(reading, same_marker, &mut doubts);
-        let ahead = self.judge_clock(reading, &mut doubts);
-        self.several = reading.received < self.several_until;
+        let same_marker = self.check_marker(reading, &mut bound);
+        self.check_run(reading, same_marker, &mut bound);
+        let ahead = self.check_clock(reading, &mut bound);
+        self.is_alternating = reading.received < self.alternates_until;
         if ahead {
-            self.before_jump = (self.clock_from, self.set_ahead);
+            self.before_jump = (self.clock_delay_until, self.pending_step);
         }
-        self.judge_date(before, ahead, &doubts, reading);
-        self.probed = Some(reading.sent);
+        self.check_marker_date(before, ahead, &bound, reading);
+        self.last_probe_sent = Some(reading.sent);
         let delay = self.delay?;
         if ahead {
-            self.clock_from = reading.received.after(delay.least);
+            self.clock_delay_until = reading.received.after(delay.min_age);
         }
-        self.bar(&doubts, reading.received).or(ahead.then_some(Evidence::ClockSet))
+        self.postpone_vote(&bound, reading.received).or(ahead.then_some(Evidence::ClockSet))
     }
 
-    /// The count of the present run, raised after a look. The node has what was written with it for as long as that count
-    /// stays or rises. Returns why its grants count later than before, if they do.
+    /// Applies the result of incrementing the current run's probe counter. A value that is not above the previous one
+    /// shows a rollback. If that postpones the node's vote, returns the reason.
     pub fn handle_count(&mut self, count: u64, now: Instant) -> Option<Evidence> {
-        let mut doubts = Doubts { least: None, cause: Evidence::WentBack, hidden: true };
-        if self.probe_counter.handle_raised(self.run.and_then(|run| run.id), count) {
-            doubts.add(Duration::ZERO, Evidence::WentBack);
-            self.outdated = self.marker.map(|marker| marker.id);
+        let mut bound = AgeBound { age: None, cause: Evidence::WentBack, is_hidden: true };
+        if self.probe_counter.handle_incremented(self.run.and_then(|run| run.id), count) {
+            bound.add(Duration::ZERO, Evidence::WentBack);
+            self.outdated_marker = self.marker.map(|marker| marker.id);
         }
-        self.bar(&doubts, now)
+        self.postpone_vote(&bound, now)
     }
 
-    /// The node refused to raise the count. So the remembered one does not show what was written since.
+    /// The node refused the increment. The last known value no longer tracks its writes, so it is discarded.
     pub fn handle_refused_count(&mut self) {
         self.probe_counter = ProbeCounter::default();
     }
 
-    fn bar(&mut self, doubts: &Doubts, now: Instant) -> Option<Evidence> {
-        let (delay, age) = (self.delay?, doubts.least?);
+    fn postpone_vote(&mut self, bound: &AgeBound, now: Instant) -> Option<Evidence> {
+        let (delay, age) = (self.delay?, bound.age?);
         // An age beyond the delay was reached before this probe, so a round that waited for the connection counts too.
-        let excess = age.saturating_sub(delay.least);
+        let excess = age.saturating_sub(delay.min_age);
         let from = now
-            .after(delay.least.saturating_sub(age))
+            .after(delay.min_age.saturating_sub(age))
             .before(excess.saturating_sub(delay.drift.share(excess)));
-        let later = from > self.from && from > now;
-        self.from = self.from.max(from);
-        later.then_some(doubts.cause)
+        let later = from > self.votes_from && from > now;
+        self.votes_from = self.votes_from.max(from);
+        later.then_some(bound.cause)
     }
 
-    /// Whether the marker dates a memory that was lost since. A new client would count the node's vote too early.
+    /// Whether the marker predates a loss, so that a new client would let the node vote too early.
     pub fn is_marker_outdated(&self) -> bool {
-        self.marker.is_some_and(|marker| self.outdated == Some(marker.id))
+        self.marker.is_some_and(|marker| self.outdated_marker == Some(marker.id))
     }
 
-    /// Whether the next look should come soon, to tell whose clock was set.
+    /// Whether a clock jump has yet to be attributed, which calls for an early probe.
     pub fn awaits_clock(&self) -> bool {
-        self.set_ahead.is_some()
+        self.pending_step.is_some()
     }
 
-    /// How far the node's clock jumped ahead of the client's at the last look, if it did.
+    /// The forward jump of the node's clock, relative to the client's, that the last probe showed.
     pub fn jump(&self) -> Option<Jump> {
         self.jump
     }
 
-    /// Whether the node is blamed for a jump.
-    pub fn is_blamed(&self) -> bool {
-        self.blamed.is_some()
+    /// Whether a forward jump is currently attributed to this node's clock.
+    pub fn has_unexplained_jump(&self) -> bool {
+        self.unexplained_jump.is_some()
     }
 
-    /// The client's clock stood still, and was put forward. What was told before is told on the new clock from then on.
-    /// Returns whether the node was blamed for this, and is no longer.
-    pub fn handle_pause(&mut self, stood: Paused) -> bool {
-        if self.stood.replace(stood) != Some(stood) {
-            // The clock may be ahead by this much now, and a delay would end too early.
-            self.from = self.from.after(stood.within());
-            self.clock_from = self.clock_from.after(stood.within());
-            self.before_jump.0 = self.before_jump.0.after(stood.within());
-            if !self.blamed.is_some_and(|jump| stood.is_that(jump)) {
+    /// Applies a pause of the client's clock, which has been advanced to make up for it: converts the stored times to
+    /// the corrected clock. Returns whether the pause fully explains a jump that was attributed to this node.
+    pub fn handle_pause(&mut self, pause: Paused) -> bool {
+        if self.applied_pause.replace(pause) != Some(pause) {
+            // The correction may be too large by this much, which must not shorten a running delay.
+            self.votes_from = self.votes_from.after(pause.within());
+            self.clock_delay_until = self.clock_delay_until.after(pause.within());
+            self.before_jump.0 = self.before_jump.0.after(pause.within());
+            if !self.unexplained_jump.is_some_and(|jump| pause.matches(jump)) {
                 self.time = self.time.and_then(|(time, sent, received)| {
-                    let (sent, received) = (stood.on_corrected(sent)?, stood.on_corrected(received)?);
+                    let (sent, received) = (pause.on_corrected(sent)?, pause.on_corrected(received)?);
                     Some((time, sent, received))
                 });
             }
         }
-        let Some(jump) = self.blamed.take_if(|jump| stood.is_that(*jump)) else { return false };
-        let (by, cleared) = (stood.by(), stood.clears(jump));
+        let Some(jump) = self.unexplained_jump.take_if(|jump| pause.matches(*jump)) else { return false };
+        let (by, cleared) = (pause.by(), pause.clears(jump));
         if cleared {
-            // The node may be to blame for an earlier jump.
-            (self.clock_from, self.set_ahead) = self.before_jump;
+            // Restore instead of clearing: the delay for an earlier step may still be running.
+            (self.clock_delay_until, self.pending_step) = self.before_jump;
         } else {
-            self.clock_from = self.clock_from.after(by);
-            self.set_ahead = self.set_ahead.filter(|_| stood.is_certain());
+            self.clock_delay_until = self.clock_delay_until.after(by);
+            self.pending_step = self.pending_step.filter(|_| pause.is_certain());
         }
-        // A delay that began with these looks began on the new clock.
-        if self.from > jump.before {
-            self.from = self.from.after(by);
+        // The probe that showed the jump was timed on the uncorrected clock, and so was any delay that it started.
+        if self.votes_from > jump.before {
+            self.votes_from = self.votes_from.after(by);
         }
         self.time = self.time.map(|(time, sent, received)| (time, sent.after(by), received.after(by)));
-        self.probed = self.probed.map(|probed| probed.after(by));
+        self.last_probe_sent = self.last_probe_sent.map(|probed| probed.after(by));
         cleared
     }
 
-    /// Returns whether the marker is the known one, or was there before this client came.
-    fn judge_marker(&mut self, reading: &Reading, doubts: &mut Doubts) -> bool {
+    /// Returns whether the marker is unchanged, or is seen for the first time without ever having been missing.
+    fn check_marker(&mut self, reading: &Reading, bound: &mut AgeBound) -> bool {
         match (self.marker, reading.marker) {
             (_, MarkerSeen::Unread) => {
-                self.unmarked = false;
+                self.lacks_marker = false;
                 false
             }
             (known, MarkerSeen::Absent) => {
                 if known.is_some() {
-                    doubts.add(Duration::ZERO, Evidence::MarkerLost);
+                    bound.add(Duration::ZERO, Evidence::MarkerLost);
                 }
-                // The next marker is judged by its date, and by the moment at which this one was found missing.
+                // The next marker is judged by its own date. The delay that starts here applies as well.
                 self.marker = None;
-                self.unmarked = true;
+                self.lacks_marker = true;
                 false
             }
             (Some(known), MarkerSeen::Found(marker)) if known.id == marker.id => {
-                self.unmarked = false;
+                self.lacks_marker = false;
                 true
             }
             (Some(_), MarkerSeen::Found(marker)) => {
-                doubts.add(Duration::ZERO, Evidence::MarkerChanged);
-                doubts.hidden = true;
+                bound.add(Duration::ZERO, Evidence::MarkerChanged);
+                bound.is_hidden = true;
                 self.marker = Some(marker);
                 false
             }
             (None, MarkerSeen::Found(marker)) => {
-                // If the node's clock was put back, the marker is from its future, and has no useful date. Then the client's
-                // own time counts.
+                // After a backward clock step the marker's date is in the future. Its age is then zero.
                 let age = reading.time.unwrap_or(0).saturating_sub(marker.since);
-                doubts.add(Duration::from_micros(age), Evidence::MarkedLately);
+                bound.add(Duration::from_micros(age), Evidence::MarkedLately);
                 self.marker = Some(marker);
-                !std::mem::replace(&mut self.unmarked, false)
+                !std::mem::replace(&mut self.lacks_marker, false)
             }
         }
     }
 
-    fn judge_run(&mut self, reading: &Reading, same_marker: bool, doubts: &mut Doubts) {
-        let changed =
-            |known: Option<Id>, told: Option<Id>| known.is_some() && told.is_some() && known != told;
+    fn check_run(&mut self, reading: &Reading, same_marker: bool, bound: &mut AgeBound) {
+        let changed = |known: Option<Id>, reported: Option<Id>| {
+            known.is_some() && reported.is_some() && known != reported
+        };
         let before = self.run;
         let run = reading.run.or(before);
         let restarted = before.is_some_and(|before| changed(before.id, run.and_then(|run| run.id)))
-            || self.has_other_start(reading);
-        let state = self.probe_counter.handle_kept(run.and_then(|run| run.id), reading.kept);
-        let mut remembered = false;
+            || self.uptime_shows_restart(reading);
+        let state = self.probe_counter.handle_read(run.and_then(|run| run.id), reading.kept);
+        let mut is_durable_restart = false;
         if let Some(run) = reading.run {
             self.run = Some(run);
-            self.run_read = (reading.sent, reading.received);
+            self.run_probed = (reading.sent, reading.received);
             let was_durable = before.is_some_and(|before| before.durable);
             let replaced = restarted && self.is_replaced(run, reading);
-            let keeps = !restarted || (state == State::AsSeen && !replaced && self.is_soon(run, reading));
-            let remembers = run.id.is_some() && run.durable && was_durable && same_marker && keeps;
-            remembered = restarted && remembers;
-            if restarted && !remembers {
-                let older = run.durable && was_durable && state == State::Older;
-                doubts.hidden |= replaced;
-                doubts.add(
+            let is_continuous = !restarted
+                || (state == State::Intact && !replaced && self.started_soon_after_probe(run, reading));
+            let kept_data = run.id.is_some() && run.durable && was_durable && same_marker && is_continuous;
+            is_durable_restart = restarted && kept_data;
+            if restarted && !kept_data {
+                let older = run.durable && was_durable && state == State::RolledBack;
+                bound.is_hidden |= replaced;
+                bound.add(
                     Duration::ZERO,
                     match () {
                         () if replaced => Evidence::Replaced,
@@ -244,161 +246,166 @@ impl Memory {
                         () => Evidence::Restarted,
                     },
                 );
-                self.note_run(before.and_then(|before| before.id), run.id, reading.received);
+                self.record_run_change(before.and_then(|before| before.id), run.id, reading.received);
             }
-            if remembers {
-            } else if let Some(uptime) = run.uptime {
-                doubts.add(uptime.saturating_sub(UPTIME_ROUNDING), Evidence::Young);
-            } else {
-                doubts.add(Duration::ZERO, Evidence::Undated);
+            match run.uptime {
+                _ if kept_data => {}
+                Some(uptime) => bound.add(uptime.saturating_sub(UPTIME_ROUNDING), Evidence::Young),
+                None => bound.add(Duration::ZERO, Evidence::Undated),
             }
         }
-        if state == State::Older {
-            doubts.add(Duration::ZERO, Evidence::WentBack);
-            doubts.hidden |= !restarted;
+        if state == State::RolledBack {
+            bound.add(Duration::ZERO, Evidence::WentBack);
+            bound.is_hidden |= !restarted;
         }
-        // A restart alone begins another replication history. So does a primary when its first replica connects: that history
-        // follows on none, and nothing is lost.
+        // The replication ID also changes on a restart and when the first replica connects. Only a change that comes
+        // with a previous ID indicates a promotion.
         let other_history =
-            changed(self.replication, reading.replication) && reading.former.is_some() && !remembered;
+            changed(self.replication, reading.replication) && reading.former.is_some() && !is_durable_restart;
         let other_role = self.role.is_some() && reading.role.is_some() && self.role != reading.role;
-        let copy = is_copy(reading);
-        if copy {
-            self.outdated = self.marker.map(|marker| marker.id);
+        let promoted = looks_promoted(reading);
+        if promoted {
+            self.outdated_marker = self.marker.map(|marker| marker.id);
         }
-        if other_history || other_role || copy {
-            doubts.add(Duration::ZERO, Evidence::RoleChanged);
-            doubts.hidden = true;
+        if other_history || other_role || promoted {
+            bound.add(Duration::ZERO, Evidence::RoleChanged);
+            bound.is_hidden = true;
         }
         self.replication = reading.replication.or(self.replication);
         self.role = reading.role.or(self.role);
     }
 
-    /// Without a run id, the start of a run identifies it: the uptime must have grown by the time between two readings.
-    fn has_other_start(&self, reading: &Reading) -> bool {
+    /// Detects a restart of a server without a run ID: its uptime must have grown by the time between the two probes.
+    fn uptime_shows_restart(&self, reading: &Reading) -> bool {
         let (Some(before), Some(run)) = (self.run, reading.run) else { return false };
         let (Some(earlier), Some(uptime), None) = (before.uptime, run.uptime, before.id.and(run.id)) else {
             return false;
         };
         let (shortest, longest) =
-            (reading.sent.since(self.run_read.1), reading.received.since(self.run_read.0));
+            (reading.sent.since(self.run_probed.1), reading.received.since(self.run_probed.0));
         let tolerance =
             2 * UPTIME_ROUNDING + self.delay.map_or_else(Drift::default, |delay| delay.drift).share(longest);
         uptime.saturating_add(tolerance) < earlier.saturating_add(shortest)
             || uptime.saturating_sub(tolerance) > earlier.saturating_add(longest)
     }
 
-    /// Whether this run cannot be a restart of the known server. Either it ran before the last look at the other run, or it
-    /// continues another history, as a promoted replica does. That history may have begun after the last look, when the first
-    /// replica connected. Marker and counts of a replica are copies, and prove nothing.
+    /// Whether the new run is a different server and not a restart: it was already running at the last probe, or it has
+    /// a previous replication ID, as a promoted replica does. Any previous ID counts, because the known ID may have
+    /// changed since the last probe. A replica's marker and counters are copies and prove nothing.
     fn is_replaced(&self, run: Run, reading: &Reading) -> bool {
         let ran_before = run.uptime.is_some()
-            && self.probed.is_some_and(|probed| run.latest_start(reading.received) < probed);
+            && self.last_probe_sent.is_some_and(|probed| run.latest_start(reading.received) < probed);
         ran_before || reading.former.is_some()
     }
 
-    /// Whether the run began soon after the last look. A look's count does not show what was written later, so a copy that
-    /// was made after it and put back would seem complete.
-    fn is_soon(&self, run: Run, reading: &Reading) -> bool {
+    /// Whether the run began within [`MAX_RESTART_GAP`] after the last probe.
+    fn started_soon_after_probe(&self, run: Run, reading: &Reading) -> bool {
         let start = run.latest_start(reading.received);
-        self.probed.is_some_and(|probed| start.since(probed) <= LONGEST_ABSENCE)
+        self.last_probe_sent.is_some_and(|probed| start.since(probed) <= MAX_RESTART_GAP)
     }
 
-    /// A run never returns. If one does, several servers answer in turn.
-    fn note_run(&mut self, before: Option<Id>, run: Option<Id>, now: Instant) {
-        if run.is_some() && self.ran.contains(&run) {
+    /// A run ID never comes back after a restart. If one does, several servers share the address.
+    fn record_run_change(&mut self, before: Option<Id>, run: Option<Id>, now: Instant) {
+        if run.is_some() && self.earlier_runs.contains(&run) {
             let least = self.delay.map(RestartDelay::least).unwrap_or_default();
-            self.several_until = now.after(ALTERNATE_FOR.max(least));
+            self.alternates_until = now.after(ALTERNATION_HOLDOFF.max(least));
         }
-        self.ran[self.changes % REMEMBERED_RUNS] = before;
-        self.changes += 1;
+        self.earlier_runs[self.run_changes % RUN_HISTORY_LEN] = before;
+        self.run_changes += 1;
     }
 
-    /// Returns whether the node's clock was set ahead, or the client's stood still.
-    fn judge_clock(&mut self, reading: &Reading, doubts: &mut Doubts) -> bool {
+    /// Returns whether the node's clock jumped forward, which may also be a pause of the client's clock.
+    fn check_clock(&mut self, reading: &Reading, bound: &mut AgeBound) -> bool {
         self.jump = None;
         let Some(time) = reading.time else { return false };
         let before = self.time.replace((time, reading.sent, reading.received));
         let Some((earlier, sent, received)) = before else { return false };
         let (shortest, longest) = (reading.sent.since(received), reading.received.since(sent));
         let drift = self.delay.map_or_else(Drift::default, |delay| delay.drift);
-        let tolerance = CLOCK_JUMP.saturating_add(drift.share(longest));
+        let tolerance = CLOCK_STEP_THRESHOLD.saturating_add(drift.share(longest));
         let micros = |duration: Duration| i128::try_from(duration.as_micros()).unwrap_or(i128::MAX);
-        let went = i128::from(time) - i128::from(earlier);
-        if went < micros(shortest) - micros(tolerance) {
-            doubts.add(Duration::ZERO, Evidence::ClockSet);
+        let node_elapsed = i128::from(time) - i128::from(earlier);
+        if node_elapsed < micros(shortest) - micros(tolerance) {
+            bound.add(Duration::ZERO, Evidence::ClockSet);
         }
-        let ahead = went > micros(longest.saturating_add(tolerance));
+        let ahead = node_elapsed > micros(longest.saturating_add(tolerance));
         if ahead {
-            let by = Duration::from_micros(u64::try_from(went - micros(shortest)).unwrap_or(u64::MAX));
+            let by =
+                Duration::from_micros(u64::try_from(node_elapsed - micros(shortest)).unwrap_or(u64::MAX));
             let within = longest.saturating_sub(shortest);
             self.jump = Some(Jump { by, within, after: sent, before: reading.received });
-            self.blamed = self.jump;
+            self.unexplained_jump = self.jump;
         }
         ahead
     }
 
-    /// A restart shows in the uptime, and a lost marker by itself. Other losses only show to clients that knew the node before,
-    /// so they outdate its marker. `before` is what the last look showed: the marker, and the node's time.
-    fn judge_date(
+    /// Decides whether the marker must be replaced. A new client can detect a restart or a missing marker by itself,
+    /// but other losses are visible only to clients that knew the node. `before` is the marker and the node's time at
+    /// the previous probe.
+    fn check_marker_date(
         &mut self,
         before: (Option<Marker>, Option<u64>),
         ahead: bool,
-        doubts: &Doubts,
+        bound: &AgeBound,
         reading: &Reading,
     ) {
-        // If several servers answer in turn, the fault is on the way to them, and other clients keep their votes.
-        let Some(marker) = self.marker.filter(|_| !self.several) else { return };
+        // Alternating servers are a fault of this client's route. Replacing their markers would stall clients that
+        // reach them directly.
+        let Some(marker) = self.marker.filter(|_| !self.is_alternating) else { return };
         let (known, time) = before;
-        // A client that noticed the same loss has set this marker since the last look.
+        // A marker that was created after the previous probe already accounts for this loss.
         let renewed = known.is_none_or(|known| known.id != marker.id) && time <= Some(marker.since);
-        if doubts.hidden && !renewed {
-            self.outdated = Some(marker.id);
+        if bound.is_hidden && !renewed {
+            self.outdated_marker = Some(marker.id);
         }
         if let Some((marker, _)) =
-            self.set_ahead.take_if(|(_, noticed)| reading.sent.since(*noticed) >= CLOCK_SETTLES)
+            self.pending_step.take_if(|(_, noticed)| reading.sent.since(*noticed) >= CLOCK_SETTLES)
         {
-            self.outdated = Some(marker);
+            self.outdated_marker = Some(marker);
         }
         if ahead && !renewed {
-            self.set_ahead.get_or_insert((marker.id, reading.received));
+            self.pending_step.get_or_insert((marker.id, reading.received));
         }
     }
 
-    /// What the node's grants are worth.
+    /// Whether and from when the node's grants count.
     pub fn eligibility(&self) -> Eligibility {
         if self.role == Some(Role::Replica) {
             return Eligibility::Replica;
         }
-        if self.several {
+        if self.is_alternating {
             return Eligibility::Several;
         }
-        let unmarked = self.unmarked && self.delay.is_some();
-        Eligibility::CountsFrom(if unmarked { Instant::FAR_FUTURE } else { self.from.max(self.clock_from) })
+        let lacks_marker = self.lacks_marker && self.delay.is_some();
+        Eligibility::CountsFrom(if lacks_marker {
+            Instant::FAR_FUTURE
+        } else {
+            self.votes_from.max(self.clock_delay_until)
+        })
     }
 }
 
-/// Whether a primary has a marker from clients that it never served. If it also continues another history, it may be a promoted
-/// replica. A restarted primary looks the same if it had replicas, and then waits in vain.
-fn is_copy(reading: &Reading) -> bool {
+/// Whether the node looks like a promoted replica: it has a marker and a previous replication ID, but no canary. A
+/// restarted primary that had replicas looks the same, and waits unnecessarily.
+fn looks_promoted(reading: &Reading) -> bool {
     reading.role != Some(Role::Replica)
         && reading.former.is_some()
         && reading.has_served == Some(false)
         && matches!(reading.marker, MarkerSeen::Found(_))
 }
 
-/// The least age by the evidence of one reading, and which evidence that is.
-struct Doubts {
-    least: Option<Duration>,
+/// The lowest memory age that one probe supports, and the evidence for it.
+struct AgeBound {
+    age: Option<Duration>,
     cause: Evidence,
-    /// A client that did not know the node before could not notice the loss.
-    hidden: bool,
+    /// The loss is invisible to a client that did not know the node before.
+    is_hidden: bool,
 }
 
-impl Doubts {
+impl AgeBound {
     fn add(&mut self, age: Duration, cause: Evidence) {
-        if self.least.is_none_or(|least| age < least) {
-            (self.least, self.cause) = (Some(age), cause);
+        if self.age.is_none_or(|lowest| age < lowest) {
+            (self.age, self.cause) = (Some(age), cause);
         }
     }
 }

@@ -1,18 +1,18 @@
-//! The restart delay: how old a node's memory is, and what its grants are worth while it may have forgotten a lock.
+//! The restart delay: detects that a node may have lost data, and decides when its grants count again.
 //!
-//! A node that lost its memory may grant a lock that another client still holds. So its grants do not count in acquire
-//! rounds until every lock that it may have forgotten has ended. That is when its *memory age* exceeds the longest TTL in
-//! use: the time for which it has certainly forgotten nothing. The node layer knows the commands for a reading.
+//! A node that lost a key may grant a lock that another client still holds. Its grants therefore count only once every
+//! lock that it may have lost has expired: when its *memory age*, the time for which it has certainly lost nothing,
+//! exceeds the longest TTL in use. The node layer sends the probes; this module interprets them.
 //!
-//! | file | what it knows |
+//! | File | Decides |
 //! | --- | --- |
-//! | `memory` | the memory age, drawn from the readings of one node |
-//! | `adoption`, `marker_policy` | whether an unmarked node is new; when a marker is replaced |
-//! | `probe_counter` | what shows that a node did not go back to an older state |
-//! | `episode` | which causes of standing aside are changes of their own |
-//! | `identity` | which nodes are one server, and which carries another's marker |
-//! | `client_clock` | which jumps in time are the client's own |
-//! | `eligibility` | what the grants of a node are worth, and how fresh a look must be |
+//! | `memory` | The memory age of one node, from its probes |
+//! | `adoption`, `marker_policy` | Whether a node without a marker is new; when a marker is replaced |
+//! | `probe_counter` | Whether a node's data was rolled back |
+//! | `episode` | Which signs of data loss belong to one event, for the log |
+//! | `identity` | Which nodes are the same server, or have a replicated marker |
+//! | `client_clock` | Whether a clock jump was the node's or the client's |
+//! | `eligibility` | Whether a reply counts as a vote |
 
 mod adoption;
 mod client_clock;
@@ -38,31 +38,31 @@ pub use self::memory::{CLOCK_SETTLES, Memory};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 
-/// How old a node's memory must be for its grants to count: delay × (1 + drift) + 2 ms.
+/// The memory age from which a node's grants count: delay × (1 + drift) + 2 ms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RestartDelay {
-    least: Duration,
+    min_age: Duration,
     drift: Drift,
 }
 
 impl RestartDelay {
     /// `delay` is the longest TTL that anyone uses for the names that this client locks.
     pub fn new(delay: Ttl, drift: Drift) -> Self {
-        Self { least: delay.duration().saturating_add(drift.allowance(delay)), drift }
+        Self { min_age: delay.duration().saturating_add(drift.allowance(delay)), drift }
     }
 
-    /// The least memory age of a node that counts.
+    /// The delay including its drift allowance.
     pub fn least(self) -> Duration {
-        self.least
+        self.min_age
     }
 }
 
-/// A name from an answer: equal ids mean the same thing.
+/// The hash of an identifier that a server reported, such as its run ID. It is only compared within one process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Id(u64);
 
 impl Id {
-    /// The id of these bytes.
+    /// Hashes an identifier.
     pub fn of(bytes: &[u8]) -> Self {
         use std::hash::{DefaultHasher, Hasher};
         let mut hasher = DefaultHasher::new();
@@ -71,84 +71,83 @@ impl Id {
     }
 }
 
-/// What a node is in a replication.
+/// A server's replication role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It takes writes of its own.
+    /// It accepts writes.
     Primary,
     /// It follows another server, which may have newer data.
     Replica,
 }
 
-/// The key that names a node and dates its memory.
+/// The marker: a key that identifies a node's data and records since when it has been complete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Marker {
-    /// Its random id.
+    /// Random, so that a recreated marker differs from the old one.
     pub id: Id,
-    /// The node's time when it was set, in microseconds, or an earlier one since which the memory was whole.
+    /// The node's time, in microseconds, since which no data was lost.
     pub since: u64,
 }
 
-/// What a look for the marker found.
+/// The result of reading the marker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MarkerSeen {
-    /// It may not be read or set. Only the node's other evidence counts.
+    /// The client may not read or write it, so only the other evidence applies.
     Unread,
-    /// There is none, but there could be one. Until then the age of the memory is unknown.
+    /// It does not exist. The memory age is unknown until a client creates it.
     Absent,
-    /// This one.
+    /// It exists.
     Found(Marker),
 }
 
-/// What a node told of itself at one moment; `None` for what it did not tell.
+/// The result of one probe. A field is `None` if the node did not report it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reading {
-    /// Before the node was asked.
+    /// The client's time before the probe was sent.
     pub sent: Instant,
-    /// After it answered.
+    /// The client's time after the reply was read.
     pub received: Instant,
-    /// Its time, in microseconds.
+    /// The node's time, in microseconds.
     pub time: Option<u64>,
-    /// Its replication history.
+    /// Its replication ID (`master_replid`).
     pub replication: Option<Id>,
     /// Its role.
     pub role: Option<Role>,
     /// The marker.
     pub marker: MarkerSeen,
-    /// Read on a new connection, which may lead to another run of the server. On an old connection only if another run has
-    /// replaced the known one.
+    /// Present on a new connection, and on an existing one if the server may have been replaced behind a proxy.
     pub run: Option<Run>,
-    /// The replication history that its present one follows on, as told by a promoted replica.
+    /// Its previous replication ID (`master_replid2`), which a promoted replica reports.
     pub former: Option<Id>,
-    /// The count of the last known run, as the node has it now: see [`Memory::handle_count`].
+    /// The node's probe counter for the run that the client saw last: see [`Memory::handle_count`].
     pub kept: Option<u64>,
-    /// Whether this run of the server has served clients with this marker, as far as it shows.
+    /// Whether the canary script is loaded, which shows that clients have used this process as a primary.
     pub has_served: Option<bool>,
 }
 
-/// Servers tell their uptime in whole seconds, rounded down from two clock readings.
+/// Servers report uptime as the difference of two whole seconds, so it can be up to a second too long.
 const UPTIME_ROUNDING: Duration = Duration::from_secs(1);
 
-/// One run of a server.
+/// One server process, from its start to its exit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Run {
-    /// Which one.
+    /// Its run ID.
     pub id: Option<Id>,
-    /// For how long it has been running.
+    /// Its reported uptime.
     pub uptime: Option<Duration>,
-    /// Whether it certainly writes every change to disk before it answers.
+    /// Whether its configuration shows that it fsyncs every write before replying.
     pub durable: bool,
 }
 
 impl Run {
-    /// The latest moment at which it can have begun, if it was read at `received`.
+    /// The latest time at which the process can have started, given that its uptime was read at `received`.
     fn latest_start(&self, received: Instant) -> Instant {
         received.before(self.uptime.unwrap_or_default().saturating_sub(UPTIME_ROUNDING))
     }
 }
 
 impl Reading {
-    /// A reading without any fact.
+    /// A probe to which the node reported nothing.
     pub fn nothing(sent: Instant, received: Instant) -> Self {
         Self {
             sent,
@@ -165,28 +164,28 @@ impl Reading {
     }
 }
 
-/// Why a node's grants do not count for a while.
+/// The reason for which a node's restart delay began.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Evidence {
-    /// It has not been running for long.
+    /// Its uptime is shorter than the delay.
     Young,
-    /// Its marker is young.
+    /// Its marker is more recent than the delay.
     MarkedLately,
-    /// It was restarted, and may have forgotten.
+    /// It restarted and may have lost writes.
     Restarted,
-    /// It has an older state than it had.
+    /// Its probe counter decreased: the data was rolled back.
     WentBack,
-    /// Another server is in its place.
+    /// The address leads to a different server.
     Replaced,
-    /// It does not tell whether it was restarted.
+    /// It reports no uptime, so a restart cannot be ruled out.
     Undated,
-    /// It became a primary or a replica, or follows another history.
+    /// Its role or its replication history changed.
     RoleChanged,
-    /// The marker is gone.
+    /// Its marker was deleted.
     MarkerLost,
-    /// The marker is another.
+    /// Its marker was replaced.
     MarkerChanged,
-    /// Its clock was set, which ends keys early or late.
+    /// Its clock was stepped, which makes keys expire early or late.
     ClockSet,
 }
 

@@ -1,39 +1,38 @@
-//! A count that every look raises. It shows whether a node went back to an older state.
+//! Detects rollbacks with a counter that every probe increments.
 //!
-//! A node keeps one count for each of its runs, and no client raises the count of a run that has ended. So after a restart
-//! the count of the run before shows whether the node still has what was written at the last look. A single count would not
-//! show it: other clients raise it after the restart, beyond the remembered value.
+//! A node has one counter per run ID, and no client increments the counter of a finished run. After a restart, the
+//! previous run's counter therefore shows whether the writes up to the last probe survived. A single counter would not:
+//! other clients could push it past the remembered value first.
 
 use super::Id;
 
-/// The count that a client remembers of a node.
+/// The last counter value that this client wrote, and its run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct ProbeCounter {
     run: Option<Id>,
     count: u64,
 }
 
-/// The meaning of the counts for a node's state.
+/// What the counter shows about a node's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
-    /// It has what was written at the last look.
-    AsSeen,
-    /// It has an older state.
-    Older,
-    /// Unknown.
+    /// It includes the last probe's write.
+    Intact,
+    RolledBack,
     Unknown,
 }
 
 impl ProbeCounter {
-    /// The count of the last known run, as the node has it now; zero if there is none. `run` is the present run.
-    pub(super) fn handle_kept(&mut self, run: Option<Id>, kept: Option<u64>) -> State {
-        let state = match (self.run, kept) {
-            (Some(_), Some(kept)) if kept < self.count => {
-                // The next count goes on from there, and is no second loss.
-                self.count = kept;
-                State::Older
+    /// Compares `stored`, the node's counter for the remembered run, with the remembered value. `run` is the current
+    /// run.
+    pub(super) fn handle_read(&mut self, run: Option<Id>, stored: Option<u64>) -> State {
+        let state = match (self.run, stored) {
+            (Some(_), Some(stored)) if stored < self.count => {
+                // Continue from the lower value, so that one rollback is reported once.
+                self.count = stored;
+                State::RolledBack
             }
-            (Some(_), Some(_)) => State::AsSeen,
+            (Some(_), Some(_)) => State::Intact,
             _ => State::Unknown,
         };
         if self.run != run {
@@ -42,8 +41,8 @@ impl ProbeCounter {
         state
     }
 
-    /// The count of the present run, raised. Returns whether that shows an older state: counts only rise.
-    pub(super) fn handle_raised(&mut self, run: Option<Id>, count: u64) -> bool {
+    /// Records the result of an increment. Returns whether it shows a rollback.
+    pub(super) fn handle_incremented(&mut self, run: Option<Id>, count: u64) -> bool {
         let older = run.is_some() && self.run == run && count <= self.count;
         *self = Self { run, count };
         older
@@ -58,51 +57,50 @@ mod tests {
         Some(Id::of(name.as_bytes()))
     }
 
-    /// A count lower than remembered shows an older state, in the same run and after a restart. A count that other clients
-    /// raised since does not.
+    /// A lower counter shows a rollback, in the same run and after a restart. Increments by other clients do not.
     #[test]
-    fn a_lower_count_is_an_older_state() {
+    fn a_lower_counter_shows_a_rollback() {
         let mut probe_counter = ProbeCounter::default();
-        assert_eq!(probe_counter.handle_kept(run("a"), Some(3)), State::Unknown);
-        assert!(!probe_counter.handle_raised(run("a"), 7));
-        for (now, kept, state) in [
-            ("a", Some(9), State::AsSeen),
-            ("a", Some(7), State::AsSeen),
-            ("a", Some(6), State::Older),
+        assert_eq!(probe_counter.handle_read(run("a"), Some(3)), State::Unknown);
+        assert!(!probe_counter.handle_incremented(run("a"), 7));
+        for (now, stored, state) in [
+            ("a", Some(9), State::Intact),
+            ("a", Some(7), State::Intact),
+            ("a", Some(6), State::RolledBack),
             ("a", None, State::Unknown),
-            ("b", Some(7), State::AsSeen),
-            ("b", Some(6), State::Older),
-            ("b", Some(0), State::Older),
+            ("b", Some(7), State::Intact),
+            ("b", Some(6), State::RolledBack),
+            ("b", Some(0), State::RolledBack),
             ("b", None, State::Unknown),
         ] {
-            assert_eq!(probe_counter.clone().handle_kept(run(now), kept), state, "{now} {kept:?}");
+            assert_eq!(probe_counter.clone().handle_read(run(now), stored), state, "{now} {stored:?}");
         }
         for (now, raised, older) in [("a", 8, false), ("a", 7, true), ("a", 1, true), ("b", 1, false)] {
-            assert_eq!(probe_counter.clone().handle_raised(run(now), raised), older, "{now} {raised}");
+            assert_eq!(probe_counter.clone().handle_incremented(run(now), raised), older, "{now} {raised}");
         }
     }
 
-    /// An older state is told once.
     #[test]
-    fn counts_go_on_from_the_older_state() {
+    fn a_rollback_is_reported_once() {
         let mut probe_counter = ProbeCounter::default();
-        probe_counter.handle_raised(run("a"), 7);
-        assert_eq!(probe_counter.handle_kept(run("a"), Some(3)), State::Older);
-        assert_eq!(probe_counter.handle_kept(run("a"), Some(3)), State::AsSeen);
-        assert!(!probe_counter.handle_raised(run("a"), 4));
+        probe_counter.handle_incremented(run("a"), 7);
+        assert_eq!(probe_counter.handle_read(run("a"), Some(3)), State::RolledBack);
+        assert_eq!(probe_counter.handle_read(run("a"), Some(3)), State::Intact);
+        assert!(!probe_counter.handle_incremented(run("a"), 4));
     }
 
-    /// The count of one run says nothing of another.
     #[test]
-    fn each_run_has_its_count() {
+    fn counters_of_different_runs_are_independent() {
         let mut probe_counter = ProbeCounter::default();
-        probe_counter.handle_raised(run("a"), 7);
-        assert_eq!(probe_counter.handle_kept(run("b"), Some(7)), State::AsSeen);
+        probe_counter.handle_incremented(run("a"), 7);
+        assert_eq!(probe_counter.handle_read(run("b"), Some(7)), State::Intact);
         assert_eq!(
-            probe_counter.handle_kept(run("b"), Some(0)),
+            probe_counter.handle_read(run("b"), Some(0)),
             State::Unknown,
             "nothing was raised in this run"
         );
-        assert!(!probe_counter.handle_raised(run("b"), 1) && probe_counter.handle_raised(run("b"), 1));
+        assert!(
+            !probe_counter.handle_incremented(run("b"), 1) && probe_counter.handle_incremented(run("b"), 1)
+        );
     }
 }

@@ -2,8 +2,8 @@ use super::*;
 use crate::protocol::message::{Holder, Reply, Uncounted};
 use crate::protocol::quorum::{NodeId, Quorum};
 
-const GUARD: Duration = Duration::from_millis(10_102);
-const LONG: Duration = Duration::from_secs(86_400);
+const MIN_AGE: Duration = Duration::from_millis(10_102);
+const DAY: Duration = Duration::from_secs(86_400);
 
 fn delay() -> RestartDelay {
     let ttl = Ttl::new(Duration::from_secs(10), Drift::default(), Duration::from_secs(10)).unwrap();
@@ -14,10 +14,10 @@ fn at(millis: u64) -> Instant {
     Instant::from_nanos(1_000_000_000_000).after(Duration::from_millis(millis))
 }
 
-/// A look at `millis` at a primary that has run for a day: its time is a day and that long.
+/// A probe at `millis` of a primary whose clock started a day before the client's origin.
 fn probe(millis: u64) -> Reading {
     Reading {
-        time: Some(LONG.as_micros() as u64 + millis * 1_000),
+        time: Some(DAY.as_micros() as u64 + millis * 1_000),
         replication: Some(Id::of(b"history")),
         role: Some(Role::Primary),
         marker: marker(b"marker", Duration::ZERO),
@@ -36,41 +36,37 @@ fn connect(millis: u64, run: &[u8], uptime: Duration, durable: bool) -> Reading 
 
 fn known(durable: bool) -> Memory {
     let mut memory = Memory::new(Some(delay()));
-    assert_eq!(memory.handle_reading(&connect(0, b"run", LONG, durable)), None);
-    assert_eq!(memory.handle_count(POLL_INTERVAL, at(0)), None);
+    assert_eq!(memory.handle_reading(&connect(0, b"run", DAY, durable)), None);
+    assert_eq!(memory.handle_count(COUNTER, at(0)), None);
     assert_eq!(memory.eligibility().objection(at(0)), None);
     memory
 }
 
-/// The count of looks that a known node has.
-const POLL_INTERVAL: u64 = 5;
+/// The probe counter of the node that `known` returns.
+const COUNTER: u64 = 5;
 
-/// A durable node that is back a second after it was started, with what it had at the last look.
-fn back(millis: u64) -> Reading {
+/// A durable node, one second after a restart, with its probe counter intact.
+fn durable_restart(millis: u64) -> Reading {
     let replication = Some(Id::of(b"another"));
-    Reading {
-        replication,
-        kept: Some(POLL_INTERVAL),
-        ..connect(millis, b"other", Duration::from_secs(1), true)
-    }
+    Reading { replication, kept: Some(COUNTER), ..connect(millis, b"other", Duration::from_secs(1), true) }
 }
 
 fn young(until: Instant) -> Option<Uncounted> {
     Some(Uncounted::TooYoung { until })
 }
 
-/// The least memory age is delay × (1 + drift) + 2 ms, and counts at exactly that.
+/// The required memory age is delay × (1 + drift) + 2 ms, and the bound is inclusive.
 #[test]
-fn the_guard_is_the_longest_ttl_with_its_drift() {
-    assert_eq!(delay().least(), GUARD);
+fn the_delay_includes_the_drift_allowance() {
+    assert_eq!(delay().least(), MIN_AGE);
     let eligibility = Eligibility::CountsFrom(at(10));
     assert_eq!(eligibility.objection(at(9)), young(at(10)));
     assert_eq!(eligibility.objection(at(10)), None);
 }
 
-/// What is left is told if it is known, and only if time is all that has to pass.
+/// The remaining time is reported only for a running delay with a known end.
 #[test]
-fn the_rest_of_a_delay_is_told() {
+fn the_remaining_delay_is_reported() {
     let from = Eligibility::CountsFrom(at(10));
     assert_eq!(from.remaining(at(7)), Some(Duration::from_millis(3)));
     assert_eq!(from.remaining(at(10)), None);
@@ -82,24 +78,24 @@ fn the_rest_of_a_delay_is_told() {
     }
 }
 
-/// Uptime counts less a second, which is how servers round it.
+/// One second is deducted from the uptime, because servers round it.
 #[test]
-fn a_young_node_is_guarded_for_what_its_uptime_lacks() {
+fn uptime_counts_towards_the_delay() {
     let mut memory = Memory::new(Some(delay()));
     let young = connect(0, b"run", Duration::from_secs(4), false);
 
     assert_eq!(memory.handle_reading(&young), Some(Evidence::Young));
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(10_102 - 3_000)));
-    // Own time goes on, and later looks do not start it anew.
+    // Later probes do not restart the delay.
     assert_eq!(memory.handle_reading(&probe(5_000)), None);
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
 /// A round that began before a reconnect counts if the node was old enough then, and only then.
 #[test]
-fn a_reconnect_does_not_bar_an_old_node() {
+fn a_reconnect_does_not_delay_an_old_node() {
     let mut memory = known(false);
-    assert_eq!(memory.handle_reading(&connect(20_000, b"run", LONG + Duration::from_secs(20), false)), None);
+    assert_eq!(memory.handle_reading(&connect(20_000, b"run", DAY + Duration::from_secs(20), false)), None);
     assert_eq!(memory.eligibility().objection(at(19_000)), None);
 
     // 13 s less the rounding are 1,898 ms more than the delay, of which 1 % may be drift.
@@ -109,13 +105,12 @@ fn a_reconnect_does_not_bar_an_old_node() {
     assert!(memory.eligibility().objection(at(5_000 - 1_880)).is_some());
 }
 
-/// A marker younger than the server says that its memory was lost while it ran; one from its future dates nothing, and
-/// own time counts instead, once.
+/// A recent marker shows a loss while the server ran. A marker from the future starts one full delay.
 #[test]
 fn the_marker_dates_the_memory() {
-    for (since, from) in [(LONG - Duration::from_secs(4), 6_102), (2 * LONG, 10_102)] {
+    for (since, from) in [(DAY - Duration::from_secs(4), 6_102), (2 * DAY, 10_102)] {
         let mut memory = Memory::new(Some(delay()));
-        let found = Reading { marker: marker(b"marker", since), ..connect(0, b"run", LONG, true) };
+        let found = Reading { marker: marker(b"marker", since), ..connect(0, b"run", DAY, true) };
 
         assert_eq!(memory.handle_reading(&found), Some(Evidence::MarkedLately));
         assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(from)));
@@ -125,9 +120,9 @@ fn the_marker_dates_the_memory() {
     }
 }
 
-/// Every change that may go with lost memory starts own time, from when it was noticed.
+/// Every sign of data loss starts the delay at the time of its detection.
 #[test]
-fn changes_start_the_guard() {
+fn signs_of_data_loss_start_the_delay() {
     let with = |change: fn(&mut Reading)| {
         let mut reading = probe(20_000);
         change(&mut reading);
@@ -135,7 +130,7 @@ fn changes_start_the_guard() {
     };
     let cases = [
         (connect(20_000, b"other", Duration::from_secs(1), false), Evidence::Restarted),
-        (connect(20_000, b"other", LONG, false), Evidence::Replaced),
+        (connect(20_000, b"other", DAY, false), Evidence::Replaced),
         (
             with(|probe| (probe.replication, probe.former) = (Some(Id::of(b"other")), probe.replication)),
             Evidence::RoleChanged,
@@ -154,19 +149,19 @@ fn changes_start_the_guard() {
         assert!(memory.eligibility().objection(at(20_000 + 10_101)).is_some(), "{cause:?}");
     }
     let mut memory = known(false);
-    assert_eq!(memory.handle_reading(&connect(20_000, b"run", LONG, false)), None, "the same run again");
+    assert_eq!(memory.handle_reading(&connect(20_000, b"run", DAY, false)), None, "the same run again");
     let first_replica = with(|probe| probe.replication = Some(Id::of(b"other")));
     assert_eq!(known(false).handle_reading(&first_replica), None, "its first replica connected");
-    // A fiftieth of a second beside 20 s is drift.
+    // 1.19 s in 20 s is within the threshold plus drift.
     let drifted = with(|probe| probe.time = probe.time.map(|time| time + 1_190_000));
     assert_eq!(known(false).handle_reading(&drifted), None);
 }
 
-/// Without a marker nothing dates the memory; the date of the one that is set then does.
+/// A node without a marker does not vote until it has one, whose date then applies.
 #[test]
 fn an_unmarked_node_waits_for_its_marker() {
     let mut memory = Memory::new(Some(delay()));
-    let unmarked = Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", LONG, true) };
+    let unmarked = Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", DAY, true) };
     memory.handle_reading(&unmarked);
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(Instant::FAR_FUTURE));
 
@@ -174,50 +169,49 @@ fn an_unmarked_node_waits_for_its_marker() {
     assert_eq!(adopted.handle_reading(&probe(1)), None);
     assert_eq!(adopted.eligibility().objection(at(1)), None, "dated back to the start of the server");
 
-    let now = Reading { marker: marker(b"marker", LONG + Duration::from_millis(1)), ..probe(1) };
+    let now = Reading { marker: marker(b"marker", DAY + Duration::from_millis(1)), ..probe(1) };
     assert_eq!(memory.handle_reading(&now), Some(Evidence::MarkedLately));
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(10_103)));
 
     // No marker may be set: only the other evidence counts.
     let mut memory = Memory::new(Some(delay()));
-    memory.handle_reading(&Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", LONG, false) });
+    memory.handle_reading(&Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", DAY, false) });
     memory.handle_reading(&Reading { marker: MarkerSeen::Unread, ..probe(1) });
     assert_eq!(memory.eligibility().objection(at(1)), None);
 }
 
-/// A restart is no evidence if every change was on disk before and after, and the marker shows that it was read back.
+/// A restart starts no delay if both runs are durable and the marker survived.
 #[test]
-fn a_node_that_writes_before_it_answers_remembers() {
+fn a_durable_restart_starts_no_delay() {
     let young = Duration::from_secs(1);
-    let restarted = back(20_000);
+    let restarted = durable_restart(20_000);
     assert_eq!(known(true).handle_reading(&restarted), None);
 
-    // Who did not know the node goes by its uptime.
+    // A new client relies on the uptime.
     let mut fresh = Memory::new(Some(delay()));
     assert_eq!(fresh.handle_reading(&connect(0, b"run", young, true)), Some(Evidence::Young));
 
-    // But it is with another marker or none, and if one of the runs did not write so.
+    // It does start one if the marker is lost, or if either run is not durable.
     let mut lost = restarted;
     lost.marker = MarkerSeen::Absent;
     assert_eq!(known(true).handle_reading(&lost), Some(Evidence::MarkerLost));
     assert_eq!(known(false).handle_reading(&restarted), Some(Evidence::Restarted));
     let lax = connect(20_000, b"other", young, false);
     assert_eq!(known(true).handle_reading(&lax), Some(Evidence::Restarted));
-    // A promotion is none of its disk's business.
+    // Durability does not excuse a promotion.
     let mut promoted = known(true);
     promoted.handle_reading(&Reading { role: Some(Role::Replica), ..probe(10_000) });
     assert_eq!(promoted.handle_reading(&probe(20_000)), Some(Evidence::RoleChanged));
 }
 
-/// A node that lacks what was written at the last look went back to an older state: after a restart, and in the same run as
-/// well. If the settings are unknown, a restarted node goes by its uptime.
+/// A lower probe counter shows a rollback, with or without a restart. An unreadable one leaves a restart untrusted.
 #[test]
-fn an_older_state_is_no_memory() {
-    let with = |kept| Reading { kept, ..back(20_000) };
+fn a_rollback_starts_the_delay() {
+    let with = |kept| Reading { kept, ..durable_restart(20_000) };
     for (kept, cause) in [
-        (Some(POLL_INTERVAL), None),
-        (Some(POLL_INTERVAL + 3), None),
-        (Some(POLL_INTERVAL - 1), Some(Evidence::WentBack)),
+        (Some(COUNTER), None),
+        (Some(COUNTER + 3), None),
+        (Some(COUNTER - 1), Some(Evidence::WentBack)),
         (Some(0), Some(Evidence::WentBack)),
         (None, Some(Evidence::Restarted)),
     ] {
@@ -228,22 +222,22 @@ fn an_older_state_is_no_memory() {
     }
 
     let mut memory = known(false);
-    let older = Reading { kept: Some(POLL_INTERVAL - 1), ..probe(5_000) };
+    let older = Reading { kept: Some(COUNTER - 1), ..probe(5_000) };
     assert_eq!(memory.handle_reading(&older), Some(Evidence::WentBack));
-    assert_eq!(known(false).handle_count(POLL_INTERVAL, at(5_000)), Some(Evidence::WentBack));
-    assert_eq!(known(false).handle_count(POLL_INTERVAL + 1, at(5_000)), None);
+    assert_eq!(known(false).handle_count(COUNTER, at(5_000)), Some(Evidence::WentBack));
+    assert_eq!(known(false).handle_count(COUNTER + 1, at(5_000)), None);
 
     let mut memory = known(false);
     memory.handle_refused_count();
     assert_eq!(memory.handle_reading(&older), None, "the node did not count since");
 }
 
-/// Another run may have begun before the last look at the known one, or continue its history. Then it is no restart of it:
-/// marker and count of a replica are copies. Uptimes are off by up to a second, either way.
+/// A run that began before the last probe, or has a previous replication ID, is another server. Uptimes are accurate to
+/// one second.
 #[test]
 fn another_server_in_its_place_is_no_restart() {
     let up = |uptime| {
-        let mut reading = back(20_000);
+        let mut reading = durable_restart(20_000);
         reading.run = reading.run.map(|run| Run { uptime: Some(Duration::from_secs(uptime)), ..run });
         reading
     };
@@ -252,25 +246,25 @@ fn another_server_in_its_place_is_no_restart() {
         memory.handle_reading(&probe(probed));
         memory
     };
-    assert_eq!(known(15_000).handle_reading(&up(5)), None, "started at the last look, perhaps");
+    assert_eq!(known(15_000).handle_reading(&up(5)), None, "started at the last probe, perhaps");
     assert_eq!(known(15_000).handle_reading(&up(6)), None);
     assert_eq!(known(15_000).handle_reading(&up(7)), Some(Evidence::Replaced));
     assert_eq!(known(15_000).handle_reading(&up(1_000)), Some(Evidence::Replaced));
 
-    // The known history may have ended when the first replica connected, after the last look.
+    // The known history may have ended when the first replica connected, after the last probe.
     for former in [&b"history"[..], b"some other"] {
-        let promoted = Reading { former: Some(Id::of(former)), ..back(20_000) };
+        let promoted = Reading { former: Some(Id::of(former)), ..durable_restart(20_000) };
         assert_eq!(known(15_000).handle_reading(&promoted), Some(Evidence::Replaced));
     }
 }
 
-/// A primary continues another history, and has the marker of clients that it never served. So it may be a promoted replica.
+/// A new client recognises a promoted replica by its previous replication ID and its missing canary.
 #[test]
-fn a_copy_is_known_without_having_met_the_node() {
+fn a_new_client_detects_a_promoted_replica() {
     let first = |change: fn(&mut Reading)| {
         let mut memory = Memory::new(Some(delay()));
         let (former, has_served) = (Some(Id::of(b"another")), Some(false));
-        let mut reading = Reading { former, has_served, ..connect(0, b"run", LONG, true) };
+        let mut reading = Reading { former, has_served, ..connect(0, b"run", DAY, true) };
         change(&mut reading);
         (memory.handle_reading(&reading), memory.is_marker_outdated())
     };
@@ -287,31 +281,29 @@ fn a_copy_is_known_without_having_met_the_node() {
     }
 }
 
-/// If a client was away for over a minute before the restart, it goes by the uptime. The node may have lost what was written
-/// after the client's last look.
+/// A restart more than a minute after the last probe is not trusted: later writes may have been lost unnoticed.
 #[test]
-fn who_was_away_for_long_does_not_trust_a_restart() {
+fn a_restart_long_after_the_last_probe_is_not_trusted() {
     for (millis, cause) in [(75_000, None), (75_001, Some(Evidence::Restarted))] {
         let mut memory = known(true);
         memory.handle_reading(&probe(15_000));
-        assert_eq!(memory.handle_reading(&back(millis)), cause);
+        assert_eq!(memory.handle_reading(&durable_restart(millis)), cause);
     }
     let mut memory = known(true);
     memory.handle_reading(&probe(15_000));
-    let mut undated = back(75_001);
+    let mut undated = durable_restart(75_001);
     undated.run = undated.run.map(|run| Run { uptime: None, ..run });
     assert!(memory.handle_reading(&undated).is_some(), "it may have begun a moment ago");
 }
 
-/// A run never returns. If one does, several servers answer in turn, and have no vote until a minute passed without a
-/// change.
+/// A returning run ID shows alternating servers, which do not vote until it has been stable for a minute.
 #[test]
 fn runs_that_alternate_are_several_servers() {
     let mut memory = known(false);
-    assert_eq!(memory.handle_reading(&connect(5_000, b"second", LONG, false)), Some(Evidence::Replaced));
+    assert_eq!(memory.handle_reading(&connect(5_000, b"second", DAY, false)), Some(Evidence::Replaced));
     assert!(matches!(memory.eligibility(), Eligibility::CountsFrom(_)), "once is a restart");
 
-    memory.handle_reading(&connect(10_000, b"run", LONG, false));
+    memory.handle_reading(&connect(10_000, b"run", DAY, false));
 
     assert_eq!(memory.eligibility().objection(at(100_000)), Some(Uncounted::SeveralServers));
     memory.handle_reading(&probe(69_999));
@@ -320,34 +312,33 @@ fn runs_that_alternate_are_several_servers() {
     assert_eq!(memory.eligibility().objection(at(70_000)), None);
 }
 
-/// A marker that was found missing and is there again shows nothing: a restart in between is one.
+/// A marker that reappears does not make a restart trusted.
 #[test]
-fn a_marker_that_was_missing_proves_no_memory() {
+fn a_reappearing_marker_is_not_trusted() {
     let mut memory = known(true);
     let gone = Reading { marker: MarkerSeen::Absent, ..probe(5_000) };
     assert_eq!(memory.handle_reading(&gone), Some(Evidence::MarkerLost));
-    memory.handle_reading(&back(10_000));
-    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(10_000).after(GUARD)));
+    memory.handle_reading(&durable_restart(10_000));
+    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(10_000).after(MIN_AGE)));
 }
 
-/// The last eight runs are remembered: more servers than two that answer in turn are noticed as well.
+/// Alternation is detected among up to eight earlier runs.
 #[test]
 fn many_runs_are_remembered() {
     for (others, noticed) in [(1, true), (2, true), (8, true), (9, false)] {
         let mut memory = known(false);
         for other in 0..others {
             let run = format!("other {other}");
-            memory.handle_reading(&connect(5_000 * (other + 1), run.as_bytes(), LONG, false));
+            memory.handle_reading(&connect(5_000 * (other + 1), run.as_bytes(), DAY, false));
         }
-        memory.handle_reading(&connect(100_000, b"run", LONG, false));
+        memory.handle_reading(&connect(100_000, b"run", DAY, false));
         assert_eq!(memory.eligibility() == Eligibility::Several, noticed, "{others} others");
     }
 }
 
-/// When the client's clock stood still, the nodes that showed it are not blamed, and what they told is told on the clock that
-/// was put forward. A delay for another reason goes on.
+/// A pause of the client withdraws the nodes' clock delays. Delays for other reasons continue.
 #[test]
-fn a_clock_that_stood_still_blames_nobody() {
+fn a_client_pause_starts_no_delay() {
     let minute = Duration::from_secs(60);
     let ahead = |millis| {
         let mut reading = probe(millis);
@@ -357,30 +348,29 @@ fn a_clock_that_stood_still_blames_nobody() {
     let mut clock = ClientClock::new(Quorum::of(3).unwrap());
     let mut memories = [known(false), known(false)];
     memories[0].handle_reading(&Reading { kept: Some(0), ..probe(1_000) });
-    let stood = memories.iter_mut().enumerate().find_map(|(node, memory)| {
+    let pause = memories.iter_mut().enumerate().find_map(|(node, memory)| {
         assert_eq!(memory.handle_reading(&ahead(5_000)), Some(Evidence::ClockSet));
         assert!(memory.eligibility().objection(at(12_000)).is_some());
         clock.handle_jump(NodeId::new(node), memory.jump().expect("ahead by a minute"))
     });
-    let stood = stood.expect("two of three");
-    assert!(stood.by() >= minute && stood.by() < minute + Duration::from_secs(6), "{stood:?}");
+    let pause = pause.expect("two of three");
+    assert!(pause.by() >= minute && pause.by() < minute + Duration::from_secs(6), "{pause:?}");
 
     for (node, memory) in memories.iter_mut().enumerate() {
-        assert!(memory.is_blamed() && !known(false).is_blamed());
-        assert!(memory.handle_pause(stood) && !memory.handle_pause(stood));
+        assert!(memory.has_unexplained_jump() && !known(false).has_unexplained_jump());
+        assert!(memory.handle_pause(pause) && !memory.handle_pause(pause));
         let lost = if node == 0 { Some(()) } else { None };
         let objection = memory.eligibility().objection(at(6_000));
         assert_eq!(objection.map(|_| ()), lost, "{objection:?}");
-        // What is left of a delay that began before is as long as it was.
+        // The rest of an earlier delay keeps its length.
         assert_eq!(memory.eligibility().objection(at(11_000 + 60_000)).map(|_| ()), lost);
-        // The next look, on the corrected clock.
-        let next = Reading { time: ahead(10_000).time, ..probe(10_000 + stood.by().as_millis() as u64) };
+        // The next probe is timed on the corrected clock.
+        let next = Reading { time: ahead(10_000).time, ..probe(10_000 + pause.by().as_millis() as u64) };
         assert_eq!(memory.handle_reading(&next), None);
     }
 }
 
-/// A clock that was set ahead keeps its node from voting for the whole delay, although the client's own clock stands still
-/// meanwhile. The marker is too old for new clients in any case.
+/// A pause of the client does not cancel the delay or the marker replacement for an earlier clock step.
 #[test]
 fn a_pause_of_the_client_excuses_no_earlier_jump() {
     let ahead = |millis: u64, by: u64| {
@@ -388,34 +378,38 @@ fn a_pause_of_the_client_excuses_no_earlier_jump() {
         reading.time = reading.time.map(|time| time + by * 1_000_000);
         reading
     };
-    for pause in [5_500, 10_000] {
+    for paused_at in [5_500, 10_000] {
         let mut clock = ClientClock::new(Quorum::of(3).unwrap());
         let mut memories = [known(false), known(false), known(false)];
         assert_eq!(memories[1].handle_reading(&ahead(5_000, 60)), Some(Evidence::ClockSet));
 
-        let stood = memories.iter_mut().enumerate().filter_map(|(node, memory)| {
+        let pause = memories.iter_mut().enumerate().filter_map(|(node, memory)| {
             let earlier = if node == 1 { 60 } else { 0 };
-            assert_eq!(memory.handle_reading(&ahead(pause, earlier + 20)), Some(Evidence::ClockSet));
+            assert_eq!(memory.handle_reading(&ahead(paused_at, earlier + 20)), Some(Evidence::ClockSet));
             clock.handle_jump(NodeId::new(node), memory.jump().expect("ahead by 20 s"))
         });
-        let stood = stood.last().expect("all three");
+        let pause = pause.last().expect("all three");
 
-        let later = pause + stood.by().as_millis() as u64;
+        let later = paused_at + pause.by().as_millis() as u64;
         for (node, memory) in memories.iter_mut().enumerate() {
-            assert!(memory.handle_pause(stood));
-            let barred = node == 1;
-            assert_eq!(memory.eligibility().objection(at(15_101)).is_some(), barred, "n{node} after {pause}");
+            assert!(memory.handle_pause(pause));
+            let is_delayed = node == 1;
+            assert_eq!(
+                memory.eligibility().objection(at(15_101)).is_some(),
+                is_delayed,
+                "n{node} after {paused_at}"
+            );
             let next = Reading {
-                time: ahead(pause + 1_000, 20 + 60 * u64::from(barred)).time,
+                time: ahead(paused_at + 1_000, 20 + 60 * u64::from(is_delayed)).time,
                 ..probe(later + 1_000)
             };
             assert_eq!(memory.handle_reading(&next), None);
-            assert_eq!(memory.is_marker_outdated(), barred, "n{node} after {pause}");
+            assert_eq!(memory.is_marker_outdated(), is_delayed, "n{node} after {paused_at}");
         }
     }
 }
 
-/// A replica does not count; once promoted it is too young from when that was noticed.
+/// A replica does not vote, and its delay starts when its promotion is detected.
 #[test]
 fn replicas_do_not_count() {
     let mut memory = known(false);
@@ -426,9 +420,9 @@ fn replicas_do_not_count() {
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(2_000 + 10_102)));
 }
 
-/// Switched off, nothing is too young; replicas do not count all the same.
+/// Without a restart delay every primary votes at once, but replicas still do not.
 #[test]
-fn without_a_guard_every_memory_is_old_enough() {
+fn without_a_delay_primaries_vote_at_once() {
     let mut memory = Memory::new(None);
     let unmarked = Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", Duration::ZERO, false) };
     assert_eq!(memory.handle_reading(&unmarked), None);
@@ -438,7 +432,7 @@ fn without_a_guard_every_memory_is_old_enough() {
     assert_eq!(memory.eligibility().objection(at(1)), Some(Uncounted::Replica));
 }
 
-/// Only a grant is weighed: who holds the key is worth knowing from any node.
+/// Only grants are discounted. The holder that a node reports is useful either way.
 #[test]
 fn only_grants_are_weighed() {
     let eligibility = Eligibility::CountsFrom(at(1));
@@ -453,7 +447,7 @@ fn only_grants_are_weighed() {
     assert_eq!(same.weigh(Reply::Granted, at(9)), Reply::Uncounted(Uncounted::SameServer(NodeId::new(0))));
 }
 
-/// A clock may be off by a second and the drift since the last look, to the microsecond, either way.
+/// The threshold for a clock step is one second plus drift, in both directions.
 #[test]
 fn clocks_may_be_off_by_a_second_and_their_drift() {
     for (micros, cause) in [
@@ -468,22 +462,21 @@ fn clocks_may_be_off_by_a_second_and_their_drift() {
     }
 }
 
-/// A run without its uptime dates nothing, and one that goes on from another replication history may have other data, however
-/// well it writes.
+/// A missing uptime and an inherited replication history each start the delay.
 #[test]
-fn half_a_run_proves_nothing() {
+fn missing_uptime_or_inherited_history_starts_the_delay() {
     let run = Some(Run { id: Some(Id::of(b"run")), uptime: None, durable: false });
     let mut memory = Memory::new(Some(delay()));
     assert_eq!(memory.handle_reading(&Reading { run, ..probe(0) }), Some(Evidence::Undated));
 
     let (replication, former) = (Some(Id::of(b"other")), Some(Id::of(b"a third")));
-    let other = Reading { replication, former, ..connect(20_000, b"run", LONG, true) };
+    let other = Reading { replication, former, ..connect(20_000, b"run", DAY, true) };
     assert_eq!(known(true).handle_reading(&other), Some(Evidence::RoleChanged));
 }
 
-/// A cause is not reported again if another reading says the same.
+/// Evidence that does not postpone the vote further is not reported again.
 #[test]
-fn the_same_evidence_is_no_news() {
+fn repeated_evidence_is_reported_once() {
     let mut memory = Memory::new(Some(delay()));
     let young = |millis| connect(millis, b"run", Duration::from_millis(4_000 + millis), false);
     assert_eq!(memory.handle_reading(&young(0)), Some(Evidence::Young));
@@ -491,7 +484,7 @@ fn the_same_evidence_is_no_news() {
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
-/// A look says what a grant is worth for two intervals, and no longer; what a replica or a double is worth it says for good.
+/// A probe supports grants for two intervals. The exclusion of a replica does not expire.
 #[test]
 fn a_probe_goes_out_of_date() {
     let late = at(10_000).after(Duration::from_nanos(1));
@@ -501,22 +494,21 @@ fn a_probe_goes_out_of_date() {
     assert_eq!(Eligibility::UNSEEN.objection(late), young(Instant::FAR_FUTURE));
 }
 
-/// A client that notices a loss which a new client could not notice finds the marker too old. One that was set after its last
-/// look was set by another client, for the same reason.
+/// A loss that new clients cannot detect outdates the marker, unless another client has already replaced it.
 #[test]
 fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
-    let other = |since| marker(b"other", LONG + Duration::from_millis(since));
-    let promoted = Reading { former: Some(Id::of(b"history")), ..back(5_000) };
-    let elsewhere = Reading { kept: Some(POLL_INTERVAL), ..connect(5_000, b"other", LONG, true) };
+    let other = |since| marker(b"other", DAY + Duration::from_millis(since));
+    let promoted = Reading { former: Some(Id::of(b"history")), ..durable_restart(5_000) };
+    let elsewhere = Reading { kept: Some(COUNTER), ..connect(5_000, b"other", DAY, true) };
     let history = |former| Reading { replication: Some(Id::of(b"another")), former, ..probe(5_000) };
     for (what, reading, outdated) in [
         ("nothing", probe(5_000), false),
-        ("its own restart", back(5_000), false),
+        ("its own restart", durable_restart(5_000), false),
         ("another server", promoted, true),
-        ("one that ran before the last look", elsewhere, true),
+        ("one that ran before the last probe", elsewhere, true),
         ("its first replica", history(None), false),
         ("a promotion", history(Some(Id::of(b"a third"))), true),
-        ("an older state", Reading { kept: Some(POLL_INTERVAL - 1), ..probe(5_000) }, true),
+        ("an older state", Reading { kept: Some(COUNTER - 1), ..probe(5_000) }, true),
         ("other data with an old marker", Reading { marker: other(0), ..probe(10_000) }, true),
         ("a marker of another client", Reading { marker: other(6_000), ..probe(10_000) }, false),
     ] {
@@ -529,21 +521,19 @@ fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
     }
 
     let mut memory = known(true);
-    memory.handle_count(POLL_INTERVAL, at(1));
+    memory.handle_count(COUNTER, at(1));
     assert!(memory.is_marker_outdated(), "a count that did not rise");
 }
 
-/// A marker that this client has just set, or seen, is outdated by the next loss, however young it is. Each loss costs one
-/// marker.
+/// Each loss outdates the current marker once, however recent that marker is.
 #[test]
 fn each_loss_outdates_one_marker() {
     let mut memory = known(true);
     let older = |millis, kept| Reading { kept: Some(kept), ..probe(millis) };
-    memory.handle_reading(&older(5_000, POLL_INTERVAL - 2));
+    memory.handle_reading(&older(5_000, COUNTER - 2));
     assert!(memory.is_marker_outdated());
-    for (millis, kept) in [(5_001, POLL_INTERVAL - 2), (5_003, POLL_INTERVAL - 3), (5_005, POLL_INTERVAL - 4)]
-    {
-        let new = marker(&[millis as u8], LONG + Duration::from_millis(millis + 1_000));
+    for (millis, kept) in [(5_001, COUNTER - 2), (5_003, COUNTER - 3), (5_005, COUNTER - 4)] {
+        let new = marker(&[millis as u8], DAY + Duration::from_millis(millis + 1_000));
         memory.handle_reading(&Reading { marker: new, kept: None, ..probe(millis) });
         assert!(!memory.is_marker_outdated(), "{millis}: renewed");
         memory.handle_count(kept + 1, at(millis));
@@ -553,9 +543,9 @@ fn each_loss_outdates_one_marker() {
     }
 }
 
-/// A clock that was set ahead makes the marker look older than it is. First it has to be clear that it was the node's clock.
+/// A forward step inflates the marker's age. The marker is replaced once a pause of the client is ruled out.
 #[test]
-fn a_clock_that_was_set_outdates_the_marker_once_it_is_the_nodes() {
+fn a_confirmed_clock_step_outdates_the_marker() {
     let ahead = |millis| Reading { time: probe(millis + 20_000).time, ..probe(millis) };
     let mut memory = known(true);
     memory.handle_reading(&ahead(5_000));
@@ -565,7 +555,7 @@ fn a_clock_that_was_set_outdates_the_marker_once_it_is_the_nodes() {
     memory.handle_reading(&ahead(6_000));
     assert!(!memory.awaits_clock() && memory.is_marker_outdated());
 
-    let new = marker(b"new", LONG + Duration::from_millis(26_001));
+    let new = marker(b"new", DAY + Duration::from_millis(26_001));
     memory.handle_reading(&Reading { marker: new, ..ahead(6_002) });
     assert!(!memory.is_marker_outdated(), "renewed");
 }

@@ -9,96 +9,98 @@ use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::restart::{ClientClock, Jump, Paused};
 use crate::protocol::time::Instant;
 
-/// The node's clock was never read.
+/// The offset of a node whose clock has not been read.
 const UNREAD: i64 = i64::MIN;
 
-/// When the client's clock stood still. Tables of one client share this, as they share its clock: so one pause is corrected
-/// once.
+/// The pauses of the client's clock. All tables of a client share this, so that each pause is corrected once.
 #[derive(Debug, Default)]
-struct Standstills {
-    /// Changes when the client's clock was found to have stood still.
+struct Pauses {
+    /// Lets tasks notice a new pause without locking `last`.
     count: AtomicU64,
     last: Mutex<Option<Paused>>,
 }
 
 #[derive(Debug)]
 pub(super) struct Clocks {
-    /// How far each node's clock is ahead of the client's steady one, in microseconds.
-    ahead: Box<[AtomicI64]>,
-    /// The same for the most advanced of the client's earlier nodes.
-    earlier_ahead: i64,
+    /// Each node's time minus the client's monotonic time, in microseconds.
+    offsets: Box<[AtomicI64]>,
+    /// The largest offset among the nodes of earlier tables.
+    earlier_offset: i64,
     client: Mutex<ClientClock>,
-    standstills: Arc<Standstills>,
+    pauses: Arc<Pauses>,
 }
 
 impl Clocks {
     pub(super) fn new(quorum: Quorum) -> Self {
-        let ahead = (0..quorum.places()).map(|_| AtomicI64::new(UNREAD)).collect();
+        let offsets = (0..quorum.places()).map(|_| AtomicI64::new(UNREAD)).collect();
         Self {
-            ahead,
-            earlier_ahead: UNREAD,
+            offsets,
+            earlier_offset: UNREAD,
             client: Mutex::new(ClientClock::new(quorum)),
-            standstills: Arc::default(),
+            pauses: Arc::default(),
         }
     }
 
     pub(super) fn next(&self, quorum: Quorum) -> Self {
-        let earlier_ahead =
-            self.ahead.iter().map(|ahead| ahead.load(Ordering::Relaxed)).fold(self.earlier_ahead, i64::max);
-        Self { earlier_ahead, standstills: self.standstills.clone(), ..Self::new(quorum) }
+        let earlier_offset = self
+            .offsets
+            .iter()
+            .map(|ahead| ahead.load(Ordering::Relaxed))
+            .fold(self.earlier_offset, i64::max);
+        Self { earlier_offset, pauses: self.pauses.clone(), ..Self::new(quorum) }
     }
 }
 
 impl NodeTable {
-    /// The node's clock showed this time, in microseconds since 1970, when it was read at `at`.
+    /// Records the node's time, in microseconds since 1970, as read at `at`.
     pub(crate) fn note_time(&self, node: NodeId, micros: u64, at: Instant) {
-        let Some(cell) = self.clocks.ahead.get(node.index()) else { return };
+        let Some(cell) = self.clocks.offsets.get(node.index()) else { return };
         let signed = |micros: u64| i64::try_from(micros).unwrap_or(i64::MAX);
         cell.store(signed(micros).saturating_sub(signed(at.as_nanos() / 1_000)), Ordering::Relaxed);
     }
 
-    /// What the clocks of the nodes show at `now`, in microseconds since 1970: of all that were ever read, those that are away
-    /// by now included.
+    /// The estimated time at `now` on every node whose clock was ever read, connected or not, in microseconds since
+    /// 1970.
     pub(crate) fn times(&self, now: Instant) -> impl Iterator<Item = u64> {
-        let ahead = self.clocks.ahead.iter().map(|cell| cell.load(Ordering::Relaxed));
+        let ahead = self.clocks.offsets.iter().map(|cell| cell.load(Ordering::Relaxed));
         let read = ahead.filter(|ahead| *ahead != UNREAD);
         read.map(move |ahead| (now.as_nanos() / 1_000).saturating_add_signed(ahead))
     }
 
-    /// The same with the foremost clock of the client's earlier nodes. While fencing tokens follow it, they do not fall when
-    /// the client changes to nodes whose clocks are behind. It is capped at the client's `wall` clock: the same node may still
-    /// be in the list, and must not confirm its own time.
+    /// [`times`](Self::times), plus the most advanced clock of the earlier tables, so that fencing tokens do not
+    /// decrease after a change to nodes with slower clocks. That value is capped at the client's `wall` clock: its node
+    /// may still be listed, and must not corroborate its own time.
     pub(crate) fn all_times(&self, wall: u64, now: Instant) -> impl Iterator<Item = u64> {
-        let earlier = Some(self.clocks.earlier_ahead).filter(|ahead| *ahead != UNREAD);
+        let earlier = Some(self.clocks.earlier_offset).filter(|ahead| *ahead != UNREAD);
         self.times(now)
             .chain(earlier.map(|ahead| (now.as_nanos() / 1_000).saturating_add_signed(ahead).min(wall)))
     }
 
-    /// A node's clock jumped ahead. If that shows that the client's clock stood still, `put_forward` corrects it first, and
-    /// then every node's task hears of it.
+    /// Records a forward jump of a node's clock and requests probes of all nodes. If the jump reveals a pause of the
+    /// client's clock, `put_forward` corrects the clock before any task learns of the pause.
     pub(crate) fn jumped(&self, node: NodeId, jump: Jump, put_forward: impl FnOnce(Duration)) {
         let mut client = lock(&self.clocks.client);
-        let mut last = lock(&self.clocks.standstills.last);
-        if let Some(stood) = *last {
-            // Another table of this client may have found it.
-            client.handle_pause(stood);
+        let mut last = lock(&self.clocks.pauses.last);
+        if let Some(pause) = *last {
+            // Another table of this client may already have corrected it.
+            client.handle_pause(pause);
         }
-        if let Some(stood) = client.handle_jump(node, jump) {
-            *last = Some(stood);
-            put_forward(stood.by());
-            self.clocks.standstills.count.fetch_add(1, Ordering::AcqRel);
+        if let Some(pause) = client.handle_jump(node, jump) {
+            *last = Some(pause);
+            put_forward(pause.by());
+            self.clocks.pauses.count.fetch_add(1, Ordering::AcqRel);
         }
         drop((last, client));
         self.request_probes();
     }
 
-    /// Changes when the client's clock was found to have stood still.
-    pub(crate) fn standstills(&self) -> u64 {
-        self.clocks.standstills.count.load(Ordering::Acquire)
+    /// How many pauses of the client's clock have been detected.
+    pub(crate) fn pause_count(&self) -> u64 {
+        self.clocks.pauses.count.load(Ordering::Acquire)
     }
 
-    /// When the client's clock stood still last.
+    /// The most recent pause of the client's clock.
     pub(crate) fn paused(&self) -> Option<Paused> {
-        *lock(&self.clocks.standstills.last)
+        *lock(&self.clocks.pauses.last)
     }
 }

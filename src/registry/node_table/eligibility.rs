@@ -1,4 +1,4 @@
-//! Whether a node's grants count, readable without a lock, and the requests for the probes that settle it.
+//! Each node's vote eligibility, stored in atomics because every reply reads it, and the requests for probes.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::Waker;
@@ -10,119 +10,124 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{Double, Eligibility, PROBE_VALIDITY};
 use crate::protocol::time::Instant;
 
-/// No other node is the same server.
-const NONE: u8 = u8::MAX;
+/// The value of `same_as` for a node that duplicates no other.
+const NO_DUPLICATE: u8 = u8::MAX;
 
-/// What is read with each vote.
+/// The atomic form of one node's [`Eligibility`].
 #[derive(Debug)]
 pub(super) struct Cell {
-    from: AtomicU64,
-    replica: AtomicBool,
-    several: AtomicBool,
-    /// When the last probe began; the end of time if none is needed.
-    probed: AtomicU64,
-    /// How often the node announced that its marker or all its data may be gone, and how many of these a probe has settled.
-    doubts: AtomicU64,
-    settled: AtomicU64,
-    /// The node's task.
+    votes_from: AtomicU64,
+    is_replica: AtomicBool,
+    is_alternating: AtomicBool,
+    /// When the last probe was sent; [`Instant::FAR_FUTURE`] if probes do not expire.
+    last_probe_sent: AtomicU64,
+    /// How many invalidations of the marker the node has pushed, and how many of them a later probe has checked.
+    invalidations: AtomicU64,
+    checked_invalidations: AtomicU64,
     task: AtomicWaker,
-    /// The node beside which it has no vote, as the same server or with a copy of its marker.
+    /// The index of the node that this one duplicates.
     same_as: AtomicU8,
-    /// Its marker is a copy of that node's, and is to be renewed.
-    copied: AtomicBool,
+    /// Its marker was replicated from that node and must be replaced.
+    has_copied_marker: AtomicBool,
 }
 
 impl Default for Cell {
     fn default() -> Self {
         Self {
-            from: AtomicU64::new(0),
-            replica: AtomicBool::new(false),
-            several: AtomicBool::new(false),
-            probed: AtomicU64::new(Instant::FAR_FUTURE.as_nanos()),
-            doubts: AtomicU64::new(0),
-            settled: AtomicU64::new(0),
+            votes_from: AtomicU64::new(0),
+            is_replica: AtomicBool::new(false),
+            is_alternating: AtomicBool::new(false),
+            last_probe_sent: AtomicU64::new(Instant::FAR_FUTURE.as_nanos()),
+            invalidations: AtomicU64::new(0),
+            checked_invalidations: AtomicU64::new(0),
             task: AtomicWaker::new(),
-            same_as: AtomicU8::new(NONE),
-            copied: AtomicBool::new(false),
+            same_as: AtomicU8::new(NO_DUPLICATE),
+            has_copied_marker: AtomicBool::new(false),
         }
     }
 }
 
 impl Cell {
-    /// Notes beside which node this one has no vote. Returns whether that is news.
+    /// Records which node this one duplicates. Returns whether that changed.
     pub(super) fn set_double(&self, double: Option<Double>) -> bool {
-        let other = double.map_or(NONE, |double| double.other() as u8);
-        self.copied.store(matches!(double, Some(Double::CopyOf(_))), Ordering::Release);
+        let other = double.map_or(NO_DUPLICATE, |double| double.other() as u8);
+        self.has_copied_marker.store(matches!(double, Some(Double::CopyOf(_))), Ordering::Release);
         self.same_as.swap(other, Ordering::AcqRel) != other
     }
 }
 
 impl NodeTable {
-    /// What the node's grants are worth at `now`, in answers that were read by then.
+    /// The eligibility for replies that are read at `now`.
     pub(crate) fn eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
         let Some(cell) = self.cells.get(node.index()) else { return Eligibility::COUNTS };
-        // Written in the opposite order, so that no reader sees the end of a doubt before the delay that follows it.
-        if cell.replica.load(Ordering::Acquire) {
+        // Writers store these in the opposite order, so a reader that sees an invalidation as checked also sees the
+        // delay that it caused.
+        if cell.is_replica.load(Ordering::Acquire) {
             return Eligibility::Replica;
         }
-        if cell.several.load(Ordering::Acquire) {
+        if cell.is_alternating.load(Ordering::Acquire) {
             return Eligibility::Several;
         }
         match cell.same_as.load(Ordering::Acquire) {
-            NONE if cell.settled.load(Ordering::Acquire) != cell.doubts.load(Ordering::Acquire) => {
+            NO_DUPLICATE
+                if cell.checked_invalidations.load(Ordering::Acquire)
+                    != cell.invalidations.load(Ordering::Acquire) =>
+            {
                 Eligibility::UNSEEN
             }
-            NONE => {
-                let probed = Instant::from_nanos(cell.probed.load(Ordering::Acquire));
-                let from = Instant::from_nanos(cell.from.load(Ordering::Acquire));
+            NO_DUPLICATE => {
+                let probed = Instant::from_nanos(cell.last_probe_sent.load(Ordering::Acquire));
+                let from = Instant::from_nanos(cell.votes_from.load(Ordering::Acquire));
                 Eligibility::CountsFrom(from).as_seen(probed, PROBE_VALIDITY, now)
             }
             earlier => Eligibility::SameAs(NodeId::new(usize::from(earlier))),
         }
     }
 
-    /// The same as of the last probe, however old. Not for counting a grant.
+    /// The eligibility as of the last probe, however old. For status only: never count a grant with it.
     pub(crate) fn last_eligibility(&self, node: NodeId) -> Eligibility {
         self.eligibility(node, Instant::default())
     }
 
-    /// What the node's own memory and role are worth.
+    /// Publishes the result of the node's own probes.
     pub(crate) fn set_eligibility(&self, node: NodeId, eligibility: Eligibility) {
         let Some(cell) = self.cells.get(node.index()) else { return };
         if let Eligibility::CountsFrom(from) = eligibility {
-            cell.from.store(from.as_nanos(), Ordering::Release);
+            cell.votes_from.store(from.as_nanos(), Ordering::Release);
         }
-        cell.several.store(eligibility == Eligibility::Several, Ordering::Release);
-        cell.replica.store(eligibility == Eligibility::Replica, Ordering::Release);
+        cell.is_alternating.store(eligibility == Eligibility::Several, Ordering::Release);
+        cell.is_replica.store(eligibility == Eligibility::Replica, Ordering::Release);
     }
 
-    /// The node may have forgotten. Its grants do not count until a probe that begins later. Answers that the node gave after
-    /// this must be read after this call.
+    /// Suspends the node's vote until a later probe, because its marker was invalidated. Must be called before any
+    /// reply that followed the invalidation is counted.
     pub(crate) fn doubt(&self, node: NodeId) {
         let Some(cell) = self.cells.get(node.index()) else { return };
-        cell.doubts.fetch_add(1, Ordering::AcqRel);
+        cell.invalidations.fetch_add(1, Ordering::AcqRel);
         cell.task.wake();
     }
 
-    /// How often the node was doubted: a probe that begins now settles that many.
+    /// The number of invalidations so far. A probe that is sent now checks all of them.
     pub(crate) fn doubts(&self, node: NodeId) -> u64 {
-        self.cells.get(node.index()).map_or(0, |cell| cell.doubts.load(Ordering::Acquire))
+        self.cells.get(node.index()).map_or(0, |cell| cell.invalidations.load(Ordering::Acquire))
     }
 
-    /// Whether the node is to be probed before its grants count.
+    /// Whether an invalidation has not been checked yet.
     pub(crate) fn is_doubted(&self, node: NodeId) -> bool {
         let cell = self.cells.get(node.index());
-        cell.is_some_and(|cell| cell.settled.load(Ordering::Acquire) != cell.doubts.load(Ordering::Acquire))
+        cell.is_some_and(|cell| {
+            cell.checked_invalidations.load(Ordering::Acquire) != cell.invalidations.load(Ordering::Acquire)
+        })
     }
 
-    /// A probe that began at `began`, when the node had been doubted so often, has been taken in.
+    /// Records a finished probe that was sent at `began`, after `doubts` invalidations.
     pub(crate) fn probed(&self, node: NodeId, doubts: u64, began: Instant) {
         let Some(cell) = self.cells.get(node.index()) else { return };
-        cell.probed.store(began.as_nanos(), Ordering::Release);
-        cell.settled.fetch_max(doubts, Ordering::AcqRel);
+        cell.last_probe_sent.store(began.as_nanos(), Ordering::Release);
+        cell.checked_invalidations.fetch_max(doubts, Ordering::AcqRel);
     }
 
-    /// Who is woken when the node is to be probed.
+    /// Registers the task to wake when the node needs a probe.
     pub(crate) fn wake_for_probes(&self, node: NodeId, task: &Waker) {
         if let Some(cell) = self.cells.get(node.index()) {
             cell.task.register(task);
@@ -131,19 +136,19 @@ impl NodeTable {
 
     /// Makes every node's task probe its node as soon as possible.
     pub(crate) fn request_probes(&self) {
-        self.probes.fetch_add(1, Ordering::AcqRel);
+        self.probe_generation.fetch_add(1, Ordering::AcqRel);
         self.cells.iter().for_each(|cell| cell.task.wake());
     }
 
-    /// Changes when every node is to be probed.
+    /// Changes with each [`request_probes`](Self::request_probes).
     pub(crate) fn probe_generation(&self) -> u64 {
-        self.probes.load(Ordering::Acquire)
+        self.probe_generation.load(Ordering::Acquire)
     }
 
-    /// The node beside which this one has no vote, as the same server or with a copy of its marker.
+    /// The node that this one duplicates, as the same server or through a replicated marker.
     pub(crate) fn double_of(&self, node: NodeId) -> Option<NodeId> {
         match self.cells.get(node.index())?.same_as.load(Ordering::Acquire) {
-            NONE => None,
+            NO_DUPLICATE => None,
             other => Some(NodeId::new(other.into())),
         }
     }
@@ -155,8 +160,8 @@ impl NodeTable {
             || self.cells.iter().any(|cell| usize::from(same_as(cell)) == node.index())
     }
 
-    /// Whether the node's marker is a copy of another node's, from the time when it was a replica.
+    /// Whether the node inherited its marker from another node while it was a replica.
     pub(crate) fn has_copied_marker(&self, node: NodeId) -> bool {
-        self.cells.get(node.index()).is_some_and(|cell| cell.copied.load(Ordering::Acquire))
+        self.cells.get(node.index()).is_some_and(|cell| cell.has_copied_marker.load(Ordering::Acquire))
     }
 }

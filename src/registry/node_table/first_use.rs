@@ -13,7 +13,7 @@ impl NodeTable {
         self.first_use.send_modify(|first_use| first_use.handle_probe(node, marker, has_canary));
     }
 
-    /// How to mark a node without a marker.
+    /// Decides how to date the marker of a node that has none.
     pub(crate) fn adopt(&self, node: NodeId, can_wait: bool, now: Instant) -> Adoption {
         let mut adoption = Adoption::Undecided;
         self.first_use.send_if_modified(|first_use| {
@@ -23,7 +23,7 @@ impl NodeTable {
         adoption
     }
 
-    /// The same once all nodes were probed, or as many as reply within `limit`.
+    /// Like [`adopt`](Self::adopt), but waits up to `limit` for all nodes to be probed.
     pub(crate) async fn adopt_within(&self, node: NodeId, limit: Duration, clock: &Clock) -> Adoption {
         let mut changes = self.first_use.subscribe();
         let decided = tokio::time::timeout(limit, async {

@@ -1,9 +1,9 @@
-//! What one client knows of all its nodes. Each node's task writes its own entry; the request path reads without a lock.
+//! The state of a client's nodes. Each node's task writes its own entry, and the request path reads it without locking.
 //!
 //! | file | holds |
 //! | --- | --- |
 //! | `eligibility` | whether a node's grants count, and requests for probes |
-//! | `server_info` | what each server reported, and which nodes are one server |
+//! | `server_info` | what each server reported, and which nodes are duplicates |
 //! | `clocks` | the nodes' clocks, and pauses of the client's own |
 //! | `first_use` | whether any client has used these nodes before |
 
@@ -28,13 +28,13 @@ use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::restart::FirstUse;
 use crate::protocol::timeout::RoundTrip;
 
-/// The nodes of one client.
+/// The shared state of one set of nodes. `change_nodes` creates a new table.
 #[derive(Debug)]
 pub(crate) struct NodeTable {
     quorum: Quorum,
     cells: Box<[Cell]>,
-    /// Rises when every node is to be probed.
-    probes: AtomicU64,
+    /// Incremented to make every node's task probe its node.
+    probe_generation: AtomicU64,
     records: Mutex<Box<[NodeRecord]>>,
     clocks: Clocks,
     first_use: watch::Sender<FirstUse>,
@@ -46,8 +46,8 @@ impl NodeTable {
         Self::with(quorum, Clocks::new(quorum))
     }
 
-    /// The table of the client's next nodes. `earlier` says for each of them which of these nodes it is, if it is one. A node
-    /// that may have forgotten a lock does not vote sooner because the client has another list or password.
+    /// The table for a new set of nodes. `earlier` maps each new node to its place in this table, if it has one. Its
+    /// evidence of data loss carries over, so that changing the list or a password cannot end a restart delay.
     pub(crate) fn next(&self, quorum: Quorum, earlier: &[Option<NodeId>]) -> Arc<Self> {
         let next = Self::with(quorum, self.clocks.next(quorum));
         for (index, earlier) in earlier.iter().enumerate() {
@@ -65,7 +65,7 @@ impl NodeTable {
         Arc::new(Self {
             quorum,
             cells: each(quorum),
-            probes: AtomicU64::new(0),
+            probe_generation: AtomicU64::new(0),
             records: Mutex::new(each(quorum)),
             clocks,
             first_use: watch::Sender::new(FirstUse::new(quorum)),
@@ -73,12 +73,11 @@ impl NodeTable {
         })
     }
 
-    /// The nodes that decide.
     pub(crate) fn quorum(&self) -> Quorum {
         self.quorum
     }
 
-    /// A request to the node took this long.
+    /// Adds a sample to the node's round-trip estimate.
     pub(crate) fn note_round_trip(&self, node: NodeId, sample: Duration) {
         if let Some(bits) = self.round_trips.get(node.index()) {
             bits.store(self.round_trip(node).with_sample(sample).to_bits(), Ordering::Relaxed);

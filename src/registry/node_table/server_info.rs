@@ -1,4 +1,4 @@
-//! What each server reported about itself, and which nodes that shows to be one server.
+//! What each server reported about itself, and the duplicates that this reveals.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,26 +8,25 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{Double, Evidence, Id, Identity, Memory, Role, double};
 use crate::protocol::time::Instant;
 
-/// What a server told of itself, as far as it told.
+/// What a server reported. A field is `None` if it was not reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServerInfo {
     pub(crate) version: Option<Arc<str>>,
     pub(crate) run_id: Option<Arc<str>>,
     pub(crate) role: Option<Role>,
-    /// How long it had been running, and when that was read.
+    /// Its uptime, and when that was read.
     pub(crate) uptime: Option<(Duration, Instant)>,
     pub(crate) append_only: Option<bool>,
-    /// When it writes its append-only file to disk.
+    /// `appendfsync`.
     pub(crate) fsync: Option<Arc<str>>,
-    /// What it does when its memory is full.
+    /// `maxmemory-policy`.
     pub(crate) eviction: Option<Arc<str>>,
     pub(crate) marker: Option<Arc<[u8]>>,
-    /// Its replication history, and the one that this follows on.
+    /// Its current and previous replication IDs.
     pub(crate) replication: Option<Arc<str>>,
     pub(crate) former: Option<Arc<str>>,
-    /// Whether scripts may be used.
     pub(crate) scripts: Option<ScriptUse>,
-    /// Why its restart delay began last.
+    /// The reason for its most recent restart delay.
     pub(crate) delayed_by: Option<Evidence>,
 }
 
@@ -35,26 +34,25 @@ pub(crate) struct ServerInfo {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScriptUse {
     Allowed,
-    /// Refused, but the server has commands of its own instead.
+    /// Refused, but native compare-and-set and compare-and-delete commands replace them.
     Replaced,
-    /// Refused, and the server has no commands for this.
+    /// Refused, with no replacement.
     Missing,
 }
 
-/// What the client remembers of a node when it changes its nodes, or only its password.
+/// The evidence about a node that carries over to the next table.
 #[derive(Clone, Debug)]
 pub(crate) struct Remembered {
     pub(crate) memory: Memory,
-    /// The run that the memory is about.
+    /// The run ID that `memory` refers to.
     pub(crate) run_id: Option<Arc<str>>,
 }
 
-/// One node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeRecord {
     server_info: ServerInfo,
     /// The marker that it had when it was last seen as a replica.
-    followed_with: Option<Id>,
+    marker_as_replica: Option<Id>,
     remembered: Option<Remembered>,
 }
 
@@ -68,23 +66,22 @@ impl NodeRecord {
             marker: server_info.marker.as_deref().map(Id::of),
             replication: id(&server_info.replication),
             former: id(&server_info.former),
-            followed_with: self.followed_with,
+            marker_as_replica: self.marker_as_replica,
         }
     }
 }
 
 impl NodeTable {
-    /// What the node told of itself last.
     pub(crate) fn server_info(&self, node: NodeId) -> ServerInfo {
         lock(&self.records).get(node.index()).map(|record| record.server_info.clone()).unwrap_or_default()
     }
 
-    /// What the node tells of itself now. What follows for the votes of all nodes is said once.
+    /// Stores a node's latest report and checks all nodes for duplicates. Each new duplicate is logged once.
     pub(crate) fn note(&self, node: NodeId, server_info: ServerInfo) {
         let mut records = lock(&self.records);
         let Some(record) = records.get_mut(node.index()) else { return };
         if server_info.role == Some(Role::Replica) && server_info.marker.is_some() {
-            record.followed_with = server_info.marker.as_deref().map(Id::of);
+            record.marker_as_replica = server_info.marker.as_deref().map(Id::of);
         }
         record.server_info = server_info;
         let identities: Vec<_> = records.iter().map(NodeRecord::identity).collect();
@@ -104,14 +101,14 @@ impl NodeTable {
         }
     }
 
-    /// What the client knows of the node's memory, for its next nodes.
+    /// Saves the node's evidence for the next table.
     pub(crate) fn remember(&self, node: NodeId, remembered: Remembered) {
         if let Some(record) = lock(&self.records).get_mut(node.index()) {
             record.remembered = Some(remembered);
         }
     }
 
-    /// What the client knew of the node before these tasks were started, or what they have told since.
+    /// The evidence that was inherited from the previous table, or saved since.
     pub(crate) fn remembered(&self, node: NodeId) -> Option<Remembered> {
         lock(&self.records).get(node.index())?.remembered.clone()
     }

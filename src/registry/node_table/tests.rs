@@ -43,8 +43,7 @@ fn the_later_of_two_does_not_vote() {
     assert_eq!(node_table.eligibility(node(2), at(0)), Eligibility::COUNTS);
 }
 
-/// A replica takes no vote from its primary, and after its promotion stands aside with the copied marker until it has
-/// another.
+/// A replica never displaces its primary. Once promoted, it does not vote until it has its own marker.
 #[test]
 fn a_promoted_replica_leaves_its_primary_the_vote() {
     let node_table = node_table();
@@ -58,9 +57,9 @@ fn a_promoted_replica_leaves_its_primary_the_vote() {
     assert_eq!((node_table.double_of(node(0)), node_table.has_copied_marker(node(0))), (None, false));
 }
 
-/// What a node said of its memory holds until a probe that began later, and not until one that was under way.
+/// A probe that was already in flight does not clear an invalidation.
 #[test]
-fn only_a_later_probe_settles_a_doubt() {
+fn only_a_later_probe_clears_an_invalidation() {
     let node_table = node_table();
     let before = node_table.doubts(node(0));
     node_table.doubt(node(0));
@@ -74,7 +73,7 @@ fn only_a_later_probe_settles_a_doubt() {
     assert!(!node_table.is_doubted(node(0)));
 }
 
-/// When a node's clock jumps, every node's task is woken to probe its own. The clock is put forward once.
+/// A clock jump wakes every node's task for a probe. The client's clock is corrected once.
 #[test]
 fn a_jump_wakes_every_task() {
     struct Woken(AtomicU64);
@@ -85,37 +84,36 @@ fn a_jump_wakes_every_task() {
     }
     let (node_table, woken) = (node_table(), Arc::new(Woken(AtomicU64::new(0))));
     let jump = Jump { by: Duration::from_secs(60), after: at(1), before: at(2), ..Jump::default() };
-    let mut stood = Vec::new();
+    let mut corrections = Vec::new();
     for index in 0..3 {
         (0..3).for_each(|index| node_table.wake_for_probes(node(index), &woken.clone().into()));
-        node_table.jumped(node(index), jump, |by| stood.push(by));
+        node_table.jumped(node(index), jump, |by| corrections.push(by));
         assert_eq!(woken.0.swap(0, Ordering::Relaxed), 3, "by node {index}");
-        assert_eq!(node_table.standstills(), u64::from(index > 0), "a quorum shows it");
+        assert_eq!(node_table.pause_count(), u64::from(index > 0), "a quorum shows it");
     }
-    assert_eq!((stood.as_slice(), node_table.probe_generation()), (&[jump.by][..], 3));
+    assert_eq!((corrections.as_slice(), node_table.probe_generation()), (&[jump.by][..], 3));
 }
 
-/// While a client has locks on its earlier nodes, it has two tables. Both see the pause of its clock in the probes that
-/// they made before, and it is corrected once.
+/// During a change of nodes both tables detect the same pause, which must be corrected only once.
 #[test]
 fn one_pause_is_corrected_once() {
     let earlier = node_table();
     let next = earlier.next(Quorum::of(3).unwrap(), &[]);
     let jump =
         |millis| Jump { by: Duration::from_millis(millis), after: at(1), before: at(2), ..Jump::default() };
-    let mut stood = Vec::new();
+    let mut corrections = Vec::new();
     for (index, millis) in [5_000, 5_100, 5_050].into_iter().enumerate() {
-        earlier.jumped(node(index), jump(millis), |by| stood.push(by));
-        next.jumped(node(index), jump(millis), |by| stood.push(by));
+        earlier.jumped(node(index), jump(millis), |by| corrections.push(by));
+        next.jumped(node(index), jump(millis), |by| corrections.push(by));
     }
-    assert_eq!(stood, [Duration::from_millis(5_100)]);
-    assert_eq!((next.paused(), next.standstills()), (earlier.paused(), 1));
+    assert_eq!(corrections, [Duration::from_millis(5_100)]);
+    assert_eq!((next.paused(), next.pause_count()), (earlier.paused(), 1));
     assert!(next.paused().is_some());
 }
 
-/// What the client knows of a node's memory goes along to its next nodes, to the same node there.
+/// A node's evidence of data loss follows it to its place in the next table.
 #[test]
-fn the_next_nodes_are_remembered() {
+fn evidence_carries_over_to_the_next_table() {
     let earlier = node_table();
     let run_id = Some(Arc::from("a"));
     earlier.remember(node(2), Remembered { memory: Memory::new(None), run_id: run_id.clone() });
@@ -124,9 +122,9 @@ fn the_next_nodes_are_remembered() {
     assert!(next.remembered(node(1)).is_none() && next.remembered(node(2)).is_none());
 }
 
-/// The foremost clock that the client has seen counts for its next nodes, too, and for those after them.
+/// The most advanced clock carries over to all later tables.
 #[test]
-fn the_foremost_clock_of_earlier_nodes_counts() {
+fn the_most_advanced_clock_carries_over() {
     let earlier = node_table();
     earlier.note_time(node(0), 7_000, at(0));
     earlier.note_time(node(1), 5_000, at(0));
@@ -140,7 +138,7 @@ fn the_foremost_clock_of_earlier_nodes_counts() {
     assert_eq!(earlier.all_times(9_000, at(1)).count(), 2);
 }
 
-/// A probe holds for two intervals, to the nanosecond.
+/// A probe is valid for exactly two intervals.
 #[test]
 fn probes_go_out_of_date() {
     let node_table = node_table();
@@ -152,9 +150,9 @@ fn probes_go_out_of_date() {
     assert_eq!(node_table.eligibility(node(0), later), Eligibility::COUNTS);
 }
 
-/// Nodes are adopted if all were asked and none had been met before: each once, and only at first.
+/// Nodes are adopted only if all were probed and none was used before: each once, within the adoption window.
 #[test]
-fn adoption_is_for_nodes_that_nobody_met() {
+fn only_unused_nodes_are_adopted() {
     let node_table = node_table();
     node_table.saw_marker(node(0), MarkerSeen::Absent, false);
     assert_eq!(node_table.adopt(node(0), false, at(0)), Adoption::Undecided);
@@ -168,9 +166,9 @@ fn adoption_is_for_nodes_that_nobody_met() {
     assert_eq!(node_table.adopt(node(2), true, at(2_000)), Adoption::Renew, "too late");
 }
 
-/// If another client marked a node after it was first asked, the node has been met, and is never new again.
+/// A node that another client has marked in the meantime is never adopted.
 #[test]
-fn nodes_that_others_marked_are_met() {
+fn nodes_marked_by_others_are_not_adopted() {
     let node_table = node_table();
     (0..3).for_each(|index| node_table.saw_marker(node(index), MarkerSeen::Absent, false));
     (0..3).for_each(|index| node_table.saw_marker(node(index), found(), false));
@@ -180,7 +178,7 @@ fn nodes_that_others_marked_are_met() {
     assert_eq!(node_table.adopt(node(0), false, at(0)), Adoption::Renew);
 }
 
-/// One marker is enough to show that the nodes were met before, and that the others may have lost theirs.
+/// One marker proves earlier use, so the other nodes may have lost theirs.
 #[test]
 fn a_marker_anywhere_rules_adoption_out() {
     let node_table = node_table();
@@ -189,9 +187,9 @@ fn a_marker_anywhere_rules_adoption_out() {
     assert_eq!(node_table.adopt(node(0), true, at(0)), Adoption::Renew);
 }
 
-/// The clocks of all nodes that were ever read go on from there, ahead or behind.
+/// Each node's time is extrapolated from its last reading.
 #[test]
-fn clocks_of_nodes_go_on() {
+fn node_clocks_are_extrapolated() {
     let node_table = node_table();
     assert_eq!(node_table.times(at(5)).collect::<Vec<_>>(), [0; 0]);
     node_table.note_time(node(0), 1_000_000, at(5));
@@ -202,7 +200,6 @@ fn clocks_of_nodes_go_on() {
     assert_eq!(node_table.times(at(9)).collect::<Vec<_>>(), [0, i64::MAX as u64 + 9_000, 6_000]);
 }
 
-/// A round trip is smoothed, and never unknown again.
 #[test]
 fn round_trips_are_smoothed() {
     let node_table = node_table();

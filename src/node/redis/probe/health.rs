@@ -33,7 +33,7 @@ pub(crate) struct Health {
     markers: MarkerPolicy,
     server_info: ServerInfo,
     /// How many pauses of the client's clock `memory` knows of.
-    standstills: u64,
+    pauses: u64,
     /// The node's clock jumped ahead. That is logged at the next probe, unless the client's clock turns out to have paused.
     unlogged_jump: bool,
     demotion: Demotion,
@@ -60,7 +60,7 @@ impl Health {
             memory,
             markers: MarkerPolicy::default(),
             server_info: ServerInfo { run_id, ..ServerInfo::default() },
-            standstills: 0,
+            pauses: 0,
             unlogged_jump: false,
             demotion: Demotion::default(),
             is_demoted: false,
@@ -160,13 +160,13 @@ impl Health {
 
     /// Takes in that the client's clock stood still, if it did.
     pub(crate) fn sync_clock(&mut self) {
-        let standstills = self.node_table.standstills();
-        if self.standstills == standstills && !self.memory.is_blamed() {
+        let pauses = self.node_table.pause_count();
+        if self.pauses == pauses && !self.memory.has_unexplained_jump() {
             return;
         }
-        self.standstills = standstills;
-        let Some(stood) = self.node_table.paused() else { return };
-        if self.memory.handle_pause(stood) {
+        self.pauses = pauses;
+        let Some(pause) = self.node_table.paused() else { return };
+        if self.memory.handle_pause(pause) {
             self.unlogged_jump = false;
         }
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
