@@ -16,6 +16,9 @@ macro_rules! document {
         /// [defaults.md]: crate::docs::defaults
         /// [design.md#2-rules]: crate::docs::design#2-rules
         /// [design.md#detecting-data-loss]: crate::docs::design#detecting-data-loss
+        /// [design.md#replicated-groups]: crate::docs::design#replicated-groups
+        /// [failover.md]: crate::docs::failover
+        /// [failover.md#the-guarantee]: crate::docs::failover#the-guarantee
         /// [fencing.md]: crate::docs::fencing
         /// [fencing.md#algorithm]: crate::docs::fencing#algorithm
         /// [fencing.md#exactly-once]: crate::docs::fencing#exactly-once
@@ -65,6 +68,8 @@ document! {
     defaults "../docs/defaults.md"
     /// Layers, rules and wire format.
     design "../docs/design.md"
+    /// Sentinel, Redis Cluster and hosted primaries.
+    failover "../docs/failover.md"
     /// Using fencing tokens, and why they rise.
     fencing "../docs/fencing.md"
     /// Requests, waiting, errors, recipes, and testing your service.

@@ -118,10 +118,10 @@ pub use client::error::Error;
 pub use client::settings::Settings;
 #[cfg(feature = "runtime")]
 pub use client::{
-    AcquireError, BuildError, ChangeError, ExtendError, Health, Inspection, IntoNode, InvalidRequest,
-    LockGuard, LockParts, LockRequest, NodeAddress, NodeInspection, NodeList, NodeReport, NodeState,
-    NodeStatus, NodeTroubles, NodeVote, Outcome, Persistence, Redlock, RedlockBuilder, ReleaseError, Report,
-    ResumeError, ResumeRequest, Role, Scripts, WithLockError,
+    AcquireError, BuildError, ChangeError, ExtendError, GroupStatus, Health, Inspection, IntoNode,
+    InvalidRequest, LockGuard, LockParts, LockRequest, NodeAddress, NodeInspection, NodeList, NodeReport,
+    NodeState, NodeStatus, NodeTroubles, NodeVote, Outcome, Persistence, Redlock, RedlockBuilder,
+    ReleaseError, ReplicaStatus, Report, ResumeError, ResumeRequest, Role, Scripts, WithLockError,
 };
 #[cfg(feature = "runtime")]
 pub use client::{

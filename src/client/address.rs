@@ -123,12 +123,20 @@ impl NodeAddress {
     }
 
     /// The `redis` crate's connection settings for this server, including credentials. `None` for an in-memory node.
+    ///
+    /// For a Sentinel or cluster address this is the first seed, with the data servers' credentials.
+    /// [`GroupStatus::primary`](crate::GroupStatus::primary) names the server that holds the locks.
     pub fn connection_info(&self) -> Option<redis::ConnectionInfo> {
         match &self.0 {
             Address::Redis(address) => Some(address.with_protocol(redis::ProtocolVersion::RESP2)),
             #[cfg(feature = "testing")]
             Address::Memory(_) => None,
         }
+    }
+
+    /// Whether it names a [replicated group](crate::docs::failover): by Sentinel, by cluster, or with a `confirm` above 0.
+    pub fn is_group(&self) -> bool {
+        self.0.topology().is_some_and(|topology| topology.is_group())
     }
 
     pub(super) fn address(&self) -> &Address {

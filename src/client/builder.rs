@@ -103,6 +103,8 @@ impl RedlockBuilder {
     /// - `rediss://…` for TLS (feature `tls`),
     /// - `redis+unix:///path/to/socket?db=0`,
     /// - `host:port`,
+    /// - `redis+sentinel://host[:26379]/name`, `redis+cluster://host[:port]`, or any of the above with `?confirm=1`, for a
+    ///   [replicated group](crate::docs::failover),
     /// - a `Client` or `ConnectionInfo` of the `redis` crate.
     ///
     /// An invalid address is reported by [`build`](Self::build).
@@ -404,6 +406,7 @@ impl RedlockBuilder {
     pub async fn build(self) -> Result<Redlock, BuildError> {
         let lists = Lists::new(collect_list("node", self.nodes)?, collect_list("next node", self.next)?)?;
         self.config.check(lists.quorum)?;
+        lists.check_prefix(&self.config.prefix)?;
         let delay = self.config.delay()?;
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return Err(BuildError::NoRuntime) };
         if !has_drivers(lists.addresses.iter().any(Address::is_remote)) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::client::error::{BuildError, NodeTroubles};
+use crate::client::topology;
 use crate::config::LONGEST_CONNECT;
 use crate::node::redis::REJECTED;
 use crate::node::{Node, State};
@@ -34,7 +35,8 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
         let is_rejected = shared.config.connection.credentials.is_none()
             && !now.iter().all(accepts)
             && !is_quorum(shared, now.iter().map(accepts));
-        if is_rejected || now.iter().all(|state| *state == State::Up) {
+        let is_misconfigured = !shared.quorum.is_reached_without(topology::misconfigured(shared));
+        if is_rejected || is_misconfigured || now.iter().all(|state| *state == State::Up) {
             break false;
         }
         // With the default timeout, let first attempts finish if they could still make a quorum. They time out if they
@@ -61,6 +63,7 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
         _ = futures::future::join_all(first_attempts) => {}
         () = shared.clock.sleep_until(grace) => {}
     }
+    topology::check(shared)?;
     // The grace period may have completed the quorum.
     let up = shared.nodes.iter().map(|node| *node.state().borrow() == State::Up);
     if reached || is_quorum(shared, up) { Ok(()) } else { Err(not_connected(shared, limit)) }

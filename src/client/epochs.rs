@@ -185,6 +185,7 @@ impl Epochs {
     /// Switches to `lists`, and returns once no lock depends on earlier lists.
     pub(super) async fn change(self: &Arc<Self>, lists: &Lists) -> Result<(), ChangeError> {
         self.settings.config.check(lists.quorum)?;
+        lists.check_prefix(&self.settings.config.prefix)?;
         while !self.begin(lists).await? {
             self.until_free(|epoch| !epoch.lists.has_a_list_of(lists)).await?;
         }
@@ -250,6 +251,7 @@ impl Epochs {
     async fn until_it_votes(&self, present: &Epoch, next: &Shared) -> Result<(), ChangeError> {
         let Settings { delay, clock, config, .. } = &self.settings;
         let delay = delay.map_or(Duration::ZERO, |delay| delay.least());
+        // The probe interval also covers the few seconds for which a new group waits in addition.
         let longest = delay.saturating_add(PROBE_INTERVAL).saturating_add(config.connect_timeout());
         let until = clock.now().after(longest);
         let mut pauses = Pauses::new();

@@ -4,7 +4,10 @@ use std::fmt;
 
 use crate::client::address::NodeAddress;
 use crate::client::error::BuildError;
+use crate::config::InvalidRequest;
 use crate::node::Address;
+use crate::node::topology::Topology;
+use crate::protocol::message::has_tag;
 use crate::protocol::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
 use crate::protocol::wait_queue::rank::NodeName;
 
@@ -16,6 +19,12 @@ pub(super) struct Lists {
 }
 
 impl Lists {
+    /// Checks that the prefix keeps all keys in one slot, if a node is a cluster.
+    pub(super) fn check_prefix(&self, prefix: &[u8]) -> Result<(), InvalidRequest> {
+        let has_cluster = self.addresses.iter().filter_map(Address::topology).any(Topology::is_cluster);
+        if has_cluster && !has_tag(prefix) { Err(InvalidRequest::PrefixWithoutHashTag) } else { Ok(()) }
+    }
+
     /// Digests of each list and of the prefix, by which operators compare clients. They ignore the order of the
     /// addresses, but depend on their spelling.
     pub(super) fn short_names(&self, prefix: &[u8]) -> String {

@@ -26,6 +26,7 @@ mod revoke;
 pub(crate) mod settings;
 pub(crate) mod status;
 mod target;
+mod topology;
 mod turnout;
 pub(crate) mod with_lock;
 
@@ -60,7 +61,9 @@ pub use report::{Inspection, NodeInspection, NodeReport, NodeState, Outcome, Rep
 pub use request::LockRequest;
 pub use resume::ResumeRequest;
 pub use revoke::Revoked;
-pub use status::{Health, NodeList, NodeStatus, NodeVote, Persistence, Role, Scripts};
+pub use status::{
+    GroupStatus, Health, NodeList, NodeStatus, NodeVote, Persistence, ReplicaStatus, Role, Scripts,
+};
 
 /// A client that takes locks on a majority of independent nodes.
 ///

@@ -9,7 +9,7 @@ use crate::node::{Node, State};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{self, Eligibility};
 use crate::protocol::time::Instant;
-use crate::registry::{ScriptUse, ServerInfo};
+use crate::registry::{GroupInfo, ScriptUse, ServerInfo};
 use crate::runtime::shared::Shared;
 
 /// The status of one node, from [`Redlock::nodes`](crate::Redlock::nodes). A field is `None` if the node was never
@@ -50,6 +50,43 @@ pub struct NodeStatus {
     pub scripts: Option<Scripts>,
     /// The smoothed round-trip time, roughly an average of the last ten commands.
     pub round_trip: Option<Duration>,
+    /// Its replication, if its address names a group or its server has replicas.
+    pub group: Option<GroupStatus>,
+}
+
+/// The primary and replicas of a [replicated group](crate::docs::failover), as of the client's last contact.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupStatus {
+    /// The `host:port` that Sentinel or the cluster named. `None` for a plain address, and before the first connection.
+    pub primary: Option<Arc<str>>,
+    /// The replicas that the primary reports.
+    pub replicas: Vec<ReplicaStatus>,
+    /// How many replicas must acknowledge the primary. `None` if the address does not say, which means none.
+    pub confirm: Option<u8>,
+    /// Why the primary is not confirmed, if confirmations fail.
+    pub unconfirmed: Option<Arc<str>>,
+}
+
+/// A replica, as its primary reports it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicaStatus {
+    /// Its `host:port`.
+    pub address: Arc<str>,
+    /// Whether it has finished synchronising and has acknowledged within the last few seconds.
+    pub in_sync: bool,
+}
+
+impl GroupStatus {
+    fn of(info: GroupInfo) -> Option<Self> {
+        let GroupInfo { is_group, primary, replicas, confirm, unconfirmed, .. } = info;
+        let replicas: Vec<_> = replicas
+            .into_iter()
+            .map(|replica| ReplicaStatus { in_sync: replica.is_in_sync(), address: replica.address })
+            .collect();
+        (is_group || !replicas.is_empty()).then_some(Self { primary, replicas, confirm, unconfirmed })
+    }
 }
 
 /// The state of the connection to a node.
@@ -113,6 +150,9 @@ pub enum NodeVote {
     },
     /// The node does not vote because several servers alternate behind its address, as with a load balancer.
     SeveralServers,
+    /// They do not count: the node is a replicated group, and too few replicas have confirmed its primary.
+    /// [`GroupStatus::unconfirmed`] says why.
+    Unconfirmed,
 }
 
 /// Whether a server is a primary or a replica.
@@ -199,13 +239,16 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             State::Down(trouble) => Health::Down(trouble.to_string()),
         },
         vote: match shared.node_table.last_eligibility(id) {
-            Eligibility::CountsFrom(from) if from <= now => NodeVote::Counts,
-            eligibility @ Eligibility::CountsFrom(_) => {
+            Eligibility::CountsFrom(from) | Eligibility::Confirmed { from, .. } if from <= now => {
+                NodeVote::Counts
+            }
+            eligibility @ (Eligibility::CountsFrom(_) | Eligibility::Confirmed { .. }) => {
                 NodeVote::TooYoung { remaining: eligibility.remaining(now) }
             }
             Eligibility::Replica => NodeVote::Replica,
             Eligibility::SameAs(earlier) => NodeVote::SameServer { earlier: earlier.index() + 1 },
             Eligibility::Several => NodeVote::SeveralServers,
+            Eligibility::Unconfirmed => NodeVote::Unconfirmed,
         },
         list: match shared.quorum.lists_of(id) {
             (_, false) => NodeList::Present,
@@ -230,6 +273,7 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             ScriptUse::Missing => Scripts::Missing,
         }),
         round_trip: shared.node_table.round_trip(id).smoothed(),
+        group: GroupStatus::of(shared.node_table.group(id)),
     }
 }
 
@@ -239,6 +283,7 @@ impl fmt::Display for NodeStatus {
         let texts = [
             self.version.as_ref().map(|version| version.to_string()),
             self.role.map(|role| role.to_string()),
+            self.group.as_ref().map(|group| group.to_string()),
             self.uptime.map(|uptime| format!("up for {} s", uptime.as_secs())),
             self.persistence.as_ref().map(|persistence| persistence.to_string()),
             self.eviction_policy.as_ref().map(|policy| policy.to_string()),
@@ -246,6 +291,23 @@ impl fmt::Display for NodeStatus {
             self.round_trip.map(|round_trip| format!("answers in {round_trip:.1?}")),
         ];
         texts.iter().flatten().try_for_each(|text| write!(f, ", {text}"))
+    }
+}
+
+impl fmt::Display for GroupStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(primary) = &self.primary {
+            write!(f, "primary {primary}, ")?;
+        }
+        f.write_str(if self.replicas.is_empty() { "no replicas" } else { "replicas" })?;
+        for ReplicaStatus { address, in_sync } in &self.replicas {
+            write!(f, " {address}{}", if *in_sync { "" } else { " (not in sync)" })?;
+        }
+        match (self.confirm, &self.unconfirmed) {
+            (None, _) => f.write_str(", no confirm: a failover can give a lock two holders"),
+            (Some(confirm), None) => write!(f, ", confirm={confirm}"),
+            (Some(confirm), Some(why)) => write!(f, ", confirm={confirm}, not confirmed: {why}"),
+        }
     }
 }
 
@@ -270,6 +332,7 @@ impl fmt::Display for NodeVote {
             }
             Self::Replica => f.write_str("does not vote as a replica"),
             Self::SameServer { earlier } => write!(f, "does not vote as the same server as n{earlier}"),
+            Self::Unconfirmed => f.write_str("does not vote as its primary is not confirmed"),
             Self::SeveralServers => f.write_str("does not vote as several servers answer in turn"),
         }
     }

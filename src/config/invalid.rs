@@ -253,6 +253,11 @@ pub enum InvalidRequest {
         /// What is allowed.
         maximum: usize,
     },
+    /// A node is a Redis Cluster, but the prefix has no hash tag.
+    #[error(
+        "a redis+cluster:// node needs a prefix with a hash tag, such as \"{{locks}}:\", so that all keys are in one slot"
+    )]
+    PrefixWithoutHashTag,
 }
 
 impl InvalidRequest {

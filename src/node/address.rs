@@ -5,6 +5,7 @@ use std::sync::Arc;
 #[cfg(feature = "testing")]
 use super::memory::Server;
 use super::redis::address::{self, AddressError};
+use super::topology::Topology;
 use crate::clock::Clock;
 
 /// A checked address of a node. Shows no credentials.
@@ -18,6 +19,15 @@ pub(crate) enum Address {
 }
 
 impl Address {
+    /// How it relates to replication; `None` for a server in memory.
+    pub(crate) fn topology(&self) -> Option<&Topology> {
+        match self {
+            Self::Redis(address) => Some(address.topology()),
+            #[cfg(feature = "testing")]
+            Self::Memory(_) => None,
+        }
+    }
+
     /// The server at this URL.
     pub(crate) fn parse(url: &str) -> Result<Self, AddressError> {
         Ok(Self::Redis(Box::new(address::Address::parse(url)?)))

@@ -17,6 +17,8 @@ pub(crate) mod memory;
 pub(crate) mod redis;
 pub mod store;
 #[cfg(feature = "runtime")]
+pub(crate) mod topology;
+#[cfg(feature = "runtime")]
 pub(crate) mod url;
 
 #[cfg(feature = "runtime")]

@@ -6,6 +6,8 @@ use std::net::IpAddr;
 
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
+use super::topology::{Mode, Parser, Topology};
+
 /// Why an address cannot be used. Holds no secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AddressError {
@@ -41,6 +43,15 @@ pub(crate) fn split_list(list: &str) -> Result<Vec<&str>, (usize, AddressError)>
         if scheme(entry).is_some() {
             last_url = Some((index, entry));
         } else if let Some((start, url)) = last_url
+            && scheme(url).is_some_and(|(scheme, _)| Mode::of(&scheme.to_ascii_lowercase()).is_some())
+        {
+            let seeds =
+                "commas separate nodes: write a group's further seeds as ?addr=host:port&addr=host:port";
+            return Err((
+                start,
+                malformed(format!("{seeds}, and start another node with redis://; {SEPARATORS}")),
+            ));
+        } else if let Some((start, url)) = last_url
             && (entry.contains('@') || url.contains("pass="))
         {
             return Err((
@@ -53,12 +64,17 @@ pub(crate) fn split_list(list: &str) -> Result<Vec<&str>, (usize, AddressError)>
 }
 
 /// Parses one address. Logs a warning if it has query options that have no effect.
-pub(crate) fn parse(address: &str) -> Result<ConnectionInfo, AddressError> {
+pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), AddressError> {
     let address = unquote(trim(address));
+    let mut mode = None;
     let url = match scheme(address) {
         None => with_scheme(address)?,
         Some((scheme, rest)) => {
-            match scheme.to_ascii_lowercase().as_str() {
+            let scheme = scheme.to_ascii_lowercase();
+            let group = Mode::of(&scheme);
+            mode = group.map(|(_, mode)| mode);
+            let scheme = group.map_or(scheme.as_str(), |(plain, _)| plain);
+            match scheme {
                 "rediss" | "valkeys" if !cfg!(feature = "tls-no-provider") => {
                     return Err(AddressError::TlsNotCompiled { url: "rediss://***".into() });
                 }
@@ -71,12 +87,32 @@ pub(crate) fn parse(address: &str) -> Result<ConnectionInfo, AddressError> {
                         return Err(malformed("write a socket as unix:///path?user=…&pass=…&db=0"));
                     }
                 }
-                _ => return Err(malformed("the scheme must be redis://, rediss:// (TLS) or unix://")),
+                _ => {
+                    return Err(malformed(
+                        "the scheme must be redis://, rediss:// (TLS), redis+sentinel://, redis+cluster:// or unix://",
+                    ));
+                }
             }
-            address.to_owned()
+            format!("{scheme}:{rest}")
         }
     };
-    let url = redis::parse_redis_url(&url).ok_or_else(|| malformed(EXPECTED))?;
+    let mut url = redis::parse_redis_url(&url).ok_or_else(|| malformed(EXPECTED))?;
+    let mut parser = Parser::default();
+    if let Some(mode) = mode {
+        let port = url.port().unwrap_or(mode.default_port());
+        parser = Parser::with_discovery(mode, url.host_str().unwrap_or_default(), port, url.path())
+            .map_err(malformed)?;
+        url.set_port(Some(port)).map_err(|()| malformed(EXPECTED))?;
+    }
+    let mut options = Vec::new();
+    for (name, value) in url.query_pairs().into_owned() {
+        if !parser.take_option(&name, &value).map_err(malformed)? {
+            options.push((name, value));
+        }
+    }
+    if mode.is_some() {
+        url.set_path(parser.database.as_deref().unwrap_or_default());
+    }
     let info = url.clone().into_connection_info().map_err(|error| {
         // The description is fixed text; what follows it may quote the input.
         let (text, kind) = (error.to_string(), format!("{:?}", error.kind()));
@@ -86,7 +122,7 @@ pub(crate) fn parse(address: &str) -> Result<ConnectionInfo, AddressError> {
         )
     })?;
     let mut ignored = Vec::new();
-    for (name, value) in url.query_pairs() {
+    for (name, value) in options {
         if is_ignored(&name, &value, &info)? {
             // An `&` in a socket's password makes the rest of it look like an option.
             let may_be_secret = value.is_empty() || address.contains("pass=");
@@ -99,7 +135,7 @@ pub(crate) fn parse(address: &str) -> Result<ConnectionInfo, AddressError> {
             "some query options of this address have no effect"
         );
     }
-    Ok(info)
+    Ok((info, parser.finish().map_err(malformed)?))
 }
 
 fn trim(text: &str) -> &str {
@@ -210,9 +246,9 @@ fn is_ignored(name: &str, value: &str, info: &ConnectionInfo) -> Result<bool, Ad
         "host" | "port" | "addr" | "path" | "socket" | "unixsocketpath" => {
             malformed("the query does not select a server: give each server its own address")
         }
-        _ if has(&["sentinel", "master", "cluster", "servicename"]) => {
-            malformed("Sentinel and Cluster options are not supported: each node is one independent server")
-        }
+        _ if has(&["sentinel", "master", "cluster", "servicename"]) => malformed(
+            "the query does not select Sentinel or Cluster: write redis+sentinel://host/NAME or redis+cluster://host",
+        ),
         _ if has(&["prefix", "namespace"]) => {
             malformed("the query does not set a key prefix: use the `prefix` setting")
         }

@@ -13,6 +13,7 @@ pub mod backoff;
 pub mod fencing;
 #[cfg(test)]
 pub(crate) mod fixtures;
+pub mod group;
 pub mod in_doubt;
 pub mod lease;
 pub mod lists_in_use;

@@ -22,7 +22,7 @@ pub(crate) use cleanups::{CleanupChannel, Notice};
 pub(crate) use contended_keys::ContendedKeys;
 pub(crate) use lists_in_use::ListsInUse;
 pub(crate) use mailbox::{Mailbox, News};
-pub(crate) use node_table::{NodeTable, Remembered, ScriptUse, ServerInfo};
+pub(crate) use node_table::{GroupInfo, NodeTable, Remembered, Replica, ScriptUse, ServerInfo};
 pub(crate) use wakeups::{Listening, Seat, Wakeups};
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 mod checker;
 mod exhaustive;
+mod groups;
 mod jobs;
 mod primitives;
 mod simulation;

@@ -11,6 +11,7 @@ mod defaults;
 mod dns;
 mod environment;
 mod equivalence;
+mod failover;
 mod fencing;
 mod harness_itself;
 mod input;

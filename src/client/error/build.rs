@@ -125,6 +125,14 @@ pub enum BuildError {
         /// Which input is unusable, and why.
         reason: String,
     },
+    /// The addresses do not fit the servers' replication: they name Sentinels, replicas or an unknown group, or a server cannot
+    /// provide `confirm`. See [`docs::failover`](crate::docs::failover).
+    #[error("{reason}")]
+    #[non_exhaustive]
+    Topology {
+        /// What was found, and which address or permission to use.
+        reason: String,
+    },
 }
 
 fn not_connected(

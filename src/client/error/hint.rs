@@ -3,18 +3,35 @@
 use std::time::Duration;
 
 use crate::protocol::acquire::Failed;
+use crate::protocol::group::CONFIRMATION_VALIDITY;
 use crate::protocol::lease::{Failure, Terms};
-use crate::protocol::restart::Evidence;
+use crate::protocol::restart::{Eligibility, Evidence};
 use crate::runtime::shared::Shared;
 
 /// A clause for the error's message, without addresses.
 pub(super) fn of(failed: &Failed, terms: &Terms, shared: &Shared) -> Option<String> {
+    if let Some(hint) = group(failed, shared) {
+        return Some(hint);
+    }
     match failed.failure {
         Failure::TooYoung { .. } => restart_delay(failed, shared),
         Failure::Unavailable if !failed.round.timed_out().is_empty() => distance(failed, terms, shared),
         Failure::Exhausted { .. } => distance(failed, terms, shared),
         Failure::Unavailable | Failure::Contended => None,
     }
+}
+
+/// Why a replicated group did not vote, if one did not.
+fn group(failed: &Failed, shared: &Shared) -> Option<String> {
+    let table = &shared.node_table;
+    shared.quorum.all().find_map(|node| match (failed.failure, table.last_eligibility(node)) {
+        (Failure::Unavailable, _) => Some(format!("{node} is not confirmed: {}", table.group(node).unconfirmed?)),
+        (Failure::TooYoung { .. }, Eligibility::Confirmed { from, .. }) if from > failed.round.started() => Some(format!(
+            "{node} is a replicated group, which waits for the delay plus {} s after its first use and after each failover",
+            CONFIRMATION_VALIDITY.as_secs()
+        )),
+        _ => None,
+    })
 }
 
 fn distance(failed: &Failed, terms: &Terms, shared: &Shared) -> Option<String> {

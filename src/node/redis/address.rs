@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion};
 
+use crate::node::topology::{Endpoint, Topology};
 pub(crate) use crate::node::url::AddressError;
 use crate::protocol::message::ServerMessage;
 
@@ -16,12 +17,16 @@ const REDACTED: &str = "***";
 pub(crate) struct Address {
     info: ConnectionInfo,
     name: Arc<str>,
+    /// With discovery, `info` has the first seed's address, and the credentials and database of the data servers.
+    topology: Topology,
 }
 
 impl Address {
     /// Reads a URL, or `host:port`.
     pub(crate) fn parse(url: &str) -> Result<Self, AddressError> {
-        Self::new(crate::node::url::parse(url)?)
+        let (info, topology) = crate::node::url::parse(url)?;
+        let address = Self::new(info)?;
+        Ok(Self { name: group_name(&address, &topology).unwrap_or(address.name), topology, ..address })
     }
 
     /// Takes connection info made elsewhere, with TLS certificates for instance.
@@ -37,7 +42,7 @@ impl Address {
         let tcp = info.tcp_settings().clone().set_nodelay(true);
         let redis = info.redis_settings().clone().set_skip_set_lib_name();
         let info = info.set_tcp_settings(tcp).set_redis_settings(redis);
-        Ok(Self { info, name: name.into() })
+        Ok(Self { info, name: name.into(), topology: Topology::default() })
     }
 
     /// The name in reports and logs: host, port, database; no credentials.
@@ -45,8 +50,39 @@ impl Address {
         &self.name
     }
 
+    pub(crate) fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    /// A server that discovery has named, with this address's name, credentials and TLS settings.
+    pub(crate) fn at(&self, Endpoint { host, port }: &Endpoint) -> Self {
+        let (host, port) = (host.clone(), *port);
+        let addr = match self.info.addr().clone() {
+            ConnectionAddr::TcpTls { insecure, tls_params, .. } => {
+                ConnectionAddr::TcpTls { host, port, insecure, tls_params }
+            }
+            _ => ConnectionAddr::Tcp(host, port),
+        };
+        Self { info: self.info.clone().set_addr(addr), ..self.clone() }
+    }
+
+    /// The same server with only these credentials and no database, as a Sentinel needs it.
+    pub(crate) fn with_login(&self, user: Option<&str>, password: Option<&str>) -> Self {
+        let anonymous = redis::RedisConnectionInfo::default().set_skip_set_lib_name();
+        let address = Self { info: self.info.clone().set_redis_settings(anonymous), ..self.clone() };
+        match password {
+            Some(password) => address.with_credentials(user, password),
+            None => address,
+        }
+    }
+
     /// Whether both lead to the same server, even with another database or user. Then they are not independent.
     pub(crate) fn is_same_server(&self, other: &Address) -> bool {
+        match (&self.topology.discovery, &other.topology.discovery) {
+            (Some(mine), Some(theirs)) => return mine.is_same_group(theirs),
+            (None, None) => {}
+            _ => return false,
+        }
         match (self.info.addr(), other.info.addr()) {
             (ConnectionAddr::Unix(mine), ConnectionAddr::Unix(theirs)) => mine == theirs,
             (mine, theirs) => host_and_port(mine).is_some_and(|mine| host_and_port(theirs) == Some(mine)),
@@ -62,6 +98,7 @@ impl Address {
         self.info.addr() == other.info.addr()
             && ![&self.info, &other.info].into_iter().any(has_certificates)
             && mine.db() == theirs.db()
+            && self.topology == other.topology
             && (mine.username(), mine.password()) == (theirs.username(), theirs.password())
     }
 
@@ -157,6 +194,18 @@ fn name(info: &ConnectionInfo) -> String {
         ConnectionAddr::Unix(path) => format!("unix:{}{db}", path.display()),
         other => format!("{other}{db}"),
     }
+}
+
+/// The name of a node with discovery. It names the first seed, so it survives a failover.
+fn group_name(address: &Address, topology: &Topology) -> Option<Arc<str>> {
+    let discovery = topology.discovery.as_ref()?;
+    let (seed, tls) = (discovery.seeds.first()?, if address.is_tls() { "+tls" } else { "" });
+    let name = match (&discovery.sentinel, address.database()) {
+        (Some(sentinel), 0) => format!("sentinel{tls}://{seed}/{}", sentinel.group),
+        (Some(sentinel), db) => format!("sentinel{tls}://{seed}/{}/{db}", sentinel.group),
+        (None, _) => format!("cluster{tls}://{seed}"),
+    };
+    Some(name.into())
 }
 
 fn host_and_port(addr: &ConnectionAddr) -> Option<(String, u16)> {

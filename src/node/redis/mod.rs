@@ -8,6 +8,7 @@
 //! | [`command`], [`names`], [`server_error`], [`sanitize`] | encoding operations and decoding replies |
 //! | [`pipeline`] | the requests in flight |
 //! | [`probe`], [`query`] | what the client asks a server about itself |
+//! | [`group`] | finding and confirming the primary of a replicated group |
 //! | [`session`] | one connection from handshake to end: the request path |
 
 pub(crate) mod address;
@@ -15,6 +16,7 @@ mod command;
 mod connect;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+mod group;
 mod handshake;
 mod names;
 mod permissions;
@@ -75,6 +77,8 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
             }
         };
         calls_wait = false;
+        let is_misconfigured = connected.as_ref().is_err_and(|failed| failed.is_misconfigured);
+        settings.node_table.update_group(node, |group| group.is_misconfigured = is_misconfigured);
         let (reason, failure) = match connected {
             Ok(link) => {
                 backoff.handle_connected();
@@ -84,6 +88,10 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                     Ended::Closed(reason) => {
                         calls_wait = true;
                         (reason, Failure::Away)
+                    }
+                    Ended::Unconfirmed(_) => {
+                        (calls_wait, pause) = (true, Duration::ZERO);
+                        continue;
                     }
                     Ended::GivenUp(reason) => (reason, Failure::Away),
                 }

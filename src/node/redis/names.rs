@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use crate::protocol::message::{
     ABSENT_KEY, COUNTER_SUFFIX, LISTS_KEY, MARKER_KEY, POLLS_SUFFIX, PROBE_COUNTERS_KEY, QUEUE_SUFFIX,
-    write_auxiliary_key,
+    TERM_KEY, write_auxiliary_key,
 };
 
 /// The name of a key's fencing counter. A fenced acquire makes it for each node, so short ones take no allocation.
@@ -56,6 +56,11 @@ pub(super) fn none(prefix: &[u8]) -> Vec<u8> {
 /// The hash of counts, one for each run of the server, that looks raise.
 pub(super) fn probe_counters(prefix: &[u8]) -> Vec<u8> {
     [prefix, PROBE_COUNTERS_KEY].concat()
+}
+
+/// The term record of a replicated group.
+pub(super) fn term(prefix: &[u8]) -> Vec<u8> {
+    [prefix, TERM_KEY].concat()
 }
 
 #[cfg(test)]

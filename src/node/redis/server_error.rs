@@ -63,7 +63,7 @@ impl ServerError {
         let separator = if self.detail.is_empty() { "" } else { " " };
         let cause = match self.code.as_str() {
             "MOVED" | "ASK" => {
-                " (Redis Cluster redirect: a sharded cluster cannot be a node, because each node must hold all keys)"
+                " (Redis Cluster redirect: a sharded cluster needs a redis+cluster:// address, and a prefix with a hash tag)"
             }
             _ => "",
         };

@@ -42,9 +42,9 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The prefix of the marker, if the client needs one: to rank the nodes, or to date their data.
+    /// The prefix of the marker, if the client needs one: to rank the nodes, to date their data, or to follow a group.
     pub(super) fn marker_prefix(&self) -> Option<&Arc<[u8]>> {
-        (self.in_queue || self.delay.is_some()).then_some(&self.prefix)
+        (self.in_queue || self.delay.is_some() || self.address.topology().is_group()).then_some(&self.prefix)
     }
 
     /// The timeouts for this node's measured round trip.

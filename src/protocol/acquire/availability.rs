@@ -18,10 +18,7 @@ pub enum Availability {
 impl Availability {
     /// The availability at `now`, from what the grants of each connected node are worth.
     pub fn of(quorum: Quorum, connected: impl Iterator<Item = (NodeId, Eligibility)>, now: Instant) -> Self {
-        let from = connected.filter_map(|(node, eligibility)| match eligibility {
-            Eligibility::CountsFrom(from) => Some((from, node)),
-            Eligibility::Replica | Eligibility::SameAs(_) | Eligibility::Several => None,
-        });
+        let from = connected.filter_map(|(node, eligibility)| Some((eligibility.counts_from()?, node)));
         let from: Vec<_> = from.collect();
         let all = from.iter().map(|(_, node)| *node).collect::<NodeSet>() == quorum.all();
         match quorum.reached_at(NodeSet::EMPTY, from) {

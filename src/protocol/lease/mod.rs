@@ -29,6 +29,7 @@ use crate::protocol::lease::retry_budget::RetryBudget;
 use crate::protocol::message::{CallId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
 use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
+use crate::protocol::restart::Eligibility;
 use crate::protocol::round::{Round, Verdict, Vote};
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
@@ -429,7 +430,15 @@ impl Lease {
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
-            _ if !is_new && self.voters.contains(answer.node) => eligibility.weigh_extension(reply),
+            // Without the old deadline, a successor's replicated key does not prove that the lock never expired.
+            Purpose::Resume { before: Instant::FAR_FUTURE }
+                if matches!(eligibility, Eligibility::Confirmed { .. }) =>
+            {
+                eligibility.weigh(reply, self.round.started())
+            }
+            _ if !is_new && self.voters.contains(answer.node) => {
+                eligibility.weigh_extension(reply, self.round.started())
+            }
             _ => eligibility.weigh(reply, self.round.started()),
         }
     }

@@ -139,7 +139,7 @@ pub fn write_auxiliary_key(key: &[u8], prefix: &[u8], suffix: &[u8], mut write: 
 }
 
 /// Whether the key has a hash tag: text between the first `{` and the next `}`.
-fn has_tag(key: &[u8]) -> bool {
+pub fn has_tag(key: &[u8]) -> bool {
     let Some(open) = key.iter().position(|byte| *byte == b'{') else { return false };
     key[open + 1..].iter().position(|byte| *byte == b'}').is_some_and(|length| length > 0)
 }

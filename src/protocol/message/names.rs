@@ -40,6 +40,8 @@ helper_keys! {
     PROBE_COUNTERS_KEY = "redquorum:beat";
     /// After the prefix: the sorted set of the node lists in use.
     LISTS_KEY = "redquorum:lists";
+    /// After the prefix: the term record of a replicated group.
+    TERM_KEY = "redquorum:term";
     /// After the prefix: a key that never exists, on which permissions are tested.
     ABSENT_KEY = "redquorum:none";
 }

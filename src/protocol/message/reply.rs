@@ -118,6 +118,8 @@ pub enum Uncounted {
     SameServer(NodeId),
     /// Several servers answer in turn at the node's address.
     SeveralServers,
+    /// The node is a replicated group whose primary is not confirmed by a majority.
+    Unconfirmed,
     /// The key's fencing counter there is ahead of every clock, and of the other nodes' counters.
     Implausible,
 }
@@ -129,6 +131,7 @@ impl fmt::Display for Uncounted {
             Self::Replica => f.write_str("it is a replica"),
             Self::SameServer(node) => write!(f, "it is the same server as {node}"),
             Self::SeveralServers => f.write_str("several servers answer in turn at its address"),
+            Self::Unconfirmed => f.write_str("its replicas have not confirmed it as their primary"),
             Self::Implausible => {
                 f.write_str("its fencing counter for this key is ahead of all clocks and of the other nodes")
             }

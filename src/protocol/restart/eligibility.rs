@@ -23,6 +23,15 @@ pub enum Eligibility {
     SameAs(NodeId),
     /// They do not count: several servers alternate behind this address.
     Several,
+    /// The node is a replicated group whose primary is confirmed. See [`group`](crate::protocol::group).
+    Confirmed {
+        /// Grants count in rounds that began at this time or later.
+        from: Instant,
+        /// Extensions count in rounds that began at this time or later.
+        extends_from: Instant,
+    },
+    /// They do not count: the node is a replicated group, and another server may be its primary.
+    Unconfirmed,
 }
 
 impl Eligibility {
@@ -32,12 +41,19 @@ impl Eligibility {
     /// A node whose grants do not count until it has been probed.
     pub const UNSEEN: Eligibility = Eligibility::CountsFrom(Instant::FAR_FUTURE);
 
+    /// From when grants count, or `None` if waiting alone does not make them count.
+    pub fn counts_from(self) -> Option<Instant> {
+        match self {
+            Self::CountsFrom(from) | Self::Confirmed { from, .. } => Some(from),
+            Self::Replica | Self::SameAs(_) | Self::Several | Self::Unconfirmed => None,
+        }
+    }
+
     /// The rest of the restart delay, if one is running and its end is known.
     pub fn remaining(self, now: Instant) -> Option<Duration> {
-        match self {
-            Self::CountsFrom(from) if from > now && from != Instant::FAR_FUTURE => Some(from.since(now)),
-            _ => None,
-        }
+        self.counts_from()
+            .filter(|from| *from > now && *from != Instant::FAR_FUTURE)
+            .map(|from| from.since(now))
     }
 
     /// The eligibility at `now`, given a last probe that was sent at `probed` and is valid for `lasts`. An older probe
@@ -53,8 +69,10 @@ impl Eligibility {
     /// time at which the node can have executed the request.
     pub fn objection(self, started: Instant) -> Option<Uncounted> {
         match self {
-            Self::CountsFrom(from) if from <= started => None,
-            Self::CountsFrom(until) => Some(Uncounted::TooYoung { until }),
+            Self::CountsFrom(from) | Self::Confirmed { from, .. } => {
+                (started < from).then_some(Uncounted::TooYoung { until: from })
+            }
+            Self::Unconfirmed => Some(Uncounted::Unconfirmed),
             Self::Replica => Some(Uncounted::Replica),
             Self::SameAs(node) => Some(Uncounted::SameServer(node)),
             Self::Several => Some(Uncounted::SeveralServers),
@@ -71,10 +89,11 @@ impl Eligibility {
 
     /// The same for an extension. The restart delay does not apply: a node that lost other keys can still attest that
     /// it has this one. Replicas and duplicates remain excluded, since each server has one vote.
-    pub fn weigh_extension(self, reply: Reply) -> Reply {
+    pub fn weigh_extension(self, reply: Reply, started: Instant) -> Reply {
         match self {
             Self::CountsFrom(_) => reply,
-            Self::Replica | Self::SameAs(_) | Self::Several => self.weigh(reply, Instant::default()),
+            Self::Confirmed { extends_from, .. } => Self::CountsFrom(extends_from).weigh(reply, started),
+            Self::Replica | Self::SameAs(_) | Self::Several | Self::Unconfirmed => self.weigh(reply, started),
         }
     }
 }

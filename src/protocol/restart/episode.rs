@@ -21,10 +21,7 @@ impl Episode {
     /// whether this is a new event.
     pub fn handle(&mut self, cause: Option<Evidence>, eligibility: Eligibility, now: Instant) -> bool {
         let is_delayed = now < self.until;
-        self.until = match eligibility {
-            Eligibility::CountsFrom(from) => from,
-            Eligibility::Replica | Eligibility::SameAs(_) | Eligibility::Several => Instant::default(),
-        };
+        self.until = eligibility.counts_from().unwrap_or_default();
         let Some(cause) = cause else { return false };
         let is_follow_up = matches!(
             cause,

@@ -51,6 +51,7 @@ pub struct Memory {
     run_changes: usize,
     alternates_until: Instant,
     is_alternating: bool,
+    expects_failovers: bool,
     replication: Option<Id>,
     role: Option<Role>,
     marker: Option<Marker>,
@@ -77,6 +78,11 @@ impl Memory {
     /// A node that has not been probed. Without a `delay`, data loss never suspends its vote.
     pub fn new(delay: Option<RestartDelay>) -> Self {
         Self { delay, ..Self::default() }
+    }
+
+    /// Declares the node a replicated group. A primary that returns is then a failback and no sign of a load balancer.
+    pub fn expect_failovers(&mut self) {
+        self.expects_failovers = true;
     }
 
     /// Applies a probe. If it postpones the node's vote, returns the reason.
@@ -306,7 +312,7 @@ impl Memory {
 
     /// A run ID never comes back after a restart. If one does, several servers share the address.
     fn record_run_change(&mut self, before: Option<Id>, run: Option<Id>, now: Instant) {
-        if run.is_some() && self.earlier_runs.contains(&run) {
+        if !self.expects_failovers && run.is_some() && self.earlier_runs.contains(&run) {
             let least = self.delay.map(RestartDelay::least).unwrap_or_default();
             self.alternates_until = now.after(ALTERNATION_HOLDOFF.max(least));
         }

@@ -55,6 +55,11 @@ impl RestartDelay {
     pub fn least(self) -> Duration {
         self.min_age
     }
+
+    /// The client's allowance for clock drift.
+    pub fn drift(self) -> Drift {
+        self.drift
+    }
 }
 
 /// The hash of an identifier that a server reported, such as its run ID. It is only compared within one process.

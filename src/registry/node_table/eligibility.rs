@@ -59,6 +59,12 @@ impl Cell {
 impl NodeTable {
     /// The eligibility for replies that are read at `now`.
     pub(crate) fn eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
+        let server = self.server_eligibility(node, now);
+        self.confirmation(node).map_or(server, |confirmation| confirmation.apply(server, now))
+    }
+
+    /// The same by the server's probes alone, without its group's confirmation.
+    pub(crate) fn server_eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
         let Some(cell) = self.cells.get(node.index()) else { return Eligibility::COUNTS };
         // Writers store these in the opposite order, so a reader that sees an invalidation as checked also sees the
         // delay that it caused.

@@ -5,11 +5,13 @@
 //! | `eligibility` | whether a node's grants count, and requests for probes |
 //! | `server_info` | what each server reported, and which nodes are duplicates |
 //! | `clocks` | the nodes' clocks, and pauses of the client's own |
+//! | `groups` | the primary, replicas and confirmation of a replicated group |
 //! | `first_use` | whether any client has used these nodes before |
 
 mod clocks;
 mod eligibility;
 mod first_use;
+mod groups;
 mod server_info;
 #[cfg(test)]
 mod tests;
@@ -22,6 +24,8 @@ use tokio::sync::watch;
 
 use self::clocks::Clocks;
 use self::eligibility::Cell;
+use self::groups::ConfirmationCell;
+pub(crate) use self::groups::{GroupInfo, Replica};
 use self::server_info::NodeRecord;
 pub(crate) use self::server_info::{Remembered, ScriptUse, ServerInfo};
 use crate::protocol::quorum::{NodeId, Quorum};
@@ -36,6 +40,8 @@ pub(crate) struct NodeTable {
     /// Incremented to make every node's task probe its node.
     probe_generation: AtomicU64,
     records: Mutex<Box<[NodeRecord]>>,
+    confirmations: Box<[ConfirmationCell]>,
+    groups: Mutex<Box<[GroupInfo]>>,
     clocks: Clocks,
     first_use: watch::Sender<FirstUse>,
     round_trips: Box<[AtomicU64]>,
@@ -67,6 +73,8 @@ impl NodeTable {
             cells: each(quorum),
             probe_generation: AtomicU64::new(0),
             records: Mutex::new(each(quorum)),
+            confirmations: each(quorum),
+            groups: Mutex::new(each(quorum)),
             clocks,
             first_use: watch::Sender::new(FirstUse::new(quorum)),
             round_trips: each(quorum),

@@ -3,11 +3,13 @@
 //! The harness knows server processes, sockets and bytes. Of locks it knows only the marker, and it uses no item of the library,
 //! so that an error in the library cannot hide itself.
 //!
-//! All calls block for milliseconds at most and need no runtime. A [`Proxy`] runs on a thread of its own, so neither a busy
+//! Calls need no runtime, and block for milliseconds; only forming or changing a [`Group`] or a [`Sharded`] cluster takes
+//! seconds. A [`Proxy`] runs on a thread of its own, so neither a busy
 //! test runtime nor paused tokio time changes the faults that it makes.
 
 mod cluster;
 mod faketime;
+mod group;
 mod isolation;
 mod kvrocks;
 mod log_capture;
@@ -16,6 +18,7 @@ mod port;
 mod proxy;
 mod replies;
 mod server;
+mod sharded;
 mod skip;
 mod stand_in;
 mod tls;
@@ -25,6 +28,7 @@ use std::time::{Duration, Instant};
 
 pub use cluster::Cluster;
 pub use faketime::{faketime, set_clock, stop_clock, with_clock_in};
+pub use group::Group;
 pub use isolation::alone;
 pub use kvrocks::Kvrocks;
 pub use log_capture::LogCapture;
@@ -33,6 +37,7 @@ pub use port::Port;
 pub use proxy::{Flow, Mode, Proxy, Traffic};
 pub use replies::ReplyFramer;
 pub use server::{Server, ServerBuilder, Version, server_binary};
+pub use sharded::Sharded;
 pub use skip::skip;
 pub use stand_in::{Quirk, StandIn};
 pub use tls::Certificate;

@@ -58,6 +58,7 @@ pub struct ServerBuilder {
     clock: Option<(PathBuf, PathBuf)>,
     config_file: bool,
     just_started: bool,
+    sentinel: bool,
 }
 
 impl ServerBuilder {
@@ -72,6 +73,12 @@ impl ServerBuilder {
     pub fn config_file(mut self) -> Self {
         self.config_file = true;
         self
+    }
+
+    /// Starts it as a Sentinel, which monitors nothing until it gets `SENTINEL MONITOR`.
+    pub fn sentinel(mut self) -> Self {
+        self.sentinel = true;
+        self.just_started().config_file()
     }
 
     /// Moves the server's wall clock by what the file `clock` says, with the `library` of [`super::faketime`].
@@ -126,6 +133,7 @@ impl ServerBuilder {
             tls,
             clock: self.clock,
             config_file: self.config_file,
+            sentinel: self.sentinel,
             port: Port::reserve().expect("reserve a port"),
             dir: Some(dir),
             process: Mutex::new(None),
@@ -161,6 +169,7 @@ pub struct Server {
     /// The library that moves its wall clock, and the file that says by how much.
     clock: Option<(PathBuf, PathBuf)>,
     config_file: bool,
+    sentinel: bool,
     port: Port,
     /// `None` once kept for reading after a failed test.
     dir: Option<TempDir>,
@@ -507,6 +516,7 @@ impl Server {
             } else {
                 self.command_line()
             })
+            .args(self.sentinel.then_some("--sentinel"))
             .stdin(Stdio::piped())
             .stdout(log.try_clone().expect("share the log"))
             .stderr(log)

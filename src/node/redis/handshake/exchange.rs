@@ -9,20 +9,23 @@ use futures::future::{OptionFuture, join5};
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
 
+use super::failure::{Aborted, Failed};
 use super::pushes::{Pushes, Subscription};
 use crate::config::LONGEST_CONNECT;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, sources};
+use crate::node::redis::group::confirm::{Kind, Refusal, Verdict, confirm};
 use crate::node::redis::names;
 use crate::node::redis::permissions::Permissions;
 use crate::node::redis::probe::canary::Canary;
 use crate::node::redis::probe::health::Health;
+use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::reading::{self, Probe};
 use crate::node::redis::probe::{counter, marker, old_connections};
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_all, query_some};
 use crate::node::redis::settings::Settings;
 use crate::protocol::message::ServerMessage;
-use crate::protocol::restart::Adoption;
+use crate::protocol::restart::{Adoption, Role};
 
 /// If only some nodes have a marker, the client waits this long before it marks the others: another client may be marking
 /// all of them at this moment.
@@ -37,6 +40,8 @@ pub(crate) struct Negotiated {
     pub(crate) tracked: bool,
     pub(crate) run_id: Option<Arc<str>>,
     pub(crate) client_id: Option<u64>,
+    /// The first confirmation, if the node needs one.
+    pub(crate) confirmation: Option<Verdict>,
 }
 
 /// Shakes hands. `polls` is a reason not to subscribe.
@@ -47,17 +52,25 @@ pub(super) async fn run(
     health: &mut Health,
     pushes: Option<&Pushes>,
     polls: Option<ServerMessage>,
-) -> RedisResult<Negotiated> {
+) -> Result<Negotiated, Aborted> {
     let (mut probe, mut permissions, client_id) =
         greet(connection, settings, health, pushes.is_some()).await?;
     let (round_trip, tracked) = (probe.received.since(probe.sent), probe.tracked == Some(true));
     probe.info.redact(address);
+    check_role(connection, settings, address, &probe.info).await?;
     health.log.note_missing(&permissions.missing);
     health.handle_probe(&probe);
     health.share_lists(&mut probe, &settings.lists_in_use);
     let needs_marker = health.needs_marker();
     if needs_marker {
         mark(connection, settings, health, tracked).await?;
+    }
+    let acks = address.topology().required_acks();
+    let confirmation = OptionFuture::from(acks.map(|acks| confirm(connection, settings, address, acks)))
+        .await
+        .transpose()?;
+    if let Some(Err(Refusal { kind: Kind::Unsupported, reason })) = confirmation {
+        return Err(Aborted::Unusable(Failed::misconfigured(reason.to_string())));
     }
 
     let (by_version, sent) = (probe.info.capabilities(), settings.clock.now());
@@ -101,7 +114,38 @@ pub(super) async fn run(
         tracked,
         run_id: probe.info.run_id,
         client_id,
+        confirmation,
     })
+}
+
+/// Rejects a Sentinel, and a replica in place of a group's primary.
+async fn check_role(
+    connection: &MultiplexedConnection,
+    settings: &Settings,
+    address: &Address,
+    info: &Info,
+) -> Result<(), Aborted> {
+    let mut monitored = None;
+    if info.is_sentinel {
+        let mut info = Info::default();
+        info.read(&query(connection, command!("INFO", "sentinel")).await?.unwrap_or(Value::Nil));
+        info.redact(address);
+        monitored = Some(info.groups);
+    }
+    settings.node_table.update_group(settings.node, |group| group.monitored = monitored);
+    let topology = address.topology();
+    Err(Aborted::Unusable(match info.role {
+        _ if info.is_sentinel => Failed::misconfigured(
+            "this is a Sentinel, which stores no locks: use one redis+sentinel://host:port/NAME address"
+                .into(),
+        ),
+        // Discovery names the successor within moments. An address that stays with a replica must not be hammered.
+        Some(Role::Replica) if topology.discovery.is_some() => Failed::away("the server is a replica".into()),
+        Some(Role::Replica) if topology.is_group() => Failed::refused(
+            "the server is a replica, but the address must lead to the group's primary".into(),
+        ),
+        _ => return Ok(()),
+    }))
 }
 
 /// Names the client, loads the scripts, probes the server and checks permissions, in one round trip.

@@ -18,15 +18,42 @@ pub(crate) struct Failed {
     pub(crate) failure: Failure,
     /// No process accepts connections at the address.
     pub(crate) nobody_listens: bool,
+    /// The address cannot work as written, so a starting client need not wait for it.
+    pub(crate) is_misconfigured: bool,
+}
+
+/// Why a handshake ended without a usable connection.
+pub(super) enum Aborted {
+    Error(RedisError),
+    /// The server works, but cannot serve as this node.
+    Unusable(Failed),
+}
+
+impl From<RedisError> for Aborted {
+    fn from(error: RedisError) -> Self {
+        Self::Error(error)
+    }
 }
 
 impl Failed {
-    pub(super) fn refused(reason: ServerMessage) -> Self {
-        Self { reason, failure: Failure::Refused, nobody_listens: false }
+    pub(crate) fn refused(reason: ServerMessage) -> Self {
+        Self { reason, failure: Failure::Refused, nobody_listens: false, is_misconfigured: false }
+    }
+
+    pub(crate) fn away(reason: String) -> Self {
+        Self { failure: Failure::Away, ..Self::refused(reason.into()) }
+    }
+
+    pub(crate) fn misconfigured(reason: String) -> Self {
+        Self { is_misconfigured: true, ..Self::refused(reason.into()) }
+    }
+
+    pub(crate) fn is_rejected(&self) -> bool {
+        self.reason.contains(REJECTED)
     }
 
     /// The error, with a hint if its usual cause is known.
-    pub(super) fn of(
+    pub(crate) fn of(
         error: &RedisError,
         address: &Address,
         has_connected: bool,
@@ -48,14 +75,14 @@ impl Failed {
         };
         let failure =
             if is_unresolved || is_rejected || is_refusal(error) { Failure::Refused } else { Failure::Away };
-        Self { reason: format!("{text}{hint}").into(), failure, nobody_listens }
+        Self { reason: format!("{text}{hint}").into(), failure, nobody_listens, is_misconfigured: false }
     }
 }
 
 /// Whether the server did work to turn the client away. One that is starting will take it soon.
 fn is_refusal(error: &RedisError) -> bool {
     match error.code() {
-        Some(code) => !["BUSY", "LOADING", "MASTERDOWN"].contains(&code),
+        Some(code) => !["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN"].contains(&code),
         None => error.is_connection_dropped() && !error.is_connection_refusal(),
     }
 }

@@ -10,21 +10,26 @@ pub(super) mod pushes;
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{AsyncConnectionConfig, ProtocolVersion, RedisResult};
+use redis::{AsyncConnectionConfig, ProtocolVersion, RedisError};
 
 use self::credentials::Fetch;
 pub(super) use self::exchange::Negotiated;
 pub(super) use self::failure::Failed;
 pub(crate) use self::failure::REJECTED;
-use self::failure::{Understood, hello_understood};
+use self::failure::{Aborted, Understood, hello_understood};
 use self::pushes::{Pushes, Subscription};
 use super::address::Address;
 use super::connect::bounds::Unread;
 use super::connect::{Connected, Dialer};
+use super::group::discovery::{Locator, redirect};
+use super::group::monitor::Discovered;
 use super::probe::health::Health;
 use super::settings::Settings;
 use crate::config::LONGEST_CONNECT;
 use crate::protocol::reconnect::Failure;
+
+/// How many servers one attempt tries, following `MOVED` or news of a successor.
+const MAX_REDIRECTS: usize = 5;
 
 /// A connection that is ready for requests.
 pub(super) struct Link {
@@ -35,6 +40,7 @@ pub(super) struct Link {
     /// `None` with RESP2.
     pub(super) pushes: Option<Arc<Pushes>>,
     pub(super) negotiated: Negotiated,
+    pub(super) discovered: Option<Discovered>,
 }
 
 /// Makes the connections to one address, and remembers what earlier attempts showed.
@@ -42,6 +48,7 @@ pub(super) struct Link {
 pub(super) struct Connector {
     dialer: Dialer,
     credentials: Fetch,
+    locator: Option<Arc<Locator>>,
     warned_of_insecure: bool,
     has_connected: bool,
     /// An error that is not about `HELLO`, since RESP2 got it as well.
@@ -65,23 +72,111 @@ impl Connector {
             address = self.credentials.address(settings) => address.map_err(Failed::refused)?,
             () = &mut deadline => {
                 let reason = format!("no connection within {overall:?} (the credentials provider has not returned)");
-                return Err(Failed { reason: reason.into(), failure: Failure::Away, nobody_listens: false });
+                return Err(Failed::away(reason));
             }
         };
-        let unread = Arc::<Unread>::default();
         let attempt = async {
-            let link = self.negotiate(settings, &address, health, &unread).await;
-            link.map_err(|error| match unread.why() {
-                Some(reason) => Failed::refused(reason.clone()),
-                None => Failed::of(&error, &address, self.has_connected, self.dialer.resolver.is_unknown),
-            })
+            match &settings.address.topology().discovery {
+                Some(discovery) => {
+                    let locator =
+                        self.locator.get_or_insert_with(|| Arc::new(Locator::new(discovery.clone()))).clone();
+                    self.connect_to_primary(settings, &address, health, locator).await
+                }
+                None => self
+                    .connect_to(settings, &address, health, &Arc::default())
+                    .await
+                    .map_err(|(failed, _)| failed),
+            }
         };
-        let limit = tokio::select! {
+        tokio::select! {
             biased;
-            link = attempt => return link.inspect(|_| (self.has_connected, self.not_about_hello) = (true, None)),
-            () = deadline => overall,
-            limit = stalled(settings, &unread) => limit,
+            link = attempt => link,
+            () = deadline => Err(self.timed_out(settings, overall)),
+        }
+    }
+
+    /// Connects to the server that discovery names.
+    async fn connect_to_primary(
+        &mut self,
+        settings: &Settings,
+        address: &Address,
+        health: &mut Health,
+        locator: Arc<Locator>,
+    ) -> Result<Link, Failed> {
+        let (mut primary, mut tried) = (locator.primary(settings, address).await?, Vec::new());
+        while tried.len() < MAX_REDIRECTS {
+            tried.push(primary.to_string());
+            let (server, unread) = (address.at(&primary), Arc::<Unread>::default());
+            // A frozen primary would hide its successor for a whole timeout. A server that makes progress is not given up, since
+            // the seed that names another may be the one that is out of date.
+            let overtaken = async {
+                loop {
+                    let progress = unread.progress();
+                    let successor = locator.successor(settings, address, &primary).await;
+                    if unread.progress() == progress {
+                        return successor;
+                    }
+                }
+            };
+            let result = tokio::select! {
+                biased;
+                result = self.connect_to(settings, &server, health, &unread) => Ok(result),
+                successor = overtaken => Err(successor),
+            };
+            primary = match result {
+                Ok(Ok(link)) => {
+                    settings.node_table.update_group(settings.node, |group| {
+                        group.primary = Some(primary.to_string().into())
+                    });
+                    return Ok(Link { discovered: Some(Discovered { locator, primary }), ..link });
+                }
+                Ok(Err((failed, error))) => match error.and_then(|error| redirect(&error, address, &primary))
+                {
+                    Some(owner) if address.topology().is_cluster() => owner,
+                    _ => {
+                        return Err(Failed {
+                            reason: format!("primary {primary}: {}", failed.reason).into(),
+                            ..failed
+                        });
+                    }
+                },
+                Err(successor) => successor,
+            };
+        }
+        Err(Failed::away(format!(
+            "redirect loop: the servers disagree on the primary ({})",
+            tried.join(" → ")
+        )))
+    }
+
+    /// Connects to one server. A failure comes with the server's error, if there was one.
+    async fn connect_to(
+        &mut self,
+        settings: &Settings,
+        address: &Address,
+        health: &mut Health,
+        unread: &Arc<Unread>,
+    ) -> Result<Link, (Failed, Option<RedisError>)> {
+        let result = tokio::select! {
+            biased;
+            result = self.negotiate(settings, address, health, unread) => result,
+            limit = stalled(settings, unread) => return Err((self.timed_out(settings, limit), None)),
         };
+        match (result, unread.why()) {
+            (Ok(link), _) => {
+                (self.has_connected, self.not_about_hello) = (true, None);
+                Ok(link)
+            }
+            (Err(_), Some(reason)) => Err((Failed::refused(reason.clone()), None)),
+            (Err(Aborted::Unusable(failed)), None) => Err((failed, None)),
+            (Err(Aborted::Error(error)), None) => Err((
+                Failed::of(&error, address, self.has_connected, self.dialer.resolver.is_unknown),
+                Some(error),
+            )),
+        }
+    }
+
+    fn timed_out(&self, settings: &Settings, limit: Duration) -> Failed {
         let hint = if settings.address.is_tls() && !self.has_connected {
             // A plain server takes a TLS greeting for the beginning of a command, and never replies.
             " (does this port speak TLS? servers have one of their own for it, tls-port)"
@@ -90,11 +185,7 @@ impl Connector {
         };
         // A busy server still does the work of a late handshake. Clients that all retry at once would keep each other out.
         let failure = if self.dialer.is_accepted { Failure::Refused } else { Failure::Away };
-        Err(Failed {
-            reason: format!("no connection within {limit:?}{hint}").into(),
-            failure,
-            nobody_listens: false,
-        })
+        Failed { failure, ..Failed::away(format!("no connection within {limit:?}{hint}")) }
     }
 
     async fn negotiate(
@@ -103,7 +194,7 @@ impl Connector {
         address: &Address,
         health: &mut Health,
         unread: &Arc<Unread>,
-    ) -> RedisResult<Link> {
+    ) -> Result<Link, Aborted> {
         // The error of RESP3 once RESP2 is tried, and the reason not to subscribe.
         let (mut hello_error, mut polls) = (None, None);
         let error = loop {
@@ -139,15 +230,17 @@ impl Connector {
                         unread: unread.clone(),
                         pushes,
                         negotiated,
+                        discovered: None,
                     });
                 }
-                Err(error) => break error,
+                Err(Aborted::Error(error)) => break error,
+                Err(unusable) => return Err(unusable),
             }
         };
         if let Some(text) = hello_error {
             self.not_about_hello = (text == error.to_string()).then_some(text);
         }
-        Err(error)
+        Err(error.into())
     }
 }
 

@@ -293,7 +293,8 @@ impl<'a> Pipeline<'a> {
             capabilities.one_slot |= error.code == "CROSSSLOT";
             return Next::Split;
         }
-        self.wants_probe |= matches!(error.code.as_str(), "READONLY" | "MASTERDOWN");
+        self.wants_probe |=
+            matches!(error.code.as_str(), "READONLY" | "MASTERDOWN" | "MOVED" | "CLUSTERDOWN");
         Next::Finish(command::with_earlier_form(operation, form, command::decode_error(form, error)))
     }
 

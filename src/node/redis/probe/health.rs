@@ -13,6 +13,8 @@ use crate::clock::Clock;
 use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::script_use;
 use crate::node::redis::settings::Settings;
+use crate::node::topology::Topology;
+use crate::protocol::group::Confirmation;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::reconnect::Demotion;
 use crate::protocol::restart::{
@@ -68,6 +70,19 @@ impl Health {
         }
     }
 
+    /// Applies what the address says about replication. Called once, before the first probe.
+    pub(crate) fn set_topology(&mut self, topology: &Topology) {
+        let is_group = topology.is_group();
+        self.node_table
+            .update_group(self.node, |group| (group.is_group, group.confirm) = (is_group, topology.confirm));
+        if is_group {
+            self.memory.expect_failovers();
+        }
+        if topology.required_acks().is_some() {
+            self.node_table.set_confirmation(self.node, Confirmation::default());
+        }
+    }
+
     /// What a probe that begins now should ask.
     pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
         Plan {
@@ -104,6 +119,7 @@ impl Health {
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.sync_clock();
         self.keep_server_info(probe);
+        self.keep_replicas(&probe.info);
         self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
         self.publish(cause);
         let began = if self.delays { probe.sent } else { Instant::FAR_FUTURE };
@@ -174,7 +190,7 @@ impl Health {
 
     /// Whether nothing that the node grants counts before the next probe.
     pub(crate) fn is_out_of_date(&self) -> bool {
-        self.delays && self.node_table.eligibility(self.node, self.clock.now()) == Eligibility::UNSEEN
+        self.delays && self.node_table.server_eligibility(self.node, self.clock.now()) == Eligibility::UNSEEN
     }
 
     /// Whether the next probe should come soon.
@@ -192,7 +208,7 @@ impl Health {
         self.server_info.run_id.clone().filter(|_| self.delays && !self.is_replica())
     }
 
-    fn is_replica(&self) -> bool {
+    pub(crate) fn is_replica(&self) -> bool {
         self.server_info.role == Some(Role::Replica)
     }
 
@@ -221,6 +237,19 @@ impl Health {
             .as_deref()
             .or(self.server_info.run_id.as_deref().map(str::as_bytes))
             .map(NodeName::of)
+    }
+
+    fn keep_replicas(&mut self, info: &Info) {
+        if info.role.is_none() {
+            return;
+        }
+        let confirm = self.node_table.update_group(self.node, |group| {
+            group.replicas.clone_from(&info.replicas);
+            group.confirm
+        });
+        if confirm.flatten().is_none() && info.role == Some(Role::Primary) {
+            self.log.unconfirmed_replicas(info.replicas.len());
+        }
     }
 
     fn keep_server_info(&mut self, probe: &Probe) {

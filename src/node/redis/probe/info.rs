@@ -9,6 +9,13 @@ use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, NativeDelete};
 use crate::node::redis::sanitize::word;
 use crate::protocol::restart::Role;
+use crate::registry::Replica;
+
+/// The most replicas, and the most groups of a Sentinel, that are read from `INFO`.
+const MAX_LISTED: usize = 32;
+
+/// Replicas acknowledge once a second. One whose last acknowledgement is more seconds old has probably gone.
+const MAX_REPLICA_LAG: u64 = 2;
 
 /// Major, minor and patch.
 type Version = (u16, u16, u16);
@@ -32,6 +39,12 @@ pub(crate) struct Info {
     syncs_in_rewrite: bool,
     /// Whether it is a node of a cluster, so that the keys of one command must share a slot.
     cluster: bool,
+    pub(crate) is_sentinel: bool,
+    /// The groups that a Sentinel monitors.
+    pub(crate) groups: Vec<Arc<str>>,
+    pub(crate) replicas: Vec<Replica>,
+    full_syncs: Option<u64>,
+    partial_syncs: Option<u64>,
 }
 
 impl Info {
@@ -47,7 +60,9 @@ impl Info {
                 "redis_version" => self.redis = version(value),
                 "valkey_version" => self.valkey = version(value),
                 "kvrocks_version" => self.kvrocks = version(value),
-                "redis_mode" | "server_mode" => self.cluster = value == "cluster",
+                "redis_mode" | "server_mode" => {
+                    (self.cluster, self.is_sentinel) = (value == "cluster", value == "sentinel")
+                }
                 "run_id" if is_id(value) => self.run_id = Some(word(value)),
                 "uptime_in_seconds" => self.uptime = value.parse().ok().map(Duration::from_secs),
                 "role" => {
@@ -61,9 +76,22 @@ impl Info {
                 "master_replid2" if is_id(value) => self.former = Some(word(value)),
                 "aof_enabled" => self.append_only = Some(value == "1"),
                 "maxmemory_policy" => self.eviction = Some(word(value)),
+                "sync_full" => self.full_syncs = value.parse().ok(),
+                "sync_partial_ok" => self.partial_syncs = value.parse().ok(),
+                _ if is_numbered(field, "slave") && self.replicas.len() < MAX_LISTED => {
+                    self.replicas.push(replica(value))
+                }
+                _ if is_numbered(field, "master") && self.groups.len() < MAX_LISTED => {
+                    self.groups.extend(attribute(value, "name").map(word));
+                }
                 _ => {}
             }
         }
+    }
+
+    /// How many replica connections the server has accepted.
+    pub(crate) fn syncs(&self) -> Option<u64> {
+        self.full_syncs?.checked_add(self.partial_syncs?)
     }
 
     pub(crate) fn read_config(&mut self, config: &Value) {
@@ -90,7 +118,8 @@ impl Info {
     pub(crate) fn redact(&mut self, address: &Address) {
         let words =
             [&mut self.run_id, &mut self.replication, &mut self.former, &mut self.eviction, &mut self.fsync];
-        for word in words.into_iter().flatten().filter(|_| address.has_password()) {
+        let listed = self.replicas.iter_mut().map(|replica| &mut replica.address).chain(&mut self.groups);
+        for word in words.into_iter().flatten().chain(listed).filter(|_| address.has_password()) {
             *word = address.redact(word);
         }
     }
@@ -126,6 +155,27 @@ impl Info {
         products.into_iter().find_map(|(name, version)| {
             version.map(|(major, minor, patch)| format!("{name} {major}.{minor}.{patch}").into())
         })
+    }
+}
+
+/// Whether `field` is an item of a list, such as `slave0`.
+fn is_numbered(field: &str, list: &str) -> bool {
+    field.strip_prefix(list).is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
+/// One value of a line such as `ip=10.0.0.2,port=6379,state=online`.
+fn attribute<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+    line.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+fn replica(line: &str) -> Replica {
+    let [ip, port, state, offset, lag] =
+        ["ip", "port", "state", "offset", "lag"].map(|name| attribute(line, name).unwrap_or("?"));
+    Replica {
+        address: word(&if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }),
+        // A replica is listed as online while it still loads the snapshot.
+        is_syncing: state != "online" || offset == "0",
+        is_silent: lag.parse().is_ok_and(|lag: u64| lag > MAX_REPLICA_LAG),
     }
 }
 
@@ -228,6 +278,19 @@ mod tests {
         assert!(!is_durable("aof_enabled:1\r\n", &Value::Array(config("everysec", "no").to_vec())));
         assert!(!is_durable("aof_enabled:1\r\n", &Value::Array(config("always", "yes").to_vec())));
         assert!(!is_durable("aof_enabled:1\r\n", &Value::Nil));
+    }
+
+    #[test]
+    fn replicas_and_monitored_groups_are_listed() {
+        let found = info(
+            "slave0:ip=10.0.0.2,port=1,state=online,offset=70,lag=1\r\nslave1:ip=::1,port=2,state=online,offset=0,lag=0\r\n\
+             slave2:ip=c,port=3,state=online,offset=9,lag=8\r\nslave_priority:100\r\nmaster0:name=locks,status=ok\r\n\
+             master_repl_offset:70\r\nsync_full:2\r\nsync_partial_ok:3\r\nsync_partial_err:9\r\n",
+        );
+        let replicas: Vec<_> =
+            found.replicas.iter().map(|it| (&*it.address, it.is_syncing, it.is_silent)).collect();
+        assert_eq!(replicas, [("10.0.0.2:1", false, false), ("[::1]:2", true, false), ("c:3", false, true)]);
+        assert_eq!((found.groups.join(","), found.syncs()), ("locks".to_owned(), Some(5)));
     }
 
     /// A history that follows on no other has none before it: the server then answers with zeros.

@@ -24,11 +24,12 @@ pub(crate) struct Log {
     unmarked: bool,
     /// Whether the node had no vote after the last probe.
     is_excluded: bool,
+    warned_of_replicas: bool,
 }
 
 impl Log {
     pub(super) fn new(node: NodeId, address: Arc<str>) -> Self {
-        let (episode, missing, evicts, polls, unmarked, is_excluded) = Default::default();
+        let (episode, missing, evicts, polls, unmarked, is_excluded, warned_of_replicas) = Default::default();
         Self {
             node,
             address,
@@ -39,6 +40,7 @@ impl Log {
             polls,
             unmarked,
             is_excluded,
+            warned_of_replicas,
         }
     }
 
@@ -70,6 +72,18 @@ impl Log {
         let (node, address) = (self.node, &self.address);
         if !forbidden.is_empty() {
             tracing::warn!(%node, %address, forbidden, "this node forbids commands; the client works without them");
+        }
+    }
+
+    /// Warns once about a primary with replicas whose address has no `confirm`.
+    pub(super) fn unconfirmed_replicas(&mut self, replicas: usize) {
+        if replicas > 0 && !std::mem::replace(&mut self.warned_of_replicas, true) {
+            tracing::warn!(
+                safety = true, node = %self.node, address = %self.address, replicas,
+                "this node has replicas, so a failover can give a lock two holders: add confirm={} to the query of its \
+                 address, or confirm=0 to accept the risk",
+                replicas.div_ceil(2)
+            );
         }
     }
 

@@ -190,6 +190,14 @@ impl<'a> Prober<'a> {
         while let Poll::Ready(result) = self.job.as_mut()?.as_mut().poll(cx) {
             self.job = None;
             let finding = result.map(|done| self.handle(done, address)).unwrap_or_else(|error| {
+                // The handshake read the marker, so its slot has moved since. A name or a proxy may lead to the new owner.
+                match error.code() {
+                    Some("MOVED") => return Some(Finding::Reconnect("another cluster node owns the slot")),
+                    Some("CLUSTERDOWN") if self.settings.address.topology().is_cluster() => {
+                        return Some(Finding::Reconnect("this cluster node is cut off"));
+                    }
+                    _ => {}
+                }
                 // Not ready, or gone: what is known stays, and the requests will show it.
                 let why = server_error::describe(&error, address);
                 tracing::debug!(node = %self.settings.node, %why, "probe failed");
@@ -210,7 +218,9 @@ impl<'a> Prober<'a> {
                 probe.info.redact(address);
                 self.health.handle_probe(&probe);
                 self.health.share_lists(&mut probe, &self.settings.lists_in_use);
-                if self.health.is_demoted {
+                if self.health.is_demoted
+                    || (self.health.is_replica() && self.settings.address.topology().is_group())
+                {
                     return Some(Finding::Reconnect("the node is a replica"));
                 }
                 self.follow_up(&probe, now);

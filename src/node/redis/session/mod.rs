@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use self::coalescing::Coalescing;
 use self::liveness::{Liveness, Silence};
 use self::refresh::Change;
+use super::group::monitor::{Leave, Monitor};
 use super::handshake::Link;
 use super::handshake::pushes::Subscription;
 use super::pipeline::late_extensions::LateExtensions;
@@ -43,6 +44,8 @@ const CALLS_PER_POLL: usize = 128;
 pub(super) enum Ended {
     /// The server is probably still there, so calls wait for the next connection.
     Closed(ServerMessage),
+    /// Like `Closed`, but the client left because the server stayed unconfirmed, which is already in the log.
+    Unconfirmed(ServerMessage),
     /// The server hangs or misbehaves.
     GivenUp(ServerMessage),
     ClientGone,
@@ -51,6 +54,15 @@ pub(super) enum Ended {
 impl Ended {
     fn to_reconnect(reason: &str) -> Self {
         Self::Closed(format!("reconnecting, since {reason}").into())
+    }
+}
+
+impl From<Leave> for Ended {
+    fn from(leave: Leave) -> Self {
+        match leave {
+            Leave::Replaced => Self::to_reconnect("another server is the primary"),
+            Leave::Unconfirmed(reason) => Self::Unconfirmed(reason),
+        }
     }
 }
 
@@ -65,7 +77,9 @@ pub(super) struct History {
 impl History {
     pub(super) fn new(settings: &Settings) -> Self {
         let Settings { node, address, node_table, delay, clock, .. } = settings;
-        let health = Health::new(*node, address.name().clone(), node_table.clone(), *delay, clock.clone());
+        let mut health =
+            Health::new(*node, address.name().clone(), node_table.clone(), *delay, clock.clone());
+        health.set_topology(address.topology());
         let (late, old_connections, long_values) = Default::default();
         Self { health, late, old_connections, long_values }
     }
@@ -80,6 +94,8 @@ pub(super) struct Session<'a> {
     link: Link,
     pipeline: Pipeline<'a>,
     prober: Prober<'a>,
+    /// Only for a group that needs confirmation.
+    monitor: Option<Monitor<'a>>,
     liveness: Liveness,
     coalescing: Coalescing,
     changes: BoxStream<'a, Change>,
@@ -104,6 +120,8 @@ impl<'a> Session<'a> {
         let polls = if let Subscription::Absent(why) = &negotiated.subscription { Some(why) } else { None };
         health.log.connected(settings.node_table.server_info(settings.node).version.as_deref(), polls);
         let name = health.name().unwrap_or_else(|| NodeName::of(settings.address.name().as_bytes()));
+        // Before the node takes calls, whose replies need the confirmation.
+        let monitor = Monitor::new(settings, &link);
         let id = inbox.open(name, polls.is_some());
         link.unread.serve();
         if old_connections.meets(negotiated.run_id.as_ref()) {
@@ -116,6 +134,7 @@ impl<'a> Session<'a> {
             id: Some(id),
             pipeline: Pipeline::new(settings, connection.clone(), negotiated.capabilities, late),
             prober: Prober::new(settings, health, old_connections, connection.clone(), negotiated.tracked),
+            monitor,
             liveness: Liveness::new(settings.connection.probe_interval, now),
             coalescing: Coalescing::default(),
             changes: refresh::changes(settings, &link),
@@ -175,6 +194,9 @@ impl<'a> Session<'a> {
             if taken == 0 {
                 self.liveness.is_busy = true;
                 self.prober.before_requests();
+                if let Some(monitor) = &mut self.monitor {
+                    monitor.before_requests(&self.link);
+                }
                 if let Err(ended) = self.poll_prober(cx) {
                     call.refuse(self.settings.clock.now());
                     return Err(ended);
@@ -210,7 +232,9 @@ impl<'a> Session<'a> {
             self.poll_prober(cx)?;
             let now = TokioInstant::now();
             self.liveness.handle_reply(now);
-            self.inbox.note_round_trip(now - sent, self.settings.clock.now());
+            if self.unblocked(sent) == sent {
+                self.inbox.note_round_trip(now - sent, self.settings.clock.now());
+            }
             self.inbox.set_suspect(false);
             self.pipeline.handle_replies(replies, &self.link.address).map_err(|OutOfSync| {
                 Ended::GivenUp("replies are out of sync with requests; reconnecting".into())
@@ -235,6 +259,12 @@ impl<'a> Session<'a> {
         if has_ended { Err(Ended::Closed("closed by the server".into())) } else { Ok(()) }
     }
 
+    /// When a command that was `sent` could be executed, given that a confirmation's `WAIT` may have blocked the connection.
+    fn unblocked(&self, sent: TokioInstant) -> TokioInstant {
+        self.monitor.as_ref().map_or(sent, |monitor| sent.max(monitor.blocked_until()))
+    }
+
+    /// Advances the probes and the confirmations.
     fn poll_prober(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
         while let Some(finding) = self.prober.poll(&self.link.address, cx) {
             match finding {
@@ -246,13 +276,14 @@ impl<'a> Session<'a> {
                 Finding::Reconnect(reason) => return Err(Ended::to_reconnect(reason)),
             }
         }
-        Ok(())
+        self.monitor.as_mut().map_or(Ok(()), |monitor| Ok(monitor.poll(cx)?))
     }
 
     /// Everything that goes by time.
     fn on_tick(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
         let (now, timeouts, since) =
             (TokioInstant::now(), self.settings.timeouts(), self.pipeline.waiting_since());
+        let since = since.map(|sent| self.unblocked(sent));
         if self.linger.is_some_and(|until| until <= now) {
             return Err(Ended::ClientGone);
         }
@@ -269,6 +300,9 @@ impl<'a> Session<'a> {
             self.deliver_replies(cx)?;
         }
         self.prober.tick(now, self.pipeline.capabilities);
+        if let Some(monitor) = &mut self.monitor {
+            monitor.tick(&self.link)?;
+        }
         match self.changes.poll_next_unpin(cx) {
             Poll::Ready(Some(Change::NameMoved)) => {
                 return Err(Ended::to_reconnect("the name leads to another address"));
@@ -298,11 +332,11 @@ impl<'a> Session<'a> {
             None => ended,
         };
         let reason = match &ended {
-            Ended::Closed(reason) | Ended::GivenUp(reason) => reason.clone(),
+            Ended::Closed(reason) | Ended::Unconfirmed(reason) | Ended::GivenUp(reason) => reason.clone(),
             Ended::ClientGone => "client closed".into(),
         };
         // First, so that no call is admitted to this connection while its calls are failed.
-        let is_closed = matches!(ended, Ended::Closed(_));
+        let is_closed = matches!(ended, Ended::Closed(_) | Ended::Unconfirmed(_));
         if is_closed {
             self.inbox.reconnect(reason.clone())
         } else {

@@ -91,6 +91,7 @@ async fn link() -> (Link, DuplexStream) {
     let connected = MultiplexedConnection::new_with_config(&info, here, config).await;
     let (connection, driver) = connected.unwrap();
     let link = Link {
+        discovered: None,
         connected: Connected { connection, io: Io::new(Some(Box::pin(driver))), peer: None },
         address: Address::parse("redis://192.0.2.1").unwrap(),
         unread: Arc::default(),

@@ -1,0 +1,216 @@
+//! The parts of an address that make a node a replicated group: `confirm`, and how to find the primary.
+//!
+//! As in [`url`](super::url), errors never quote the input.
+
+use std::fmt;
+use std::net::Ipv6Addr;
+use std::sync::Arc;
+
+const SENTINEL_PORT: u16 = 26379;
+const CLUSTER_PORT: u16 = 6379;
+
+/// Also bounds the connections that one search for a primary opens.
+const MAX_SEEDS: usize = 16;
+
+const SENTINEL_FORM: &str = "write redis+sentinel://host:26379/NAME?addr=host2:26379&addr=host3:26379, where NAME is the \
+                             name under which the Sentinels monitor the primary";
+
+/// How a node relates to replication. The default is a plain address without `confirm`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Topology {
+    /// How many replicas must acknowledge; `None` if the address does not say.
+    pub(crate) confirm: Option<u8>,
+    pub(crate) discovery: Option<Arc<Discovery>>,
+}
+
+/// Where to ask for a group's primary.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Discovery {
+    /// `None` for a cluster.
+    pub(crate) sentinel: Option<Sentinel>,
+    /// At least one.
+    pub(crate) seeds: Vec<Endpoint>,
+}
+
+/// What Sentinels need to be asked.
+#[derive(Default, PartialEq, Eq)]
+pub(crate) struct Sentinel {
+    pub(crate) group: String,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+}
+
+impl fmt::Debug for Sentinel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sentinel").field("group", &self.group).finish_non_exhaustive()
+    }
+}
+
+/// A TCP address that is safe to show. The host is in lower case, without brackets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Endpoint {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+impl Endpoint {
+    /// `None` unless `host` is a host name or an IP address. Servers supply these, too.
+    pub(crate) fn new(host: &str, port: u16) -> Option<Self> {
+        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        let is_name = (1..=253).contains(&host.len())
+            && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+        (port != 0 && (is_name || host.parse::<Ipv6Addr>().is_ok()))
+            .then(|| Self { host: host.to_ascii_lowercase(), port })
+    }
+
+    /// Parses `host` or `host:port`, with an IPv6 address in brackets.
+    fn parse(text: &str, default_port: u16) -> Option<Self> {
+        match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+            Some((host, _)) if host.contains(':') && !host.starts_with('[') => None,
+            Some((host, port)) => Self::new(host, port.parse().ok()?),
+            None => Self::new(text, default_port),
+        }
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+impl Topology {
+    /// Whether the node's replies need a confirmation; if so, by how many replicas.
+    pub(crate) fn required_acks(&self) -> Option<u8> {
+        self.confirm.filter(|confirm| *confirm > 0)
+    }
+
+    /// Whether the client expects the server behind the address to change.
+    pub(crate) fn is_group(&self) -> bool {
+        self.discovery.is_some() || self.required_acks().is_some()
+    }
+
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.discovery.as_ref().is_some_and(|discovery| discovery.sentinel.is_none())
+    }
+}
+
+impl Discovery {
+    /// Whether both certainly find the same primary.
+    pub(crate) fn is_same_group(&self, other: &Self) -> bool {
+        let [mine, theirs] =
+            [self, other].map(|discovery| discovery.sentinel.as_ref().map(|sentinel| &sentinel.group));
+        mine == theirs && self.seeds.iter().any(|seed| other.seeds.contains(seed))
+    }
+}
+
+/// What the suffix of a scheme selects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Sentinel,
+    Cluster,
+}
+
+impl Mode {
+    /// Splits a lower-case scheme such as `rediss+sentinel` into the plain scheme and the mode.
+    pub(super) fn of(scheme: &str) -> Option<(&str, Self)> {
+        match scheme.split_once('+')? {
+            (plain @ ("redis" | "rediss" | "valkey" | "valkeys"), "sentinel") => {
+                Some((plain, Self::Sentinel))
+            }
+            (plain @ ("redis" | "rediss" | "valkey" | "valkeys"), "cluster") => Some((plain, Self::Cluster)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn default_port(self) -> u16 {
+        if self == Self::Sentinel { SENTINEL_PORT } else { CLUSTER_PORT }
+    }
+}
+
+/// Collects a [`Topology`] from the parts of a URL.
+#[derive(Default)]
+pub(super) struct Parser {
+    confirm: Option<u8>,
+    mode: Option<Mode>,
+    sentinel: Sentinel,
+    seeds: Vec<Endpoint>,
+    /// The database of a discovered primary, as written.
+    pub(super) database: Option<String>,
+}
+
+impl Parser {
+    /// For an address with discovery, from its first seed and its path.
+    pub(super) fn with_discovery(mode: Mode, host: &str, port: u16, path: &str) -> Result<Self, String> {
+        let seed = Endpoint::new(host, port).ok_or("the host or the port is not valid")?;
+        let mut parser = Self { mode: Some(mode), seeds: vec![seed], ..Self::default() };
+        let mut segments = path.split('/').filter(|segment| !segment.is_empty());
+        if mode == Mode::Sentinel {
+            let group = segments.next().ok_or(format!("the group's name is missing: {SENTINEL_FORM}"))?;
+            if group.contains('%') {
+                return Err("the group's name must be plain ASCII, without spaces or percent-encoding".into());
+            }
+            parser.sentinel.group = group.to_owned();
+        }
+        match (segments.next(), segments.next()) {
+            (Some(database), None) => drop(parser.take_option("db", database)?),
+            (Some(_), Some(_)) => return Err("the path has too many parts".into()),
+            (None, _) => {}
+        }
+        Ok(parser)
+    }
+
+    /// Takes a query option. Returns `false` if it has nothing to do with groups.
+    pub(super) fn take_option(&mut self, name: &str, value: &str) -> Result<bool, String> {
+        match (name.to_ascii_lowercase().replace('-', "_").as_str(), self.mode) {
+            ("confirm", _) => {
+                let confirm = value.parse().map_err(|_| {
+                    "confirm is the number of replicas that must acknowledge: 1 for a group of two or three servers, 2 for \
+                     four or five, or 0 for none"
+                })?;
+                if self.confirm.replace(confirm).is_some_and(|earlier| earlier != confirm) {
+                    return Err("confirm is given twice".into());
+                }
+            }
+            ("addr", Some(mode)) => {
+                let seed = Endpoint::parse(value, mode.default_port());
+                self.seeds
+                    .push(seed.ok_or("write each further seed as addr=host:port, and join them with &")?);
+                if self.seeds.len() > MAX_SEEDS {
+                    return Err(format!("an address can have at most {MAX_SEEDS} seeds"));
+                }
+            }
+            ("db", Some(Mode::Cluster)) if value != "0" => {
+                return Err("a cluster node uses database 0".into());
+            }
+            ("db", Some(_)) => {
+                if self.database.replace(value.to_owned()).is_some_and(|earlier| earlier != value) {
+                    return Err("the database is given twice".into());
+                }
+            }
+            ("sentinel_user", Some(Mode::Sentinel)) => self.sentinel.user = Some(value.to_owned()),
+            ("sentinel_pass", Some(Mode::Sentinel)) => self.sentinel.password = Some(value.to_owned()),
+            (name, Some(Mode::Sentinel)) if name.contains("sentinel") || name.contains("master") => {
+                return Err(format!(
+                    "{SENTINEL_FORM}; the Sentinels' credentials are sentinel_user=…&sentinel_pass=…"
+                ));
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    pub(super) fn finish(self) -> Result<Topology, String> {
+        if self.sentinel.user.is_some() && self.sentinel.password.is_none() {
+            return Err("sentinel_user needs sentinel_pass".into());
+        }
+        let is_sentinel = self.mode == Some(Mode::Sentinel);
+        let discovery = Discovery { sentinel: is_sentinel.then_some(self.sentinel), seeds: self.seeds };
+        // Sentinel never stops a replaced primary, so it is unsafe without confirmation.
+        Ok(Topology {
+            confirm: self.confirm.or(is_sentinel.then_some(1)),
+            discovery: self.mode.map(|_| Arc::new(discovery)),
+        })
+    }
+}

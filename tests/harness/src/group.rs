@@ -1,0 +1,158 @@
+//! A primary with replicas, optionally watched by Sentinels.
+
+use std::ops::Deref;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::{Cluster, Server};
+
+/// The user as which replicas and Sentinels connect. Taking away its permissions cuts a server off from its peers, while its
+/// clients stay connected.
+const PEER: &str = "peer";
+
+/// Generous, because Sentinels suspend their work for 30 s if a loaded machine stalls them.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Servers that replicate from the first one. Derefs to a slice of [`Server`].
+pub struct Group {
+    // Dropped first, so that they do not react to the end of the servers.
+    sentinels: Vec<Server>,
+    servers: Vec<Server>,
+}
+
+impl Group {
+    /// The name under which the Sentinels monitor the group.
+    pub const NAME: &str = "locks";
+
+    /// Starts the servers and the Sentinels, and waits until all know each other. Sentinels fail over after a second.
+    pub fn start(servers: usize, sentinels: usize) -> Self {
+        let servers = Cluster::start_with(servers, |_| {
+            Server::builder().args(["--user", PEER, "on", ">peer", "~*", "&*", "+@all"]).args([
+                "--masteruser",
+                PEER,
+                "--masterauth",
+                PEER,
+                "--repl-diskless-sync-delay",
+                "0",
+            ])
+        });
+        let mut group = Self { sentinels: Vec::new(), servers: servers.into_servers() };
+        group[1..].iter().for_each(|replica| replica.follow(&group[0]));
+        settle("the replicas are in sync", || group[0].synced_replicas() == group.len() - 1);
+        group.sentinels = Cluster::start_with(sentinels, |_| Server::builder().sentinel()).into_servers();
+        let (port, quorum) = (group[0].port().to_string(), (sentinels / 2 + 1).to_string());
+        for sentinel in &group.sentinels {
+            sentinel.command(&["SENTINEL", "MONITOR", Self::NAME, "127.0.0.1", &port, &quorum]);
+            let settings = [
+                "down-after-milliseconds",
+                "1000",
+                "failover-timeout",
+                "4000",
+                "auth-user",
+                PEER,
+                "auth-pass",
+                PEER,
+            ];
+            sentinel.command(&[&["SENTINEL", "SET", Self::NAME][..], &settings].concat());
+        }
+        let known = format!("slaves={},sentinels={sentinels}", group.len() - 1);
+        settle("the Sentinels know the group", || {
+            group
+                .sentinels
+                .iter()
+                .all(|it| it.info("sentinel", "master0").is_some_and(|line| line.ends_with(&known)))
+        });
+        group
+    }
+
+    /// The Sentinels.
+    pub fn sentinels(&self) -> &[Server] {
+        &self.sentinels
+    }
+
+    /// The group's address, with all Sentinels. It has a query, so that `&option=…` can be appended.
+    pub fn url(&self) -> String {
+        let seeds: Vec<_> = self.sentinels.iter().map(|it| format!("addr=127.0.0.1:{}", it.port())).collect();
+        format!("redis+sentinel://127.0.0.1:{}/{}?{}", self.sentinels[0].port(), Self::NAME, seeds.join("&"))
+    }
+
+    /// The index of the server that the first Sentinel names as the primary.
+    pub fn primary(&self) -> usize {
+        let named = self.sentinels[0].command(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", Self::NAME]);
+        let (_, port): (String, u16) = redis::from_redis_value(named).expect("a host and a port");
+        self.iter().position(|server| server.port() == port).expect("a server of the group")
+    }
+
+    /// Asks the first Sentinel for a failover. It refuses during another one, or without a suitable replica.
+    pub fn try_fail_over(&self) -> bool {
+        self.sentinels[0].try_command(&["SENTINEL", "FAILOVER", Self::NAME]).is_ok()
+    }
+
+    /// Starts a failover while the primary is healthy.
+    pub fn fail_over(&self) {
+        settle("a Sentinel accepts the failover", || self.try_fail_over());
+    }
+
+    /// Cuts a server off from its replicas and the Sentinels, but not from its clients.
+    pub fn isolate(&self, server: usize) {
+        self[server].command(&["ACL", "SETUSER", PEER, "-@all"]);
+        self[server].command(&["CLIENT", "KILL", "USER", PEER]);
+    }
+
+    /// Ends [`isolate`](Self::isolate).
+    pub fn reconnect(&self, server: usize) {
+        self[server].command(&["ACL", "SETUSER", PEER, "+@all"]);
+        self[server].command(&["CLIENT", "KILL", "USER", PEER]);
+    }
+
+    /// Makes all servers follow the primary that the Sentinels name, sooner than those would. Returns its index.
+    pub fn reunite(&self) -> usize {
+        let mut primary = 0;
+        settle("the group has one primary", || {
+            primary = self.primary();
+            let leader = &self[primary];
+            let is_usable = leader.is_primary();
+            self.iter()
+                .filter(|server| is_usable && server.port() != leader.port())
+                .for_each(|server| server.follow(leader));
+            is_usable && leader.synced_replicas() == self.len() - 1
+        });
+        primary
+    }
+}
+
+impl Deref for Group {
+    type Target = [Server];
+
+    fn deref(&self) -> &[Server] {
+        &self.servers
+    }
+}
+
+impl Server {
+    /// Makes it a replica of `primary`.
+    pub fn follow(&self, primary: &Server) {
+        self.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
+    }
+
+    /// Whether it reports itself as a primary.
+    pub fn is_primary(&self) -> bool {
+        self.info("replication", "role").as_deref() == Some("master")
+    }
+
+    /// How many replicas have finished synchronising with it and acknowledged a write. It makes that write itself.
+    pub fn synced_replicas(&self) -> usize {
+        self.command(&["PUBLISH", "harness", ""]);
+        let lines = (0..8).map_while(|index| self.info("replication", &format!("slave{index}")));
+        lines.filter(|line| line.contains("state=online") && !line.contains("offset=0,")).count()
+    }
+}
+
+/// Blocks until `condition` holds.
+pub(crate) fn settle(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "not within {SETTLE_TIMEOUT:?}: {what}");
+        thread::sleep(Duration::from_millis(50));
+    }
+}

@@ -1,0 +1,121 @@
+//! A Redis Cluster of two shards.
+
+use std::ops::Deref;
+
+use crate::group::settle;
+use crate::{Cluster, Port, Server, skip};
+
+/// Servers 0 to 2 are a shard that owns only the slot of [`Sharded::PREFIX`], with 0 as its primary. Server 3 owns all other
+/// slots. Derefs to a slice of [`Server`].
+pub struct Sharded {
+    servers: Vec<Server>,
+    _bus_ports: Vec<Port>,
+}
+
+impl Sharded {
+    /// A key prefix with a hash tag.
+    pub const PREFIX: &str = "{locks}:";
+
+    /// Forms the cluster. `None`, and a skipped test, on a server that cannot choose its bus port.
+    pub fn start() -> Option<Self> {
+        if !Server::start().version().at_least((7, 0), (7, 2)) {
+            skip("needs cluster-port (Redis 7.0)");
+            return None;
+        }
+        let ports: Vec<_> = (0..4).map(|_| Port::reserve().expect("a port")).collect();
+        let bus = |server: usize| ports[server].number().to_string();
+        let servers = Cluster::start_with(4, |server| {
+            Server::builder()
+                .just_started()
+                .args(["--cluster-enabled", "yes", "--cluster-port", &bus(server)])
+                .args(["--cluster-node-timeout", "4000", "--repl-diskless-sync-delay", "0"])
+                .args(["--cluster-allow-replica-migration", "no"])
+        });
+        let slot = slot(&servers[0]);
+        servers[0].command(&["CLUSTER", "ADDSLOTS", &slot.to_string()]);
+        servers[3].command(&[
+            "CLUSTER",
+            "ADDSLOTSRANGE",
+            "0",
+            &(slot - 1).to_string(),
+            &(slot + 1).to_string(),
+            "16383",
+        ]);
+        for (index, server) in servers.iter().enumerate() {
+            server.command(&["CLUSTER", "SET-CONFIG-EPOCH", &(index + 1).to_string()]);
+        }
+        for (index, server) in servers.iter().enumerate() {
+            for (other, peer) in servers.iter().enumerate().skip(index + 1) {
+                server.command(&["CLUSTER", "MEET", "127.0.0.1", &peer.port().to_string(), &bus(other)]);
+            }
+        }
+        let primary = id(&servers[0]);
+        for replica in &servers[1..3] {
+            settle("a replica knows its primary", || {
+                replica.try_command(&["CLUSTER", "REPLICATE", &primary]).is_ok()
+            });
+        }
+        let cluster = Self { servers: servers.into_servers(), _bus_ports: ports };
+        cluster.settle(0);
+        Some(cluster)
+    }
+
+    /// The cluster's address, with server 3 as its only seed.
+    pub fn url(&self) -> String {
+        format!("redis+cluster://127.0.0.1:{}", self[3].port())
+    }
+
+    /// Makes a replica its shard's primary with `CLUSTER FAILOVER`, and waits until the others follow it.
+    pub fn fail_over(&self, replica: usize) {
+        self[replica].command(&["CLUSTER", "FAILOVER"]);
+        self.settle(replica);
+    }
+
+    /// Moves the slot from one primary to another, one key at a time.
+    pub fn migrate(&self, from: usize, to: usize) {
+        let (source, target, slot) = (&self[from], &self[to], slot(&self[from]).to_string());
+        target.command(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &id(source)]);
+        source.command(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &id(target)]);
+        while let Some(key) = ask::<Vec<String>>(source, &["CLUSTER", "GETKEYSINSLOT", &slot, "1"]).pop() {
+            source.command(&["MIGRATE", "127.0.0.1", &target.port().to_string(), &key, "0", "5000"]);
+        }
+        target.command(&["CLUSTER", "SETSLOT", &slot, "NODE", &id(target)]);
+        // Gossip may already have told the source.
+        let _ = source.try_command(&["CLUSTER", "SETSLOT", &slot, "NODE", &id(target)]);
+    }
+
+    /// Waits until every server knows `primary` with its two replicas.
+    fn settle(&self, primary: usize) {
+        let follows = format!("slave {}", id(&self[primary]));
+        settle("the cluster agrees on the primary", || {
+            self.iter().all(|server| {
+                ask::<String>(server, &["CLUSTER", "INFO"]).contains("cluster_state:ok")
+                    && ask::<String>(server, &["CLUSTER", "NODES"]).matches(&follows).count() == 2
+            })
+        });
+        let marker = format!("{}harness", Self::PREFIX);
+        // In a cluster, `PUBLISH` is not replicated.
+        self[primary].command(&["SET", &marker, "", "PX", "1"]);
+        settle("the replicas are in sync", || self[primary].synced_replicas() == 2);
+    }
+}
+
+impl Deref for Sharded {
+    type Target = [Server];
+
+    fn deref(&self) -> &[Server] {
+        &self.servers
+    }
+}
+
+fn ask<T: redis::FromRedisValue>(server: &Server, command: &[&str]) -> T {
+    redis::from_redis_value(server.command(command)).expect("a reply of the documented type")
+}
+
+fn id(server: &Server) -> String {
+    ask(server, &["CLUSTER", "MYID"])
+}
+
+fn slot(server: &Server) -> u16 {
+    ask(server, &["CLUSTER", "KEYSLOT", Sharded::PREFIX])
+}

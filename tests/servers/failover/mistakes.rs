@@ -1,0 +1,98 @@
+//! Wrong addresses and permissions fail at the start, with an error that says what to change.
+
+use clients::SOON;
+use harness::{Group, Port, Server};
+use redquorum::{BuildError, InvalidRequest, Redlock};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::{builder, confirmed, endpoint};
+
+/// The message of the error, which must come long before the connect timeout.
+async fn topology_error(urls: impl IntoIterator<Item = String>) -> String {
+    let building = Redlock::builder().nodes(urls).connect_timeout(10 * SOON).build();
+    match tokio::time::timeout(SOON, building).await.expect("a prompt error") {
+        Err(error @ BuildError::Topology { .. }) => error.to_string(),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The address that an error suggests.
+fn suggested(error: &str) -> &str {
+    let word = error.split(' ').find(|word| word.starts_with("redis") && word.contains("127.0.0.1"));
+    word.unwrap_or_else(|| panic!("no address in: {error}")).trim_end_matches(',')
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sentinels_or_replicas_as_nodes_are_told_an_address_that_works() {
+    let group = Group::start(3, 3);
+    for (nodes, cause) in [(group.sentinels(), "are Sentinels"), (&group[..], "replicas do not vote")] {
+        let error = topology_error(nodes.iter().map(Server::url)).await;
+        assert!(error.contains(cause), "{error}");
+
+        let redlock = builder(suggested(&error)).without_restart_delay().build().await.expect(&error);
+        redlock.try_acquire("k").await.expect(&error).release().await.expect("released");
+        assert_eq!(super::group_of(&redlock).confirm, Some(1));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_name_port_or_permission_is_named() {
+    let group = Group::start(2, 1);
+    let error = topology_error([group.url().replace(Group::NAME, "mymaster")]).await;
+    assert!(error.contains("no group named mymaster, only locks"), "{error}");
+
+    let error = topology_error([format!("redis+sentinel://{}/locks", endpoint(&group[0]))]).await;
+    assert!(error.contains("not a Sentinel"), "{error}");
+
+    let error = builder(confirmed(group[1].url())).build().await.expect_err("a replica");
+    assert!(format!("{error:#}").contains("must lead to the group's primary"), "{error:#}");
+
+    for (rule, cause) in [("-wait", "ACL +wait"), ("-info", "ACL +info"), ("-hincrby", "ACL +hincrby")] {
+        group[0].command(&["ACL", "SETUSER", "default", "+@all", rule]);
+        let error = topology_error([group.url()]).await;
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn dead_seeds_are_listed() {
+    let ports = [(); 2].map(|()| Port::reserve().expect("a port"));
+    let [first, second] = ports.each_ref().map(|port| format!("127.0.0.1:{}", port.number()));
+    let error =
+        builder(format!("redis+sentinel://{first}/locks?addr={second}")).build().await.expect_err("dead");
+    let text = format!("{error:#}");
+    assert!(
+        text.contains("no Sentinel named a primary")
+            && text.contains(&format!("{second}: Connection refused")),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn a_redirect_loop_ends() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let own = listener.local_addr().expect("bound");
+    tokio::spawn(async move {
+        let mut open = Vec::new();
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let _ = stream.read(&mut [0; 1024]).await;
+            let _ = stream.write_all(format!("-MOVED 1 {own}\r\n").as_bytes()).await;
+            open.push(stream);
+        }
+    });
+    let error = builder(format!("redis+cluster://{own}")).prefix("{a}").build().await.expect_err("no owner");
+    assert!(format!("{error:#}").contains("redirect loop"), "{error:#}");
+}
+
+#[tokio::test]
+async fn a_cluster_needs_a_hash_tag() {
+    let server = Server::start();
+    let url = format!("redis+cluster://{}", endpoint(&server));
+    for prefix in ["", "locks:", "{}:", "{locks:"] {
+        let built = builder(&url).prefix(prefix).build().await;
+        assert!(matches!(built, Err(BuildError::Invalid(InvalidRequest::PrefixWithoutHashTag))), "{built:?}");
+    }
+    let redlock = builder(server.url()).build().await.expect("connected");
+    let error = redlock.change_nodes([server.url()], [url]).await.expect_err("no tag");
+    assert!(error.to_string().contains("hash tag"), "{error}");
+}

@@ -1,0 +1,195 @@
+//! `confirm` on a plain address, with failovers made by hand.
+
+use clients::{SOON, ms};
+use harness::{Group, LogCapture, Mode, Proxy, Server, eventually};
+use redquorum::{AcquireError, NodeVote};
+
+use super::contender::Contenders;
+use super::{PATIENCE, TTL, builder, client, confirmed, endpoint, group_of};
+
+/// Promotes server 1 and moves server 2 to it. Server 0 is not told.
+fn promote(group: &Group) {
+    group[1].command(&["REPLICAOF", "NO", "ONE"]);
+    group[2].follow(&group[1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_behind_a_proxy_leaves_a_primary_that_was_cut_off() {
+    let group = Group::start(3, 0);
+    let proxy = Proxy::start(&group[0]);
+    let mut contenders = Contenders::default();
+    let first = client(confirmed(proxy.url())).await;
+    contenders.add(&first);
+    contenders.until_acquired_by(0).await;
+
+    promote(&group);
+    proxy.leads_to(&group[1]);
+    contenders.add(&client(confirmed(proxy.url())).await);
+
+    let successor = group[1].info("server", "run_id");
+    eventually(PATIENCE, "the client moves", || first.nodes()[0].run_id.as_deref() == successor.as_deref())
+        .await;
+    let _other = first.acquire("other").await.expect("new locks resume");
+    tokio::time::sleep(ms(1_000)).await;
+    assert!(group[1].exists("k") && !contenders.overlapped());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_that_regains_its_majority_waits_for_its_rivals_locks() {
+    let group = Group::start(3, 0);
+    let old = client(confirmed(group[0].url())).await;
+    let _guard = old.acquire("other").await.expect("the first term is old enough");
+    promote(&group);
+    let mut contenders = Contenders::default();
+    contenders.add(&client(confirmed(group[1].url())).await);
+    contenders.until_acquired_by(0).await;
+
+    contenders.add(&old);
+    group[2].follow(&group[0]);
+
+    contenders.until_acquired_by(1).await;
+    tokio::time::sleep(ms(200)).await;
+    assert!(!contenders.overlapped());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_successor_does_not_extend_while_its_predecessor_may_grant() {
+    let group = Group::start(3, 0);
+    let proxy = Proxy::start(&group[0]);
+    let connect = async |url| builder(confirmed(url)).ttl(ms(1_500)).build().await.expect("connected");
+    let mut contenders = Contenders::default();
+    contenders.add(&connect(proxy.url()).await);
+    contenders.until_acquired_by(0).await;
+    contenders.add(&connect(group[0].url()).await);
+
+    promote(&group);
+    proxy.leads_to(&group[1]);
+    proxy.reset();
+
+    tokio::time::sleep(2 * TTL).await;
+    assert!(!contenders.overlapped());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_grant_that_is_read_after_the_confirmation_has_ended_does_not_count() {
+    let group = Group::start(3, 0);
+    let patient = builder(confirmed(group[0].url())).ttl(10 * TTL).reply_timeout(5 * TTL);
+    let redlock = patient.without_restart_delay().build().await.expect("connected");
+    let _guard = redlock.acquire("other").await.expect("free");
+
+    group[0].freeze();
+    promote(&group);
+    let resume = async {
+        tokio::time::sleep(TTL + ms(200)).await;
+        group[0].thaw();
+    };
+    let (late, ()) = tokio::join!(redlock.try_acquire("k"), resume);
+
+    assert!(matches!(late, Err(AcquireError::NoQuorum { .. })), "{late:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarting_one_of_two_replicas_pauses_nothing() {
+    let group = Group::start(3, 0);
+    let redlock = client(confirmed(group[0].url())).await;
+    let _guard = redlock.acquire("other").await.expect("the first term is old enough");
+    let term = || group[0].get("redquorum:term").expect("a record");
+    let before = term();
+
+    group[2].restart();
+    group[2].follow(&group[0]);
+
+    let started = std::time::Instant::now();
+    while term() == before {
+        assert!(started.elapsed() < PATIENCE, "the new link was not recorded");
+        redlock.try_acquire("k").await.expect("no pause").release().await.expect("released");
+        tokio::time::sleep(ms(10)).await;
+    }
+    assert_eq!(term().rsplit(':').next(), before.rsplit(':').next(), "the term's date");
+    let _guard =
+        client(confirmed(group[0].url())).await.try_acquire("k").await.expect("no pause for a new client");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_of_two_grants_nothing_while_one_server_is_down() {
+    let group = Group::start(2, 0);
+    let redlock =
+        builder(confirmed(group[0].url())).without_restart_delay().build().await.expect("connected");
+    let guard = redlock.acquire("held").await.expect("free");
+    assert_eq!(&*group_of(&redlock).replicas[0].address, endpoint(&group[1]));
+
+    group[1].kill9();
+
+    eventually(SOON, "the confirmation ends", || group_of(&redlock).unconfirmed.is_some()).await;
+    assert!(redlock.nodes()[0].vote == NodeVote::Unconfirmed && !redlock.has_quorum());
+    let error = redlock.try_acquire("k").await.expect_err("unconfirmed").to_string();
+    for part in ["0 of the 1 required replicas", "restore it", "run 3 servers", "confirm=0"] {
+        assert!(error.contains(part), "{error}");
+    }
+    drop(guard);
+
+    group[1].restart();
+    group[1].follow(&group[0]);
+    let _guard = redlock.acquire("k").await.expect("confirmed again");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn confirm_must_be_a_majority_of_the_group() {
+    let group = Group::start(4, 0);
+    let connect = async |confirm: u8| {
+        builder(format!("{}?confirm={confirm}", group[0].url()))
+            .without_restart_delay()
+            .build()
+            .await
+            .expect("connected")
+    };
+    let error = connect(1).await.try_acquire("k").await.expect_err("two of four").to_string();
+    assert!(error.contains("has 3 replicas") && error.contains("set confirm=2"), "{error}");
+    let _guard = connect(2).await.try_acquire("other").await.expect("three of four");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn confirmations_follow_time_and_not_locks() {
+    let group = Group::start(2, 0);
+    let cycles = async |url: String| {
+        let (started, waits) = (std::time::Instant::now(), group[0].commandstats("wait"));
+        let redlock = builder(url).without_restart_delay().build().await.expect("connected");
+        for _ in 0..200 {
+            redlock.acquire("k").await.expect("free").release().await.expect("released");
+        }
+        (group[0].commandstats("wait") - waits, started.elapsed().as_secs())
+    };
+    assert_eq!(cycles(group[0].url()).await.0, 0);
+    assert!(!group[0].exists("redquorum:term"));
+    let (waits, seconds) = cycles(confirmed(group[0].url())).await;
+    assert!((2..=seconds + 3).contains(&waits), "{waits} in {seconds} s");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_client_confirms_before_its_next_request() {
+    let group = Group::start(2, 0);
+    let proxy = Proxy::start(&group[0]);
+    proxy.replies(Mode::Delay(ms(20)));
+    let idle = builder(confirmed(proxy.url())).probe_interval(PATIENCE).build().await.expect("connected");
+    let waits = group[0].commandstats("wait");
+
+    tokio::time::sleep(2 * TTL + ms(1_000)).await;
+
+    assert_eq!(group[0].commandstats("wait"), waits, "no traffic while idle");
+    let _guard = idle.try_acquire("k").await.expect("counted at the first attempt");
+}
+
+#[tokio::test]
+async fn replicas_without_confirm_give_one_warning() {
+    let (group, alone) = (Group::start(2, 0), Server::start());
+    let url = group[0].url();
+    for (url, warnings) in [(format!("{url}?confirm=0"), 0), (confirmed(&url), 0), (alone.url(), 0), (url, 1)]
+    {
+        let (log, _capturing) = LogCapture::start();
+        let redlock =
+            builder(&url).probe_interval(ms(50)).without_restart_delay().build().await.expect("connected");
+        tokio::time::sleep(ms(600)).await;
+        redlock.try_acquire("k").await.expect("free").release().await.expect("released");
+        assert_eq!(log.text().matches("add confirm=1").count(), warnings, "{url}: {}", log.text());
+    }
+}
