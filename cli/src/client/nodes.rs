@@ -75,6 +75,7 @@ impl NodeProbe {
             NodeVote::Replica => ("replica", None),
             NodeVote::SameServer { .. } => ("same_server", None),
             NodeVote::SeveralServers => ("several_servers", None),
+            NodeVote::Unconfirmed => ("unconfirmed", None),
             _ => ("none", None),
         };
         json::Node {
@@ -97,6 +98,19 @@ impl NodeProbe {
                 _ => "missing",
             }),
             round_trip_ms: node.round_trip.map(millis),
+            group: node.group.as_ref().map(|group| json::Group {
+                primary: group.primary.as_deref().map(str::to_owned),
+                replicas: group
+                    .replicas
+                    .iter()
+                    .map(|replica| json::Replica {
+                        address: replica.address.to_string(),
+                        in_sync: replica.in_sync,
+                    })
+                    .collect(),
+                confirm: group.confirm,
+                unconfirmed: group.unconfirmed.as_deref().map(str::to_owned),
+            }),
         }
     }
 }
@@ -114,9 +128,24 @@ pub async fn probe_nodes(config: &Config, redlock: &Redlock) -> Vec<NodeProbe> {
 pub fn current(redlock: &Redlock) -> Vec<NodeStatus> {
     let mut nodes = redlock.nodes();
     for node in nodes.iter_mut().filter(|node| matches!(node.health, Health::Down(_))) {
-        (node.version, node.uptime, node.round_trip) = (None, None, None);
+        (node.version, node.uptime, node.round_trip, node.group) = (None, None, None, None);
     }
     nodes
+}
+
+/// Why a client would refuse to start, if the nodes are Sentinels, replicas of each other or a misconfigured group. The
+/// library's error has the address to use instead.
+pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<String> {
+    // Building a client takes a whole connect timeout if the nodes are merely down.
+    let is_suspect = |node: &NodeProbe| match &node.status.health {
+        Health::Down(why) => why.contains("is a Sentinel"),
+        _ => node.status.vote == NodeVote::Replica,
+    };
+    nodes.iter().find(|node| is_suspect(node))?;
+    match config.builder().client_name(OBSERVER_NAME).allow_other_lists().build().await {
+        Err(error @ BuildError::Topology { .. }) => Some(error.to_string()),
+        _ => None,
+    }
 }
 
 /// Why a node takes no lock; nothing if it does, or if that is known already: it is away, or does not vote.
@@ -222,6 +251,7 @@ pub fn vote(node: &NodeStatus) -> (String, Tone) {
         NodeVote::TooYoung { remaining: None } => ("too young".to_owned(), Tone::Warning),
         NodeVote::Replica => ("none: a replica".to_owned(), Tone::Bad),
         NodeVote::SameServer { earlier } => (format!("none: same server as n{earlier}"), Tone::Bad),
+        NodeVote::Unconfirmed => ("unconfirmed".to_owned(), Tone::Bad),
         NodeVote::SeveralServers => ("none: several servers".to_owned(), Tone::Bad),
         other => (other.to_string(), Tone::Warning),
     }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use redquorum::{Health, NodeList, NodeVote};
 
 use crate::client::nodes::{
-    NodeProbe, SAMPLES, connect_observer, list_name, lists, probe_nodes, state, try_all_nodes, vote,
+    NodeProbe, SAMPLES, connect_observer, list_name, lists, probe_nodes, state, topology_error,
+    try_all_nodes, vote,
 };
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
@@ -41,6 +42,11 @@ The nodes are looked for in this order; the first place that names any is used:
   3. the file of --config or REDQUORUM_CONFIG; else the first that exists of
      $XDG_CONFIG_HOME/redquorum/config.toml (~/.config if that is not set)
      and /etc/redquorum.toml
+
+A primary with replicas is one node, which survives a failover with these addresses:
+  redis+sentinel://s1:26379/mymaster?addr=s2:26379&addr=s3:26379
+  redis+cluster://n1:6379?addr=n2:6379&confirm=1   (with a prefix such as {locks}:)
+  redis://primary:6379?confirm=1
 
 An example file:
   nodes = [\"redis://a\", \"redis://:password@b\", \"redis://c\"]
@@ -101,7 +107,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             );
         }
     }
-    require_quorum(&nodes).map(|()| exit::OK)
+    let Err(failure) = require_quorum(&nodes) else { return Ok(exit::OK) };
+    Err(match topology_error(&config, &nodes).await {
+        Some(cause) => Failure { what: format!("{}: {cause}", failure.what), ..failure },
+        None => failure,
+    })
 }
 
 fn require_quorum(nodes: &[NodeProbe]) -> Result<(), Failure> {
@@ -169,13 +179,17 @@ fn show(output: &Output, nodes: &[NodeProbe]) -> Result<(), Failure> {
     output.show(&table)?;
     // A server may have much to say: there is no room for it in a column.
     for (number, NodeProbe { status: node, refused }) in (1..).zip(nodes) {
-        let why = match (&node.health, refused) {
-            (Health::Down(why), _) | (Health::Up, Some(why)) => strip_errno(why),
+        let (why, tone) = match (&node.health, refused, &node.group) {
+            (Health::Down(why), ..) | (Health::Up, Some(why), _) => (strip_errno(why), Tone::Bad),
+            (.., Some(group)) if group.unconfirmed.is_some() => (group.to_string(), Tone::Bad),
+            (.., Some(group)) => {
+                (group.to_string(), if group.confirm.is_some() { Tone::Faint } else { Tone::Warning })
+            }
             _ => continue,
         };
         for (index, line) in wrap(&why, usize::from(width()).saturating_sub(4)).into_iter().enumerate() {
             let name = if index == 0 { format!("n{number}") } else { String::new() };
-            output.line(format!("{name:<4}{}", output.paint(Tone::Bad, &line)))?;
+            output.line(format!("{name:<4}{}", output.paint(tone, &line)))?;
         }
     }
     Ok(())

@@ -164,7 +164,11 @@ impl Config {
 
     /// All nodes in the library's order: the present list, then those that only the next list has.
     pub fn all_nodes(&self) -> impl Iterator<Item = &NodeAddress> {
-        let name = |node| Endpoint::of(node).map(|endpoint| endpoint.name.to_lowercase());
+        // Several groups may have the same Sentinel as their first seed.
+        let name = |node: &NodeAddress| match node.to_string() {
+            name if name.starts_with("sentinel") && name.contains("://") => Some(name),
+            _ => Endpoint::of(node).map(|endpoint| endpoint.name.to_lowercase()),
+        };
         let is_new = move |node| self.nodes.iter().all(|present| name(present) != name(node));
         self.nodes.iter().chain(self.next.iter().filter(move |node| is_new(*node)))
     }

@@ -11,6 +11,7 @@ mod doctor_fixes;
 mod documentation;
 mod general;
 mod holders;
+mod groups;
 mod jobs;
 mod launch;
 mod login;

@@ -131,7 +131,7 @@ async fn slowed(config: &Config, args: &Args) -> Result<Option<RedlockBuilder>, 
     let Some((last, others)) = config.nodes.split_last().filter(|(_, others)| !others.is_empty()) else {
         return Ok(None);
     };
-    let Some(info) = last.connection_info() else { return Ok(None) };
+    let Some(info) = last.connection_info().filter(|_| !last.is_group()) else { return Ok(None) };
     let ConnectionAddr::Tcp(host, port) = info.addr() else { return Ok(None) };
     let port = delay_proxy::start(format!("{host}:{port}"), args.slow).await?;
     let slow = info.clone().set_addr(ConnectionAddr::Tcp("127.0.0.1".to_owned(), port));

@@ -2,7 +2,7 @@
 //! [`super::quorum_checks`].
 
 use super::model::{Check, Finding, Level, Needs, Survey};
-use super::{node_checks, quorum_checks};
+use super::{group_checks, node_checks, quorum_checks};
 
 macro_rules! check {
     ($name:literal, $level:ident, $needs:expr, $find:path, $why:literal) => {
@@ -25,6 +25,20 @@ pub const CHECKS: &[Check] = &[
         Needs::Connection,
         node_checks::denied,
         "a node that refuses the client has no vote"
+    ),
+    check!(
+        "no-primary",
+        Danger,
+        Needs::Nothing,
+        group_checks::wrong_address,
+        "only a primary stores locks; a replicated group is one node, with one address"
+    ),
+    check!(
+        "unconfirmed",
+        Danger,
+        Needs::Nothing,
+        group_checks::unconfirmed,
+        "a primary that no majority of its group follows may have been replaced, so its grants do not count"
     ),
     check!(
         "same-server",
@@ -213,7 +227,14 @@ pub const CHECKS: &[Check] = &[
         Warning,
         Needs::Info("role"),
         node_checks::has_replicas,
-        "a replica that is promoted may not have heard of a lock; failover does not make a quorum safer"
+        "after a failover the old primary may go on renewing a lock that its successor grants again"
+    ),
+    check!(
+        "no-spare-replica",
+        Warning,
+        Needs::Nothing,
+        group_checks::no_spare_replica,
+        "if one more server of this group fails, it grants no locks until that server is back"
     ),
     check!(
         "cluster",
@@ -314,6 +335,13 @@ pub const CHECKS: &[Check] = &[
         "two clients exclude each other only if they have a list of nodes in common"
     ),
     check!(
+        "group",
+        Note,
+        Needs::Nothing,
+        group_checks::layout,
+        "a group is one node; after a failover, new locks wait for the restart delay"
+    ),
+    check!(
         "promoted",
         Note,
         Needs::Info("role"),
@@ -370,6 +398,7 @@ mod tests {
         Survey {
             endpoints: (0..server.len()).map(endpoint).collect(),
             servers: server,
+            topology_error: None,
             probes: Vec::new(),
             lists: Default::default(),
             short_prefix: String::new(),

@@ -2,6 +2,7 @@
 
 mod checks;
 mod diagnosis;
+mod group_checks;
 mod model;
 mod node_checks;
 mod probe;
@@ -11,17 +12,19 @@ mod report;
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
-use redquorum::BuildError;
+use redquorum::{BuildError, Health};
 
-use crate::client::nodes::{connect_observer, probe_nodes, try_all_nodes};
+use crate::client::nodes::{NodeProbe, connect_observer, probe_nodes, topology_error, try_all_nodes};
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
+use crate::config::endpoint::{Endpoint, is_auth_error};
 use crate::config::{Config, RestartDelay, TTL};
 use crate::exit::{self, Failure};
 use crate::output::Output;
 use checks::{CHECKS, all_checks};
 use diagnosis::diagnose;
 use model::{Check, Level, Survey};
+use probe::{ProbeError, ServerInfo};
 use report::{list, show, value};
 
 /// Finds what is wrong with the nodes, why it matters, and how to fix it.
@@ -100,13 +103,26 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         Ok((probes, (present.to_owned(), next.map(str::to_owned)), prefix.to_owned()))
     };
     let (probes, lists, short_prefix) = looked.await?;
-    let known: Vec<_> = config.all_nodes().filter_map(|node| config.endpoint(node)).collect();
-    let servers = probe::all(&known, config, args.clocks).await;
+    let known = config.all_nodes().filter_map(|node| config.endpoint(node)).enumerate();
+    let known: Vec<_> = known.map(|(index, endpoint)| at_primary(endpoint, probes.get(index))).collect();
+    let mut servers = probe::all(&known, config, args.clocks).await;
+    for ((server, node), address) in servers.iter_mut().zip(&probes).zip(config.all_nodes()) {
+        // What a seed or a Sentinel says about itself is no finding about the node.
+        let is_sentinel = ["redis_mode", "server_mode"]
+            .iter()
+            .any(|field| server.info.get(*field).is_some_and(|mode| mode == "sentinel"));
+        if let (Health::Down(why), true) = (&node.status.health, address.is_group() || is_sentinel) {
+            let error = if is_auth_error(why) { ProbeError::Denied } else { ProbeError::NoPrimary };
+            *server = ServerInfo { error: Some(error(why.clone())), ..ServerInfo::default() };
+        }
+    }
+    let topology_error = topology_error(config, &probes).await;
     // The adaptive timeout follows a slow node only while a lock can still be renewed in time.
     let derived = ttl / 4;
     Ok(Survey {
         endpoints: known,
         servers,
+        topology_error,
         probes,
         lists,
         short_prefix,
@@ -115,4 +131,12 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         reply_timeout: config.reply_timeout.unwrap_or(derived),
         delay_is_off: config.delay == RestartDelay::Off,
     })
+}
+
+/// The server that holds a node's locks: for a Sentinel or cluster address, the primary that the client found.
+fn at_primary(endpoint: Endpoint, node: Option<&NodeProbe>) -> Endpoint {
+    let primary = node.and_then(|node| node.status.group.as_ref()?.primary.as_ref()?.rsplit_once(':'));
+    primary
+        .and_then(|(host, port)| Some(endpoint.at(host.trim_matches(['[', ']']), port.parse().ok()?)))
+        .unwrap_or(endpoint)
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use redquorum::GroupStatus;
+
 use super::probe::ServerInfo;
 use crate::client::nodes::NodeProbe;
 use crate::config::endpoint::Endpoint;
@@ -77,6 +79,8 @@ impl Fix {
 pub struct Survey {
     pub endpoints: Vec<Endpoint>,
     pub servers: Vec<ServerInfo>,
+    /// Why a client refuses to start, if the nodes are Sentinels, replicas or a misconfigured group.
+    pub topology_error: Option<String>,
     /// As the library sees them; nothing if it refuses to.
     pub probes: Vec<NodeProbe>,
     /// The short names of the present list and of the next one.
@@ -90,6 +94,17 @@ pub struct Survey {
 }
 
 impl Survey {
+    /// The node's group, if its address names one by discovery or with `confirm`.
+    pub fn group(&self, index: usize) -> Option<&GroupStatus> {
+        let group = self.probes.get(index)?.status.group.as_ref()?;
+        (group.primary.is_some() || group.confirm > Some(0)).then_some(group)
+    }
+
+    /// The `confirm` of the node's address, if its server has replicas or should have.
+    pub fn confirm(&self, index: usize) -> Option<u8> {
+        self.probes.get(index)?.status.group.as_ref()?.confirm
+    }
+
     /// The nodes that could be asked, each server once: what is wrong with it is told once.
     pub fn distinct(&self) -> impl Iterator<Item = (usize, &Endpoint, &ServerInfo)> {
         self.reachable().filter(|(index, ..)| self.duplicate_of(*index).is_none())

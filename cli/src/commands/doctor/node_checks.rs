@@ -27,6 +27,19 @@ fn each(survey: &Survey, check: impl Fn(&Endpoint, &ServerInfo) -> Option<(Strin
     found.collect()
 }
 
+/// Like [`each`], for faults that do not apply to a node whose address names a group.
+fn each_plain(
+    survey: &Survey,
+    check: impl Fn(&Endpoint, &ServerInfo) -> Option<(String, Fix)>,
+) -> Vec<Finding> {
+    unless(each(survey, check), |index| survey.group(index).is_some())
+}
+
+fn unless(mut findings: Vec<Finding>, is_exempt: impl Fn(usize) -> bool) -> Vec<Finding> {
+    findings.retain(|finding| !finding.node.is_some_and(&is_exempt));
+    findings
+}
+
 fn each_error(
     survey: &Survey,
     check: impl Fn(&Endpoint, &ProbeError) -> Option<(String, Fix)>,
@@ -123,7 +136,7 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
             format!("cannot be reached: {why}"),
             Fix::advice("start the server, or check the firewall and the route"),
         )),
-        ProbeError::Denied(_) => None,
+        ProbeError::Denied(_) | ProbeError::NoPrimary(_) => None,
     });
     for finding in &mut found {
         // The library knows more of some troubles, of TLS for instance.
@@ -147,11 +160,15 @@ pub fn denied(survey: &Survey) -> Vec<Finding> {
             format!("refuses \"{}\": {why}", endpoint.user()),
             Fix::advice("correct the user and the password in the address: redis://user:password@host"),
         )),
-        ProbeError::Unreachable(_) => None,
+        ProbeError::Unreachable(_) | ProbeError::NoPrimary(_) => None,
     })
 }
 
 pub fn replica(survey: &Survey) -> Vec<Finding> {
+    // The list is one group then, and its replication must not be ended.
+    if survey.topology_error.is_some() {
+        return Vec::new();
+    }
     each(survey, |endpoint, server| {
         let primary = is_replica(server).then(|| info(server, "master_host").unwrap_or("?"))?;
         let port = info(server, "master_port").unwrap_or("?");
@@ -188,7 +205,7 @@ pub fn several_servers(survey: &Survey) -> Vec<Finding> {
 
 /// A history that follows on another is that of a promoted replica, or of a primary that was one.
 pub fn promoted(survey: &Survey) -> Vec<Finding> {
-    each(survey, |_, server| {
+    each_plain(survey, |_, server| {
         let former = info(server, "master_replid2").filter(|id| id.bytes().any(|byte| byte != b'0'))?;
         (info(server, "role") == Some("master") && !former.is_empty()).then(|| {
             let fix = "nothing is to be done once it has been a primary for longer than the longest TTL";
@@ -341,7 +358,7 @@ pub fn write_stopped(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_plain(survey, |endpoint, server| {
         let wanted = setting_number(server, "min-replicas-to-write").filter(|wanted| *wanted > 0)?;
         Some((
             format!("wants {wanted} replicas before it writes"),
@@ -450,7 +467,7 @@ pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_plain(survey, |endpoint, server| {
         (info(server, "aof_enabled") == Some("0")).then(|| {
             let what = "keeps no append-only file: a restart forgets its keys".to_owned();
             let wanted = [("appendonly", "yes"), ("appendfsync", "always"), ("aof-load-truncated", "no")];
@@ -460,7 +477,7 @@ pub fn no_append_only_file(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn fsync(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_plain(survey, |endpoint, server| {
         let enabled = info(server, "aof_enabled") == Some("1");
         let policy = setting(server, "appendfsync").filter(|policy| enabled && *policy != "always")?;
         let wanted = [("appendfsync", "always"), ("aof-load-truncated", "no")];
@@ -488,7 +505,7 @@ pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
 
 /// Replicas that are nodes of the list themselves are told as such.
 pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    let found = each(survey, |endpoint, server| {
         let history = info(server, "master_replid");
         // One that has not caught up yet has a history of its own.
         let follows = |other: &ServerInfo| {
@@ -500,41 +517,30 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
         let all = info_number(server, "connected_slaves")?;
         let count = all.saturating_sub(u64::try_from(listed.count()).unwrap_or(u64::MAX));
         let noun = if count == 1 { "replica" } else { "replicas" };
-        let fix = detach_replicas(endpoint, server);
-        let fix = match fix.commands.is_empty() {
-            true => Fix::advice("make each a server of its own: REPLICAOF NO ONE"),
-            false => fix.and("this ends the replication of everything on this server: if others need it, use another server for locks"),
-        };
-        (count > 0).then(|| (format!("has {count} {noun}"), fix))
-    })
-}
-
-/// The commands that make servers of replicas, as far as the primary knows where they are.
-fn detach_replicas(endpoint: &Endpoint, server: &ServerInfo) -> Fix {
-    let known = (0..).map_while(|number: usize| info(server, &format!("slave{number}")));
-    let field = |replica: &str, name: &str| {
-        replica.split(',').find_map(|part| Some(part.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
-    };
-    let commands = known.filter_map(|replica| {
-        let (host, port) = (field(replica, "ip")?, field(replica, "port")?.parse().ok()?);
-        let cli = admin(&endpoint.at(&host, port), server);
-        let keep = if has_file(server) { format!(" && {cli} CONFIG REWRITE") } else { String::new() };
-        Some(format!("{cli} REPLICAOF NO ONE{keep}"))
+        let fix = format!(
+            "add confirm={} to the query of this address in every client, or use a redis+sentinel:// or redis+cluster:// \
+             address with it. If no replica is ever promoted, confirm=0 accepts the risk. If nothing needs the replicas, \
+             REPLICAOF NO ONE on each ends the replication",
+            all.div_ceil(2)
+        );
+        (count > 0).then(|| (format!("has {count} {noun}, but its address has no confirm"), Fix::advice(fix)))
     });
-    Fix { advice: String::new(), commands: commands.collect() }
+    unless(found, |index| survey.confirm(index).is_some())
 }
 
 pub fn sharded_cluster(survey: &Survey) -> Vec<Finding> {
-    each(survey, |_, server| {
-        let fix = Fix::advice("use a standalone server, or a cluster with a single shard, for each node");
+    each_plain(survey, |_, server| {
+        let fix = Fix::advice(
+            "give the cluster as one redis+cluster://host:port?confirm=1 node, with a prefix such as {locks}:",
+        );
         server.is_shard.then(|| ("is one shard of a Redis Cluster".to_owned(), fix))
     })
 }
 
 pub fn cluster(survey: &Survey) -> Vec<Finding> {
-    each(survey, |_, server| {
+    each_plain(survey, |_, server| {
         (info(server, "cluster_enabled") == Some("1") && !server.is_shard).then(|| {
-            let fix = "use a server of its own, started with cluster-enabled no";
+            let fix = "use a redis+cluster:// address with a prefix such as {locks}:, or a server with cluster-enabled no";
             ("is in cluster mode".to_owned(), Fix::advice(fix))
         })
     })
@@ -588,6 +594,15 @@ pub fn too_young(survey: &Survey) -> Vec<Finding> {
                 let left = remaining.map_or("until a client has written its marker".to_owned(), |left| {
                     format!("for another {}", time(left))
                 });
+                if survey.group(index).is_some() {
+                    let what =
+                        format!("does not vote {left}: the group is newly used, failed over or lost data");
+                    return Some(Finding {
+                        node: Some(index),
+                        what,
+                        fix: Fix::advice("wait; this ends by itself"),
+                    });
+                }
                 let what = format!("does not vote {left}: it is new, restarted or lost data");
                 Some(Finding { node: Some(index), what, fix: Fix::advice(fix) })
             }

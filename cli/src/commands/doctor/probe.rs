@@ -110,6 +110,8 @@ pub enum Administrator {
 pub enum ProbeError {
     Unreachable(String),
     Denied(String),
+    /// The address names a group or a Sentinel, and the client found no primary that it can use.
+    NoPrimary(String),
 }
 
 /// A node's clock against this machine's, in microseconds.

@@ -126,7 +126,7 @@ pub struct Node {
     pub address: String,
     #[schemars(extend("enum" = ["up", "connecting", "silent", "down"]))]
     pub state: &'static str,
-    #[schemars(extend("enum" = ["counts", "too_young", "replica", "same_server", "several_servers", "refused", "none"]))]
+    #[schemars(extend("enum" = ["counts", "too_young", "replica", "same_server", "several_servers", "unconfirmed", "refused", "none"]))]
     pub vote: &'static str,
     #[schemars(extend("enum" = ["present", "next", "both"]))]
     pub list: &'static str,
@@ -144,6 +144,29 @@ pub struct Node {
     #[schemars(extend("enum" = ["allowed", "replaced", "missing", null]))]
     pub scripts: Option<&'static str>,
     pub round_trip_ms: Option<f64>,
+    /// Its replication, if its address names a group or its server has replicas.
+    pub group: Option<Group>,
+}
+
+/// A primary and its replicas.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "group")]
+pub struct Group {
+    /// The server that Sentinel or the cluster named; null for a plain address.
+    pub primary: Option<String>,
+    pub replicas: Vec<Replica>,
+    /// How many replicas must acknowledge; null if the address does not say.
+    pub confirm: Option<u8>,
+    /// Why the primary is not confirmed.
+    pub unconfirmed: Option<String>,
+}
+
+/// A replica, as its primary reports it.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "replica")]
+pub struct Replica {
+    pub address: String,
+    pub in_sync: bool,
 }
 
 /// The result of `doctor`.

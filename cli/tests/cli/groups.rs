@@ -1,0 +1,92 @@
+//! Replicated groups in `run`, `nodes` and `doctor`.
+
+use harness::{Group, Server, Sharded};
+use serde_json::{Value, json};
+
+use crate::doctor::diagnose;
+use crate::support::*;
+
+/// Standard output and error as one line, so that wrapping does not matter.
+fn text(output: &std::process::Output) -> String {
+    [out(output), err(output)].join(" ").split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn finding<'a>(diagnosis: &'a Value, name: &str) -> &'a Value {
+    let mut findings = diagnosis["findings"].as_array().expect("findings").iter();
+    findings.find(|finding| finding["fault"] == name).unwrap_or_else(|| panic!("no {name}: {diagnosis:#}"))
+}
+
+#[test]
+fn nodes_and_doctor_explain_a_sentinel_group() {
+    let group = Group::start(3, 1);
+    let (urls, primary) = ([group.url()], format!("127.0.0.1:{}", group[0].port()));
+    let run = |args: &[&str]| run_to_end(cli_with(&urls, args));
+
+    assert_eq!(text(&run(&["run", "job", "--", "echo", "ran"])), "ran");
+    let nodes: Value = serde_json::from_str(&out(&run(&["--json", "nodes"]))).expect("JSON");
+    let node = &nodes["nodes"][0];
+    assert_eq!((&node["vote"], &node["group"]["primary"]), (&json!("counts"), &json!(primary)), "{nodes:#}");
+    assert_eq!(node["group"]["replicas"].as_array().map(Vec::len), Some(2));
+    let (code_when_healthy, found, diagnosis) = diagnose(&urls, &[]);
+    assert_eq!((code_when_healthy, Vec::from_iter(found)), (0, vec!["group".to_owned()]), "{diagnosis:#}");
+    assert!(finding(&diagnosis, "group")["what"].as_str().expect("text").contains(&primary));
+
+    group[2].kill9();
+    finding(&diagnose(&urls, &[]).2, "no-spare-replica");
+
+    group[1].kill9();
+    let nodes = run(&["nodes"]);
+    assert!(code(&nodes) == 69 && text(&nodes).contains("unconfirmed"), "{nodes:?}");
+    for output in
+        [nodes, run(&["run", "--nonblock", "job", "--", "true"]), run(&["doctor", "--clocks", "10ms"])]
+    {
+        assert!(text(&output).contains("0 of the 1 required replicas"), "{output:?}");
+    }
+}
+
+#[test]
+fn a_cluster_slot_is_a_healthy_node() {
+    let Some(cluster) = Sharded::start() else { return };
+    let urls = [format!("{}?confirm=1", cluster.url())];
+
+    let untagged = run_to_end(cli_with(&urls, &["run", "job", "--", "true"]));
+    assert!(code(&untagged) == 64 && text(&untagged).contains("hash tag"), "{untagged:?}");
+    let (code, found, diagnosis) = diagnose(&urls, &["--prefix", Sharded::PREFIX]);
+    assert_eq!((code, Vec::from_iter(found)), (0, vec!["group".to_owned()]), "{diagnosis:#}");
+}
+
+#[test]
+fn members_given_as_nodes_are_told_the_groups_address() {
+    let group = Group::start(3, 1);
+    for (members, address) in [
+        (group.sentinels(), format!("redis+sentinel://127.0.0.1:{}/locks", group.sentinels()[0].port())),
+        (&group[..], format!("{}?confirm=1", group[0].url())),
+    ] {
+        let urls: Vec<_> = members.iter().map(Server::url).collect();
+        for args in [&["run", "job", "--", "true"][..], &["nodes"], &["doctor", "--clocks", "10ms"]] {
+            let output = run_to_end(cli_with(&urls, args));
+            assert!(code(&output) != 0 && text(&output).contains(&address), "{args:?}: {output:?}");
+            assert!(!text(&output).contains("REPLICAOF"), "{args:?}: {output:?}");
+        }
+    }
+}
+
+#[test]
+fn replicas_without_confirm_are_reported_with_the_ways_that_keep_them() {
+    let group = Group::start(2, 0);
+    for (query, warnings) in [("", 1), ("?confirm=0", 0), ("?confirm=1", 0)] {
+        let urls = [format!("{}{query}", group[0].url())];
+        let output = run_to_end(cli_with(&urls, &["run", "job", "--", "true"]));
+        assert_eq!(
+            (code(&output), text(&output).matches("two holders").count()),
+            (0, warnings),
+            "{output:?}"
+        );
+        assert_eq!(diagnose(&urls, &[]).1.contains("has-replicas"), warnings == 1, "{query}");
+    }
+    let diagnosis = diagnose(&[group[0].url()], &[]).2;
+    let has_replicas = finding(&diagnosis, "has-replicas");
+    let advice = has_replicas["mend"].as_str().expect("advice");
+    assert!(advice.find("confirm=1").expect(advice) < advice.find("REPLICAOF").expect(advice));
+    assert_eq!(has_replicas["commands"], json!([]), "nothing to paste that ends the replication");
+}
