@@ -36,7 +36,9 @@ soak: ## Run the long torture, model checking and load tests (hours, on an idle 
 	@scripts/servers.sh matrix >/dev/null
 	$(soak_test) --test torture -- --ignored long_storm --nocapture
 	$(soak_test) --test torture -- --ignored nodes_change --nocapture
-	cargo test --release --package redquorum-protocol-tests checker:: -- --ignored --nocapture
+	$(soak_test) --test torture -- --ignored sentinel_group --nocapture
+	$(soak_test) --test servers -- --ignored failover:: --nocapture
+	cargo test --release --package redquorum-protocol-tests -- checker:: groups:: --ignored --nocapture
 	LOOM_MAX_PREEMPTIONS=4 cargo test --release --package redquorum-loom-tests -- --nocapture
 	$(soak_test) --test cli -- --ignored --nocapture --test-threads 1
 	$(soak_test) --test servers -- --ignored --nocapture --test-threads 1 \

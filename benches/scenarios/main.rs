@@ -2,6 +2,7 @@
 //!
 //! To add a scenario, write a file with a `run` function and list it in [`SCENARIOS`].
 
+mod confirm;
 mod contention;
 mod crowd;
 mod faults;
@@ -28,6 +29,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("latency", latency::run),
     ("faults", faults::run),
     ("options", options::run),
+    ("confirm", confirm::run),
     ("scaling", scaling::run),
     ("wide-area", wide_area::run),
     ("contention", contention::run),

@@ -9,6 +9,7 @@
 #![cfg(target_os = "linux")]
 
 mod checker;
+mod groups;
 mod history;
 mod node_status;
 mod nodes;

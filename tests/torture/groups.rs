@@ -1,0 +1,142 @@
+//! The storm's clients on Sentinel groups that fail over again and again.
+//!
+//! Half of the clients ask the Sentinels. The others have a plain address behind a proxy, which leads to the old primary until
+//! the fault is over. `REDQUORUM_STORM_CONFIRM=0` switches confirmation off, and the checker should then find two holders.
+
+use std::fs::File;
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use harness::{Group, Proxy};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::checker::{Lives, check};
+use super::storm::CLIENTS;
+use super::{TTL, history, ms, seconds};
+
+/// Long enough for a new term to grant locks while the old primary is still in use.
+const LONGEST_FAULT: u64 = 10_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Partition,
+    ForcedFailover,
+    Freeze,
+    Crash,
+    ReplicaRestart,
+}
+
+const FAULTS: [Fault; 5] =
+    [Fault::Partition, Fault::ForcedFailover, Fault::Freeze, Fault::Crash, Fault::ReplicaRestart];
+
+#[test]
+#[ignore = "ten minutes"]
+fn invariants_hold_on_one_sentinel_group() {
+    torture(1, seconds(600));
+}
+
+#[test]
+#[ignore = "ten minutes"]
+fn invariants_hold_on_a_quorum_of_sentinel_groups() {
+    torture(3, seconds(600));
+}
+
+/// A client process, which is killed if the test fails.
+struct Client(Child);
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn torture(nodes: usize, length: Duration) {
+    let seed = std::env::var("REDQUORUM_STORM_SEED")
+        .map_or_else(|_| rand::random(), |seed| seed.parse().expect("a number"));
+    let confirm = std::env::var("REDQUORUM_STORM_CONFIRM").unwrap_or_else(|_| "1".to_owned());
+    let folder = tempfile::tempdir().expect("a folder");
+    let groups: Vec<_> = (0..nodes).map(|_| Group::start(3, 3)).collect();
+    let proxies: Vec<_> = groups.iter().map(|group| Proxy::start(&group[0])).collect();
+    let urls: [Vec<_>; 2] = [
+        groups.iter().map(|group| format!("{}&confirm={confirm}", group.url())).collect(),
+        proxies.iter().map(|proxy| format!("{}?confirm={confirm}", proxy.url())).collect(),
+    ];
+    let start = |place: usize| {
+        let mut command = Command::new(std::env::current_exe().expect("this program"));
+        command.args(["--exact", "client", "--ignored", "--nocapture"]).stdout(Stdio::null());
+        command
+            .env("REDQUORUM_CHILD_NODES", urls[place % 2].join(","))
+            .env("REDQUORUM_CHILD_FOLDER", folder.path());
+        Client(command.spawn().expect("a client"))
+    };
+    let mut clients: Vec<_> = (0..CLIENTS).map(start).collect();
+
+    // The groups fail independently, so at times a majority of them does.
+    let until = Instant::now() + length;
+    let faults: usize = thread::scope(|scope| {
+        let storms = groups.iter().zip(&proxies).zip(0_u64..).map(|((group, proxy), index)| {
+            scope.spawn(move || {
+                fail_repeatedly(group, proxy, StdRng::seed_from_u64(u64::wrapping_add(seed, index)), until)
+            })
+        });
+        storms.collect::<Vec<_>>().into_iter().map(|storm| storm.join().expect("no panic")).sum()
+    });
+    let calm_from = super::time::Time::of(folder.path()).now();
+    thread::sleep(5 * TTL);
+    File::create(folder.path().join("over")).expect("a file");
+    let failed = clients
+        .iter_mut()
+        .filter_map(|client| client.0.wait().ok().filter(|status| status.success()))
+        .count()
+        < CLIENTS;
+
+    let requests = history::read(folder.path());
+    // Queue order and availability are not promised across failovers, so only exclusion and tokens are judged.
+    let findings = check(&requests, &[], &Lives(Vec::new()), &[&(0..nodes).collect::<Vec<_>>()]);
+    let has_recovered =
+        requests.iter().any(|request| request.hold().is_some_and(|hold| hold.granted > calm_from));
+    println!(
+        "seed {seed}, {nodes} groups: {faults} faults, {} acquisitions, {} overlaps, {} falling tokens",
+        findings.acquisitions,
+        findings.overlaps.len(),
+        findings.inversions.len()
+    );
+    if let Some(violation) = findings.overlaps.first().or(findings.inversions.first()) {
+        panic!("seed {seed}, histories in {}: {violation}", folder.keep().display());
+    }
+    assert!(!failed, "a client failed");
+    assert!(has_recovered, "no lock was granted after the last fault");
+}
+
+/// Returns the number of faults.
+fn fail_repeatedly(group: &Group, proxy: &Proxy, mut random: StdRng, until: Instant) -> usize {
+    let first = random.random_range(0..FAULTS.len());
+    for (count, fault) in FAULTS.into_iter().cycle().skip(first).enumerate() {
+        thread::sleep(ms(random.random_range(1_000..LONGEST_FAULT)));
+        if Instant::now() >= until {
+            return count;
+        }
+        let primary = group.primary();
+        let replica = (primary + random.random_range(1..3)) % 3;
+        match fault {
+            Fault::Partition => group.isolate(primary),
+            Fault::ForcedFailover => group.fail_over(),
+            Fault::Freeze => group[primary].freeze(),
+            Fault::Crash => group[primary].kill9(),
+            Fault::ReplicaRestart => group[replica].kill9(),
+        }
+        thread::sleep(ms(random.random_range(200..LONGEST_FAULT)));
+        match fault {
+            Fault::Partition => group.reconnect(primary),
+            Fault::ForcedFailover => {}
+            Fault::Freeze => group[primary].thaw(),
+            Fault::Crash => group[primary].restart(),
+            Fault::ReplicaRestart => group[replica].restart(),
+        }
+        proxy.leads_to(&group[group.reunite()]);
+    }
+    unreachable!("the faults repeat for ever")
+}
