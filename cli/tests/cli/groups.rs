@@ -22,7 +22,8 @@ fn nodes_and_doctor_explain_a_sentinel_group() {
     let (urls, primary) = ([group.url()], format!("127.0.0.1:{}", group[0].port()));
     let run = |args: &[&str]| run_to_end(cli_with(&urls, args));
 
-    assert_eq!(text(&run(&["run", "job", "--", "echo", "ran"])), "ran");
+    let first = run(&["run", "job", "--", "echo", "ran"]);
+    assert_eq!((code(&first), out(&first).trim()), (0, "ran"), "{first:?}");
     let nodes: Value = serde_json::from_str(&out(&run(&["--json", "nodes"]))).expect("JSON");
     let node = &nodes["nodes"][0];
     assert_eq!((&node["vote"], &node["group"]["primary"]), (&json!("counts"), &json!(primary)), "{nodes:#}");
@@ -51,7 +52,7 @@ fn a_cluster_slot_is_a_healthy_node() {
 
     let untagged = run_to_end(cli_with(&urls, &["run", "job", "--", "true"]));
     assert!(code(&untagged) == 64 && text(&untagged).contains("hash tag"), "{untagged:?}");
-    let (code, found, diagnosis) = diagnose(&urls, &["--prefix", Sharded::PREFIX]);
+    let (code, found, diagnosis) = diagnose(&urls, &["--no-restart-delay", "--prefix", Sharded::PREFIX]);
     assert_eq!((code, Vec::from_iter(found)), (0, vec!["group".to_owned()]), "{diagnosis:#}");
 }
 
@@ -76,7 +77,7 @@ fn replicas_without_confirm_are_reported_with_the_ways_that_keep_them() {
     let group = Group::start(2, 0);
     for (query, warnings) in [("", 1), ("?confirm=0", 0), ("?confirm=1", 0)] {
         let urls = [format!("{}{query}", group[0].url())];
-        let output = run_to_end(cli_with(&urls, &["run", "job", "--", "true"]));
+        let output = run_to_end(cli_with(&urls, &["--no-restart-delay", "run", "job", "--", "true"]));
         assert_eq!(
             (code(&output), text(&output).matches("two holders").count()),
             (0, warnings),

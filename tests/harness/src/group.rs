@@ -27,14 +27,10 @@ impl Group {
     /// Starts the servers and the Sentinels, and waits until all know each other. Sentinels fail over after a second.
     pub fn start(servers: usize, sentinels: usize) -> Self {
         let servers = Cluster::start_with(servers, |_| {
-            Server::builder().args(["--user", PEER, "on", ">peer", "~*", "&*", "+@all"]).args([
-                "--masteruser",
-                PEER,
-                "--masterauth",
-                PEER,
-                "--repl-diskless-sync-delay",
-                "0",
-            ])
+            Server::builder()
+                .just_started()
+                .args(["--user", PEER, "on", ">peer", "~*", "&*", "+@all"])
+                .args(["--masteruser", PEER, "--masterauth", PEER, "--repl-diskless-sync-delay", "0"])
         });
         let mut group = Self { sentinels: Vec::new(), servers: servers.into_servers() };
         group[1..].iter().for_each(|replica| replica.follow(&group[0]));
