@@ -134,11 +134,17 @@ mod on {
             | Reply::Uncounted(_)
             | Reply::Awaited
             | Reply::HandedOver
+            | Reply::Offered(_)
             | Reply::Voted => "granted",
             Reply::CounterExhausted => "tokens_exhausted",
             Reply::Held(_) => "held",
             Reply::Absent | Reply::NotOurs => "not_ours",
-            Reply::Queued(_) | Reply::QueueFull | Reply::Found(_) | Reply::Data(_) | Reply::Each(_) => "told",
+            Reply::Queued(_)
+            | Reply::SlotQueuesInUse
+            | Reply::QueueFull
+            | Reply::Found(_)
+            | Reply::Data(_)
+            | Reply::Each(_) => "told",
             Reply::Refused(_) | Reply::Forbidden(_) => "refused",
             Reply::NotSent(_) => "not_sent",
             Reply::Unknown(_) => "unknown",

@@ -479,10 +479,14 @@ mod tests {
             format!("| `fencing_retention` | {} days", DEFAULT_FENCING_RETENTION.as_secs() / 86_400),
             format!("more than {} ahead", seconds(crate::protocol::fencing::MOST_AHEAD)),
             "| `max_hold` | none: until it is released |".to_owned(),
-            format!("again after a {}th of the TTL", renewal::AGAIN),
+            format!("again after a {}th of the TTL", renewal::RETRY_DIVISOR),
         ];
         assert_eq!(Config::default().keeping, KeepAlive { alive: false, longest: None });
-        assert_eq!((renewal::SHARE, renewal::JITTER), (3, 3), "a third, or up to a third earlier");
+        assert_eq!(
+            (renewal::INTERVAL_DIVISOR, renewal::JITTER_DIVISOR),
+            (3, 3),
+            "a third, or up to a third earlier"
+        );
         let table = include_str!("../../docs/defaults.md");
         for row in rows {
             assert!(table.contains(&row), "{row:?} is not in docs/defaults.md");

@@ -13,14 +13,14 @@ use crate::protocol::fencing::FencingToken;
 use crate::protocol::lease::{Event, NotExtended, Released};
 use crate::protocol::message::{Key, Owner, Reply};
 use crate::protocol::renewal;
+use crate::protocol::request::{Retries, Retry};
 use crate::protocol::round::Round;
 use crate::protocol::validity::Ttl;
 use crate::runtime::driver::Driver;
+use crate::runtime::gate::Gate;
 use crate::runtime::loss::{Lost, Watched};
-use crate::runtime::primitives::rw_lock::Gate;
 use crate::runtime::release::{clear_tombstones, repeat};
 use crate::runtime::renewal::{Renewal, RenewalHandle};
-use crate::runtime::retries::Retries;
 use crate::runtime::shared::{Counted, Shared};
 
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock.
@@ -255,31 +255,18 @@ impl LockGuard {
         }
         let began = self.shared.clock.now();
         let (mut event, mut retries) = (self.extension_round(ttl).await, Retries::default());
-        while event == Some(Event::NotExtended(NotExtended::Unconfirmed))
-            && retries.allow(&self.shared, &self.round()).await
-        {
-            event = self.extension_round(ttl).await;
+        while event == Some(Event::NotExtended(NotExtended::Unconfirmed)) {
+            let Shared { quorum, clock, .. } = &*self.shared;
+            match retries.after(&self.round(), *quorum, self.shared.timeouts(), &*self.shared, clock.now()) {
+                Retry::Now => event = self.extension_round(ttl).await,
+                Retry::CheckAt(time) => clock.sleep_until(time).await,
+                Retry::No => break,
+            }
         }
-        // No event means that the renewal task is gone: either `close` has ended the lock, or the runtime has ended and
-        // the validity is unchanged.
-        let event = event.unwrap_or_else(|| match self.lost_now() {
-            Some(_) => Event::NotExtended(NotExtended::Expired),
-            None => Event::NotExtended(NotExtended::Unconfirmed),
-        });
-        // A reported loss is final (rule 8), even if the extension was confirmed afterwards.
-        let event = match event {
-            Event::Extended(_) | Event::NotExtended(NotExtended::Unconfirmed) if self.watched().ran_out() => {
-                Event::NotExtended(NotExtended::Expired)
-            }
-            // The renewal task has ended the lease in the meantime.
-            Event::Held(_) | Event::Failed(_) | Event::Released(_) => {
-                Event::NotExtended(NotExtended::Expired)
-            }
-            event => event,
-        };
         let key = self.key.clone();
-        match event {
-            Event::NotExtended(NotExtended::Unconfirmed) => {
+        match self.watched().term().extension_result(event, self.shared.clock.now()) {
+            Ok(()) => Ok(()),
+            Err(NotExtended::Unconfirmed) => {
                 let now = self.shared.clock.now();
                 let pause = renewal::pause_after_failure(began, now, self.remaining());
                 self.shared.clock.pause(pause).await;
@@ -289,16 +276,14 @@ impl LockGuard {
                     report: self.report().of_an_extension(),
                 })
             }
-            Event::NotExtended(NotExtended::Lost) => {
+            Err(NotExtended::Lost) => {
                 tracing::warn!(%key, "lock lost: too few nodes still hold its key");
                 Err(ExtendError::Lost { key, report: self.report().of_an_extension() })
             }
-            Event::NotExtended(NotExtended::Expired) => {
+            Err(NotExtended::Expired) => {
                 tracing::warn!(%key, "lock lost: it expired before it was extended");
                 Err(ExtendError::Expired { key })
             }
-            // A lease that is being extended has no other events.
-            _ => Ok(()),
         }
     }
 

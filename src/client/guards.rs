@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use futures::future::{Either, join_all, select_all};
+use futures::StreamExt;
+use futures::future::{Either, join_all};
+use futures::stream::FuturesUnordered;
 
 use crate::client::error::{ExtendError, ReleaseError};
 use crate::client::guard::LockGuard;
@@ -31,8 +33,9 @@ pub trait Guard: Sealed + std::fmt::Debug + Send + Sync + Sized + 'static {
         match self.locks() {
             [lock] => Either::Left(lock.lost()),
             locks => {
-                let first = select_all(locks.iter().map(|lock| Box::pin(lock.lost())));
-                Either::Right(async { first.await.0 })
+                // Unlike `select_all`, this polls only the futures that were woken.
+                let mut losses: FuturesUnordered<_> = locks.iter().map(LockGuard::lost).collect();
+                Either::Right(async move { losses.next().await.unwrap_or(Lost::Released) })
             }
         }
     }

@@ -412,9 +412,13 @@ impl Outcome {
             }
             Reply::Absent | Reply::NotOurs => Self::NotOurs,
             // No round asks for these.
-            Reply::Queued(_) | Reply::QueueFull | Reply::Found(_) | Reply::Data(_) | Reply::Each(_) => {
-                Self::Pending
-            }
+            Reply::Queued(_)
+            | Reply::Offered(_)
+            | Reply::SlotQueuesInUse
+            | Reply::QueueFull
+            | Reply::Found(_)
+            | Reply::Data(_)
+            | Reply::Each(_) => Self::Pending,
             Reply::CounterExhausted => Self::Refused("the fencing counter is at its end, or is none".into()),
             Reply::Refused(message) | Reply::Forbidden(message) => Self::Refused(message.to_string()),
             Reply::NotSent(reason) => Self::NotSent(reason.to_string()),

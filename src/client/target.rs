@@ -8,15 +8,18 @@ use crate::client::epochs::{Epoch, Epochs};
 use crate::client::error::AcquireError;
 use crate::client::guard::LockGuard;
 use crate::client::options::Options;
-use crate::config::InvalidRequest;
+use crate::config::{InvalidRequest, KeepAlive};
 use crate::metrics;
+use crate::protocol::backoff::Backoff;
+use crate::protocol::message::{GATE_SUFFIX, auxiliary_key};
 use crate::protocol::primitives::holder::MAX_METADATA;
-use crate::protocol::primitives::multi::MAX_KEYS;
-use crate::protocol::primitives::slots::MAX_PERMITS;
-use crate::protocol::time::Instant;
-use crate::runtime::acquire;
-use crate::runtime::attempt::{NotAcquired, Request, Role};
-use crate::runtime::primitives::{Member, multi, rw_lock, slots};
+use crate::protocol::primitives::slots::{MAX_PERMITS, Semaphore};
+use crate::protocol::request::{self, MAX_KEYS, Spec};
+use crate::protocol::validity::Ttl;
+use crate::runtime::acquire::acquire;
+use crate::runtime::driver::Driver;
+use crate::runtime::gate::Gate;
+use crate::runtime::host::{Leases, NotAcquired};
 use crate::runtime::shared::Shared;
 
 /// What a request locks, and how.
@@ -46,7 +49,6 @@ pub(super) enum Kind {
 pub(super) struct Acquired {
     pub(super) first: LockGuard,
     rest: Vec<LockGuard>,
-    pub(super) slot: usize,
 }
 
 impl Acquired {
@@ -56,113 +58,79 @@ impl Acquired {
     }
 }
 
-/// The leases of a request beside its first one.
-#[derive(Default)]
-struct Others {
-    rest: Vec<Member>,
-    gate: Option<Member>,
-    slot: usize,
-}
-
 impl Target {
     pub(super) async fn acquire(&self, epochs: &Epochs) -> Result<Acquired, AcquireError> {
         let started = epochs.clock().now();
         let mut metered = metrics::Acquire::begin(self.options.metrics_kind, || started);
-        let mut others = Others::default();
-        let (request, epoch, acquired) = loop {
+        loop {
             let epoch = epochs.present();
             let shared = &epoch.shared;
-            let (mut request, all) = self.check(shared).inspect_err(|_| metered.dismiss())?;
-            let span = tracing::debug_span!("acquire", key = %request.key);
-            let acquired = match self.kind {
-                Kind::Plain | Kind::Campaign => {
-                    acquire::acquire(shared, &request, started).instrument(span).await
-                }
-                // Boxed, so that a plain lock does not pay for its size.
-                _ => {
-                    Box::pin(self.compose(&epoch, &mut request, &all, &mut others, started))
-                        .instrument(span)
-                        .await
+            let (acquiring, terms, keeping) = {
+                let (spec, keeping) = self.check(shared).inspect_err(|_| metered.dismiss())?;
+                let (terms, span) = (spec.terms, tracing::debug_span!("acquire", key = %spec.target.key(0)));
+                let acquiring = span.in_scope(|| acquire(shared, spec, self.options.metrics_kind, started));
+                (Box::pin(acquiring.instrument(span)), terms, keeping)
+            };
+            let acquired = match acquiring.await {
+                // The nodes were changed during the wait, so the request starts again on the new ones.
+                Err(NotAcquired::Closed) if epochs.is_after(&epoch) => continue,
+                acquired => acquired.map_err(|why| AcquireError::of(why, &terms, shared)),
+            };
+            let first = usize::from(matches!(self.kind, Kind::Write));
+            let lease = acquired.as_ref().map(|leases| leases[first].0.lease()).map_err(AcquireError::label);
+            metered.end(lease, || epochs.clock().now());
+            return match acquired {
+                Ok(leases) => Ok(self.guards(leases, terms.ttl, keeping, &epoch, epochs)),
+                Err(mut error) => {
+                    if let Kind::Slots(_) = self.kind {
+                        error.mark_as_semaphore();
+                    }
+                    Err(error)
                 }
             };
-            // The node lists changed during the wait, so start again in the new epoch.
-            let moves_on = matches!(acquired, Err(NotAcquired::Closed)) && epochs.is_after(&epoch);
-            if !moves_on {
-                break (request, epoch, acquired);
-            }
-        };
-        let acquired = acquired.map_err(|why| {
-            let mut error = AcquireError::of(why, &request, &epoch.shared);
-            if matches!(self.kind, Kind::Slots(_)) {
-                error.mark_as_semaphore();
-            }
-            error
-        });
-        let lease = acquired.as_ref().map(|(driver, _)| driver.lease()).map_err(AcquireError::label);
-        metered.end(lease, || epochs.clock().now());
+        }
+    }
 
-        let renewed = (&epoch.renewal, request.terms.ttl);
-        let guard = |(mut driver, counted): Member| {
+    fn guards(
+        &self,
+        mut leases: Leases,
+        ttl: Ttl,
+        keeping: KeepAlive,
+        epoch: &Epoch,
+        epochs: &Epochs,
+    ) -> Acquired {
+        let guard = |(mut driver, counted): (Driver, _)| {
             if let Some(metadata) = &self.metadata {
                 driver.describe(metadata);
             }
             if !self.options.min_hold.is_zero() {
                 driver.hold_at_least(self.options.min_hold, epochs.runtime());
             }
-            LockGuard::new(epoch.shared.clone(), driver, counted, request.keeping.alive.then_some(renewed))
+            LockGuard::new(
+                epoch.shared.clone(),
+                driver,
+                counted,
+                keeping.alive.then_some((&epoch.renewal, ttl)),
+            )
         };
-        let mut first = guard(acquired?);
-        if let Some((driver, mut counted)) = others.gate {
+        let gate = matches!(self.kind, Kind::Write).then(|| leases.remove(0));
+        let mut first = guard(leases.remove(0));
+        if let Some((driver, mut counted)) = gate {
             counted.hold(driver.lease().owner(), driver.watched().clone());
-            let gate = epoch.renewal.keep(driver, counted, request.terms.ttl);
-            first.gate = Some(rw_lock::Gate::new(gate, first.lost(), epochs.runtime()));
+            first.gate =
+                Some(Gate::new(epoch.renewal.keep(driver, counted, ttl), first.lost(), epochs.runtime()));
         }
-        Ok(Acquired { first, rest: others.rest.into_iter().map(guard).collect(), slot: others.slot })
+        Acquired { first, rest: leases.into_iter().map(guard).collect() }
     }
 
-    /// Acquires a primitive of several leases. After a failure, `request` is the one that failed.
-    async fn compose(
-        &self,
-        Epoch { shared, .. }: &Epoch,
-        request: &mut Request,
-        all: &[Request],
-        others: &mut Others,
-        started: Instant,
-    ) -> Result<Member, NotAcquired> {
-        let acquired = match self.kind {
-            Kind::Read => return rw_lock::read(shared, request, started).await,
-            Kind::Write => {
-                let [gate, member] = rw_lock::write(shared, request, started).await?;
-                others.gate = Some(gate);
-                Ok(member)
-            }
-            Kind::Slots(_) => slots::acquire(shared, all, started).await.map(|(slot, member)| {
-                others.slot = slot;
-                member
-            }),
-            _ => multi::acquire(shared, all, started).await.map(|members| {
-                others.rest = members;
-                others.rest.remove(0)
-            }),
-        };
-        acquired.map_err(|(index, why)| {
-            *request = all[index].clone();
-            why
-        })
-    }
-
-    /// Validates the target. Returns the request for its first key and, for a multi-key lock or semaphore, those for
-    /// all keys.
-    fn check(&self, shared: &Shared) -> Result<(Request, Vec<Request>), InvalidRequest> {
+    /// Validates the request against the client's settings.
+    fn check(&self, shared: &Shared) -> Result<(Spec, KeepAlive), InvalidRequest> {
         let (config, options) = (&shared.config, &self.options);
         let name = match &self.kind {
             Kind::All(names) if names.len() > MAX_KEYS => {
                 return Err(InvalidRequest::TooManyKeys { maximum: MAX_KEYS });
             }
             Kind::All(names) => names.first().ok_or(InvalidRequest::NoKeys)?,
-            &Kind::Slots(permits) if !(1..=MAX_PERMITS).contains(&permits) => {
-                return Err(InvalidRequest::Permits { permits, maximum: MAX_PERMITS });
-            }
             Kind::Read if options.fenced => return Err(InvalidRequest::NotForReaders { option: "fenced" }),
             Kind::Read if self.metadata.is_some() => {
                 return Err(InvalidRequest::NotForReaders { option: "metadata" });
@@ -181,24 +149,32 @@ impl Target {
                 return Err(InvalidRequest::MinHoldTooLong { min_hold: options.min_hold, maximum });
             }
         }
-        let request = Request {
-            key,
+        let gate = || auxiliary_key(&key, &config.prefix, GATE_SUFFIX);
+        let target = match &self.kind {
+            Kind::Plain | Kind::Campaign => request::Target::Lock(key),
+            Kind::All(names) => {
+                request::Target::All(names.iter().map(|name| config.key(name)).collect::<Result<_, _>>()?)
+            }
+            &Kind::Slots(permits) => {
+                let semaphore = Semaphore::new(&key, permits);
+                let semaphore = semaphore.ok_or(InvalidRequest::Permits { permits, maximum: MAX_PERMITS })?;
+                // The last slot has the longest name.
+                config.key(&semaphore.slot(*semaphore.slots().end())[config.prefix.len()..])?;
+                request::Target::Permit(semaphore)
+            }
+            Kind::Read => request::Target::Read { gate: gate(), key },
+            Kind::Write => request::Target::Write { gate: gate(), key },
+        };
+        let spec = Spec {
+            target,
             terms,
-            keeping,
             wait: options.wait.unwrap_or(config.wait),
-            fenced: options.fenced.then(|| config.retention()),
-            role: Role::Exclusive,
-            metrics_kind: options.metrics_kind,
+            queues: config.in_queue,
+            backoff: Backoff::new(config.retry.0, config.retry.1),
+            fenced: options.fenced,
+            max_hold: keeping.longest,
             contended: matches!(self.kind, Kind::Campaign),
         };
-        let named = |name: &[u8]| config.key(name).map(|key| Request { key, ..request.clone() });
-        let all = match &self.kind {
-            Kind::All(names) => names.iter().map(|name| named(name)).collect::<Result<_, _>>()?,
-            Kind::Slots(permits) => (0..*permits)
-                .map(|slot| named(&[name, format!(":slot:{slot}").as_bytes()].concat()))
-                .collect::<Result<_, _>>()?,
-            _ => Vec::new(),
-        };
-        Ok((request, all))
+        Ok((spec, keeping))
     }
 }

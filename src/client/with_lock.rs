@@ -8,6 +8,7 @@ use crate::client::error::{ReleaseError, WithLockError};
 use crate::client::guard::LockGuard;
 use crate::client::guards::{Guard, first_loss};
 use crate::client::{LockRequest, Redlock};
+use crate::protocol::time::Instant;
 use crate::runtime::loss::Lost;
 
 impl Redlock {
@@ -165,11 +166,17 @@ pub(super) async fn watched<T>(
 ) -> Result<T, WithLockError<T>> {
     let mut work = pin!(work);
     let mut lost = pin!(guard.lost());
+    let (clock, mut valid_until) = (&guard.locks()[0].shared().clock, Instant::default());
     poll_fn(|cx| {
         // Also check the clock: after a suspend, this task may be polled before any timer has fired.
         let reason = match lost.as_mut().poll(cx) {
             Poll::Ready(reason) => Some(reason),
-            Poll::Pending => first_loss(guard).map(|(_, reason)| reason),
+            // With several keys, only the earliest deadline is compared. `lost` reports any other end.
+            Poll::Pending if guard.locks().len() > 1 && clock.now() < valid_until => None,
+            Poll::Pending => {
+                valid_until = clock.now().after(guard.remaining());
+                first_loss(guard).map(|(_, reason)| reason)
+            }
         };
         if let Some(reason) = reason {
             return Poll::Ready(Err(lost_to(guard, reason, None)));

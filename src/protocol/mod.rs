@@ -1,11 +1,10 @@
-//! The protocol: every decision of the lock, and nothing else.
+//! The protocol: every decision of the lock, as sans-I/O state machines.
 //!
-//! Plain values. `handle_*` takes in what happened: a reply, a timeout, a command. `poll_*` returns what follows: send this
-//! to that node, this happened, wake me then. Each driver follows one rule: **mutate once, then drain**. No clock, no I/O,
-//! no task and no dependency beyond `std`: with `--no-default-features` this module is the whole crate, which proves its
-//! independence.
+//! A driver reports one event through a `handle_*` method, and then drains the `poll_*` methods for commands, results and the
+//! next timer. Nothing here reads a clock, does I/O or depends on more than `std`: with `--no-default-features` this module is
+//! the whole crate. [`request`] is the place to start reading.
 //!
-//! Public for the project's own simulation, which is another crate. It is not part of the stable interface.
+//! The module is public only because the simulation is another crate. It is not part of the stable interface.
 
 pub mod acquire;
 pub mod answer;
@@ -23,8 +22,10 @@ pub mod primitives;
 pub mod quorum;
 pub mod reconnect;
 pub mod renewal;
+pub mod request;
 pub mod restart;
 pub mod round;
+pub mod term;
 pub mod time;
 pub mod timeout;
 pub mod validity;

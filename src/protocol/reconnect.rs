@@ -28,10 +28,6 @@ const MAX_REPLICA_DOUBLINGS: u32 = 6;
 /// How often a node's name is resolved again, to check that it still leads to the connected address.
 pub const NAME_EVERY: Duration = Duration::from_secs(30);
 
-/// Immediate retries of a request that failed on lost connections. One is not enough, because a round can end before
-/// the client has noticed all the broken connections.
-pub const RETRIES: u8 = 2;
-
 /// Why a connection attempt failed or a connection ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {

@@ -1,101 +1,178 @@
-//! When a kept lease is extended: the schedule of one lease, as a plain value.
+//! Automatic renewal of one lease: when it is extended, and by how much.
 //!
-//! Knows nothing of nodes, votes or validity: the lease decides whether an extension succeeded and how long the holder may
-//! act. Random numbers are arguments, as time is.
+//! The lease itself decides whether an extension succeeded and how long the holder may act.
 
 use std::time::Duration;
 
+use crate::protocol::lease::{Event, Lease, NotExtended};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-/// An extension is due after a third of the TTL. The other two thirds are for repeating it.
-pub const SHARE: u32 = 3;
+/// An extension is due after a third of the TTL. The other two thirds are for retries.
+pub const INTERVAL_DIVISOR: u32 = 3;
 
-/// It comes up to this share of the interval earlier, at random: leases that were taken together separate at once, and are
-/// spread over the whole interval after some rounds.
-pub const JITTER: u32 = 3;
+/// It comes up to this share of the interval earlier, at random, so that leases that were acquired together spread out.
+pub const JITTER_DIVISOR: u32 = 3;
 
-/// It may come earlier still by this share of the TTL, together with others, so that one call serves many leases.
-const COMPANY: u32 = 100;
+/// It may come earlier still by this share of the TTL, to join a batch.
+const BATCH_WINDOW_DIVISOR: u32 = 100;
 
-/// A failed extension is repeated after this share of the TTL, a half more or less at random. That makes some twenty times
-/// within the rest of the validity.
-pub const AGAIN: u32 = 30;
+/// A failed extension is retried after this share of the TTL, give or take a half. That allows about twenty retries.
+pub const RETRY_DIVISOR: u32 = 30;
 
-/// The least pause: timers are not more exact.
-const LEAST_PAUSE: Duration = Duration::from_millis(1);
+/// The resolution of timers.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
 
-/// When one kept lease is extended next.
+/// The shortest duration of a failed explicit extension.
+const MIN_FAILURE_DURATION: Duration = Duration::from_millis(50);
+
+/// The renewal of one lease. The renewal task, a request that holds early keys, and the simulation all drive it.
+///
+/// # Contract
+///
+/// Wait as [`Renewal::due`] says, and pass each event of the lease to [`Renewal::handle_event`]. Abandon a lease that
+/// [outlives its term](crate::protocol::term::Term::is_outlived_by) instead of extending it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Schedule {
+pub struct Renewal {
+    schedule: Schedule,
+    explicit: Option<Explicit>,
+}
+
+/// An extension that the holder asked for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Explicit {
+    /// A verdict may still belong to an earlier, automatic extension.
+    Wanted(Ttl),
+    Started,
+}
+
+/// What a renewed lease waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Due {
+    /// [`Renewal::extend`] at this time.
+    Extension(Instant),
+    /// The verdict on an extension, or else [`Renewal::handle_timeout`] at this time.
+    Verdict(Instant),
+    /// The lease is over.
+    Nothing,
+}
+
+impl Renewal {
+    /// The renewal to `ttl` of a lease that was just acquired, possibly with a shorter TTL. `random` is uniform.
+    pub fn new(lease: &Lease, ttl: Ttl, random: u32) -> Self {
+        let first = Schedule::new(lease.longest().min(ttl), lease.round().started(), random);
+        Self { schedule: Schedule { ttl, ..first }, explicit: None }
+    }
+
+    /// The holder asks for an extension to `ttl` now. [`Renewal::handle_event`] tells which event answers it.
+    pub fn request(&mut self, ttl: Ttl) {
+        self.explicit = Some(Explicit::Wanted(ttl));
+    }
+
+    /// What the lease waits for.
+    pub fn due(&self, lease: &Lease) -> Due {
+        match (lease.validity(), lease.poll_timeout()) {
+            _ if matches!(self.explicit, Some(Explicit::Wanted(_))) => Due::Extension(Instant::default()),
+            (None, _) => Due::Nothing,
+            (Some(validity), Some(deadline)) => Due::Verdict(deadline.min(validity.until())),
+            // The lease has reached `max_hold`. Extending it at its deadline ends and releases it.
+            (Some(validity), None) if validity.until() >= lease.limit() => Due::Extension(validity.until()),
+            (Some(validity), None) => Due::Extension(self.schedule.due().min(validity.until())),
+        }
+    }
+
+    /// Whether the extension may be sent now, in a batch with one that is due.
+    pub fn may_join(&self, now: Instant) -> bool {
+        self.schedule.may_join(now)
+    }
+
+    /// Starts an extension.
+    pub fn extend(&mut self, lease: &mut Lease, now: Instant) {
+        let mut ttl = self.schedule.ttl();
+        if let Some(Explicit::Wanted(wanted)) = self.explicit {
+            (ttl, self.explicit) = (wanted, Some(Explicit::Started));
+        }
+        lease.extend(ttl, now);
+    }
+
+    /// The time of [`Due::Verdict`] has come.
+    pub fn handle_timeout(&self, lease: &mut Lease, now: Instant) {
+        lease.handle_timeout(now);
+        // The validity may end before the round does. Extending an expired lease ends and releases it.
+        if lease.validity().is_some_and(|validity| !validity.holds_at(now)) {
+            lease.extend(self.schedule.ttl(), now);
+        }
+    }
+
+    /// Schedules the next extension. Returns whether the event answers [`Renewal::request`].
+    pub fn handle_event(&mut self, event: Event, lease: &Lease, random: u32, now: Instant) -> bool {
+        match event {
+            Event::Extended(validity) => {
+                self.schedule.extended(lease.round().started(), validity.until(), random)
+            }
+            Event::NotExtended(NotExtended::Unconfirmed) => self.schedule.unconfirmed(now, random),
+            _ => {}
+        }
+        self.explicit
+            .take_if(|explicit| *explicit == Explicit::Started || lease.validity().is_none())
+            .is_some()
+    }
+}
+
+/// When a lease is extended next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Schedule {
     ttl: Ttl,
     due: Instant,
 }
 
 impl Schedule {
-    /// The schedule of a lease that was confirmed last, by an acquire or an extension, by a round that began at `started`.
-    /// `random` is uniform over all its values.
-    pub fn new(ttl: Ttl, started: Instant, random: u32) -> Self {
-        let mut keep = Self { ttl, due: started };
-        keep.confirmed(started, random);
-        keep
+    /// The schedule of a lease that has `ttl` from `started` on.
+    fn new(ttl: Ttl, started: Instant, random: u32) -> Self {
+        let interval = interval(ttl);
+        let earlier = share(interval / JITTER_DIVISOR, random);
+        Self { ttl, due: started.after((interval - earlier).max(MIN_PAUSE)) }
     }
 
-    /// The life that extensions give.
-    pub fn ttl(&self) -> Ttl {
+    fn ttl(&self) -> Ttl {
         self.ttl
     }
 
-    /// When it is due.
-    pub fn due(&self) -> Instant {
+    fn due(&self) -> Instant {
         self.due
     }
 
-    /// Whether it may go now with others.
-    pub fn may_join(&self, now: Instant) -> bool {
-        self.due.before(self.ttl.duration() / COMPANY) <= now
+    fn may_join(&self, now: Instant) -> bool {
+        self.due.before(self.ttl.duration() / BATCH_WINDOW_DIVISOR) <= now
     }
 
-    /// An extension whose round began at `started` was confirmed, and the holder may act until then.
-    ///
-    /// An extension by hand may have asked for less than the TTL. So the interval counts from the moment at which an extension
-    /// to the TTL would have had this effect.
-    pub fn extended(&mut self, started: Instant, until: Instant, random: u32) {
-        self.confirmed(started.min(until.before(self.ttl.duration())), random);
+    /// An explicit extension may have asked for less than the TTL. So the interval counts from the time at which an extension to
+    /// the full TTL would have given the same deadline.
+    fn extended(&mut self, started: Instant, until: Instant, random: u32) {
+        *self = Self::new(self.ttl, started.min(until.before(self.ttl.duration())), random);
     }
 
-    /// The lease lives for its TTL from `started` on.
-    fn confirmed(&mut self, started: Instant, random: u32) {
-        let interval = interval(self.ttl);
-        let earlier = share(interval / JITTER, random);
-        self.due = started.after((interval - earlier).max(LEAST_PAUSE));
-    }
-
-    /// An extension was not confirmed. It is repeated within the rest of the validity.
-    pub fn unconfirmed(&mut self, now: Instant, random: u32) {
-        let pause = self.ttl.duration() / AGAIN;
-        self.due = now.after((pause / 2 + share(pause, random)).max(LEAST_PAUSE));
+    fn unconfirmed(&mut self, now: Instant, random: u32) {
+        let pause = self.ttl.duration() / RETRY_DIVISOR;
+        self.due = now.after((pause / 2 + share(pause, random)).max(MIN_PAUSE));
     }
 }
 
-/// How long after it was confirmed a lease is extended again, at the latest.
+/// The longest time from the start of a confirmed round to the next extension.
 pub fn interval(ttl: Ttl) -> Duration {
-    (ttl.duration() / SHARE).max(LEAST_PAUSE)
+    (ttl.duration() / INTERVAL_DIVISOR).max(MIN_PAUSE)
 }
 
-/// From nothing up to `whole`.
+/// A uniform duration up to `whole`.
 fn share(whole: Duration, random: u32) -> Duration {
     let nanos = whole.as_nanos() * u128::from(random) / u128::from(u32::MAX);
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// How long a failed extension by hand takes at least.
-const LEAST_FAILURE: Duration = Duration::from_millis(50);
-
-/// How long an extension by hand that failed at `now` waits before it returns. Nodes that are down refuse at once, and a
-/// caller that extends in a loop would keep a processor busy. The pause is at most half of `remaining`.
+/// How long an explicit extension that failed at `now` waits before it returns. Nodes that are down refuse at once, so a caller
+/// that extends in a loop would otherwise spin. The pause is at most half of `remaining`.
 pub fn pause_after_failure(began: Instant, now: Instant, remaining: Duration) -> Duration {
-    LEAST_FAILURE.saturating_sub(now.since(began)).min(remaining / 2)
+    MIN_FAILURE_DURATION.saturating_sub(now.since(began)).min(remaining / 2)
 }
 
 #[cfg(test)]
@@ -109,7 +186,7 @@ mod tests {
         assert_eq!(Schedule::new(ttl(9_000), at(500), 0).due(), at(3_500));
         assert_eq!(Schedule::new(ttl(9_000), at(500), u32::MAX).due(), at(2_500));
         let mut keep = Schedule::new(ttl(9_000), at(500), 0);
-        keep.confirmed(at(3_400), u32::MAX / 2);
+        keep.extended(at(3_400), at(12_400), u32::MAX / 2);
         assert!(keep.due() > at(5_890) && keep.due() < at(5_910), "{:?}", keep.due());
     }
 
@@ -137,7 +214,7 @@ mod tests {
         let mut moments: Vec<_> = (0..1_000)
             .map(|_| {
                 let mut keep = Schedule::new(ttl(9_000), at(0), next());
-                (0..10).for_each(|_| keep.confirmed(keep.due(), next()));
+                (0..10).for_each(|_| keep.extended(keep.due(), Instant::FAR_FUTURE, next()));
                 keep.due()
             })
             .collect();

@@ -40,9 +40,9 @@ impl ContendedKeys {
         Attempt(attempts)
     }
 
-    /// Whether a crowd of this client's tasks is attempting the key, although no reply has shown contention yet.
-    pub(crate) fn is_crowded(&self, key: &Key) -> bool {
-        self.attempts(key).load(Ordering::Relaxed) >= contended_keys::CROWD
+    /// The number of undecided attempts for the key. Keys with the same hash count together.
+    pub(crate) fn attempts_in_flight(&self, key: &Key) -> u32 {
+        self.attempts(key).load(Ordering::Relaxed)
     }
 
     fn attempts(&self, key: &Key) -> &AtomicU32 {

@@ -19,11 +19,11 @@ mod node_table;
 mod wakeups;
 
 pub(crate) use cleanups::{CleanupChannel, Notice};
-pub(crate) use contended_keys::ContendedKeys;
+pub(crate) use contended_keys::{Attempt, ContendedKeys};
 pub(crate) use lists_in_use::ListsInUse;
-pub(crate) use mailbox::{Mailbox, News};
+pub(crate) use mailbox::Mailbox;
 pub(crate) use node_table::{GroupInfo, NodeTable, Remembered, Replica, ScriptUse, ServerInfo};
-pub(crate) use wakeups::{Listening, Seat, Wakeups};
+pub(crate) use wakeups::{Listening, Wakeups};
 
 #[cfg(test)]
 mod tests;

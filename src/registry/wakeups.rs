@@ -3,19 +3,17 @@
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
 
 use smallvec::SmallVec;
 
 use super::{CleanupChannel, Mailbox, Notice};
 use crate::clock::Clock;
 use crate::metrics;
-use crate::protocol::message::{ClientId, Key, Operation, Owner};
+use crate::protocol::message::{ClientId, Key, Owner};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::group::{Groups, Stand};
+use crate::protocol::wait_queue::group::Groups;
 use crate::protocol::wait_queue::signal::Signal;
-use crate::protocol::wait_queue::waiter::Waiter;
 use crate::sync::{AtomicBool, Mutex, MutexGuard, Notify};
 
 /// The waiters of one client.
@@ -41,13 +39,6 @@ struct Waiters {
 /// counts as one for a released owner.
 #[derive(Debug)]
 pub(crate) struct Listening {
-    wakeups: Arc<Wakeups>,
-    owner: Owner,
-}
-
-/// A waiter's membership of its group, for as long as it stands in the queue.
-#[derive(Debug)]
-pub(crate) struct Seat {
     wakeups: Arc<Wakeups>,
     owner: Owner,
 }
@@ -100,44 +91,6 @@ impl Wakeups {
         }
     }
 
-    /// The membership of the waiter of `owner`, which begins when it [stands](Wakeups::stand).
-    pub(crate) fn seat(self: &Arc<Self>, owner: Owner) -> Seat {
-        Seat { wakeups: self.clone(), owner }
-    }
-
-    /// As [`Groups::stand`].
-    pub(crate) fn stand(&self, waiter: &mut Waiter, stand: Stand) {
-        let now = self.clock.now();
-        let due = self.change(|groups| {
-            groups.stand(waiter, stand, now);
-            groups.poll_timeout()
-        });
-        // Also for a leader: waiters that stood before may depend on it now.
-        if due.is_some() {
-            self.due.notify_one();
-        }
-    }
-
-    /// As [`Groups::enter`].
-    pub(crate) fn enter(&self, owner: Owner, node: NodeId) -> bool {
-        let now = self.clock.now();
-        let at_once = self.lock().groups.enter(owner, node, now);
-        if !at_once {
-            self.due.notify_one();
-        }
-        at_once
-    }
-
-    /// As [`Groups::handle_send`].
-    pub(crate) fn handle_send(&self, operation: &Operation, now: Instant) {
-        self.lock().groups.handle_send(operation, now);
-    }
-
-    /// As [`Groups::took`].
-    pub(crate) fn took(&self, node: NodeId, took: Duration) {
-        self.lock().groups.took(node, took);
-    }
-
     /// When [`Wakeups::handle_timeout`] is to be called, as far as is known before [`Wakeups::notified`].
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.lock().groups.poll_timeout()
@@ -161,14 +114,20 @@ impl Wakeups {
 
     /// Changes the groups, and delivers the signals that follow. They are delivered without the lock: a waiter that is woken
     /// may come back at once.
-    fn change<T>(&self, change: impl FnOnce(&mut Groups) -> T) -> T {
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Groups) -> T) -> T {
+        let due = |groups: &Groups| groups.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
         let mut waiters = self.lock();
+        let was_due = due(&waiters.groups);
         let changed = change(&mut waiters.groups);
+        let is_due_earlier = due(&waiters.groups) < was_due;
         let mut told = SmallVec::<[(Arc<Mailbox>, Signal); 4]>::new();
         while let Some((owner, signal)) = waiters.groups.poll_signal() {
             told.extend(waiters.mailboxes.get(&owner).map(|mailbox| (mailbox.clone(), signal)));
         }
         drop(waiters);
+        if is_due_earlier {
+            self.due.notify_one();
+        }
         told.into_iter().for_each(|(mailbox, signal)| mailbox.signal(signal));
         changed
     }
@@ -178,27 +137,17 @@ impl Wakeups {
     }
 }
 
+impl Listening {
+    pub(crate) fn owner(&self) -> Owner {
+        self.owner
+    }
+}
+
 impl Drop for Listening {
     fn drop(&mut self) {
         let now = self.wakeups.clock.now();
         let mut waiters = self.wakeups.lock();
         waiters.mailboxes.remove(&self.owner);
         waiters.groups.forget(self.owner, now);
-    }
-}
-
-impl Seat {
-    /// The waiter goes on under another owner, at the node `to`.
-    pub(crate) fn move_on(self, to: NodeId) {
-        let now = self.wakeups.clock.now();
-        self.wakeups.change(|groups| groups.move_on(self.owner, to, now));
-        self.wakeups.due.notify_one();
-    }
-}
-
-impl Drop for Seat {
-    fn drop(&mut self) {
-        let now = self.wakeups.clock.now();
-        self.wakeups.change(|groups| groups.leave(self.owner, now));
     }
 }

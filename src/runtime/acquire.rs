@@ -1,103 +1,61 @@
-//! Carries out what an [`Acquisition`] says: it makes attempts, stays in the queue, and sleeps.
+//! Drives a [`Request`]: waits for its next reply, signal or timer, and feeds that in.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 
-use rand::random;
+use tokio::task::coop::consume_budget;
 
-use super::attempt::{NotAcquired, Request, Role, attempt, no_use};
-use super::driver::Driver;
-use super::retries::Retries;
-use super::waiting;
-use crate::node::State;
-use crate::protocol::acquire::{Acquisition, Availability, Failed, Rules, Step};
-use crate::protocol::backoff::Backoff;
-use crate::protocol::quorum::NodeId;
+use super::host::{Leases, NotAcquired, RequestHost};
+use super::shared::Shared;
+use crate::metrics;
+use crate::protocol::request::{Outcome, Request, Spec};
 use crate::protocol::time::Instant;
-use crate::runtime::shared::{Counted, Shared};
 
-/// Acquires the lock, for a request that began at `started`. Each attempt has its own owner (rule 2). A failed attempt
-/// is undone before the next begins, on the same ordered connections.
+/// Acquires the leases of a request whose wait began at `started`.
 ///
 /// # Cancellation safety
 ///
-/// Dropping the future undoes the attempt and leaves the queue, at any point: the driver and the waiter do that.
-pub(crate) async fn acquire(
+/// Dropping the future at any point undoes its attempts and leaves the queue.
+pub(crate) fn acquire(
     shared: &Arc<Shared>,
-    request: &Request,
+    spec: Spec,
+    metrics_kind: metrics::Kind,
     started: Instant,
-) -> Result<(Driver, Counted), NotAcquired> {
-    let ranks = shared.ranks(&request.key);
-    let queues = ranks.map(|ranks| shared.queues(&ranks));
-    let (least, most) = shared.config.retry;
-    let rules = Rules {
-        quorum: shared.quorum,
-        wait: request.wait,
-        backoff: Backoff::new(least, most),
-        // A queue's vote is exclusive, so readers wait at the gate instead.
-        queues: ranks.is_some() && !matches!(request.role, Role::Reader { .. }),
-        contended: request.is_contended(shared) || shared.contended_keys.is_crowded(&request.key),
-    };
-    let mut acquisition = Acquisition::new(rules, started);
-    let mut retries = Retries::default();
-    loop {
-        match (acquisition.step(), &ranks) {
-            (Step::Attempt(asking), _) => {
-                // Boxed, so that a waiter's future has no room for a failed attempt.
-                let failure = match attempt(shared, request, queues, asking).await? {
-                    Ok(held) => return Ok(held),
-                    Err(failure) => Box::pin(handle_failure(shared, failure, &mut retries, &mut acquisition)),
-                };
-                failure.await;
-            }
-            (Step::Queue { .. }, Some(ranks)) => {
-                // Boxed: thousands may wait, and most acquires never do.
-                let stay = Box::pin(waiting::wait(shared, request, ranks, &mut acquisition));
-                if let Some(held) = stay.await? {
-                    return Ok(*held);
+) -> impl Future<Output = Result<Leases, NotAcquired>> {
+    let mut host = RequestHost::new(shared, metrics_kind);
+    let mut running = Running { request: Request::start(spec, started, &mut host), host };
+    async move {
+        // Without a connected node a request fails at once. A loop of such requests must let the node tasks reconnect.
+        consume_budget().await;
+        loop {
+            let Running { request, host } = &mut running;
+            host.check()?;
+            match request.poll_outcome() {
+                Some(Outcome::Acquired) => return Ok(host.take_leases()),
+                Some(Outcome::Failed { index, end }) => {
+                    return Err(Box::pin(host.error(request.spec(), index, end)).await);
                 }
+                None => {}
             }
-            (Step::Sleep(until), _) => {
-                tokio::select! {
-                    biased;
-                    why = no_use(shared) => return Err(why),
-                    () = shared.clock.sleep_until(until) => acquisition.handle_timeout(shared.clock.now()),
-                }
+            let timer = host.timer(request);
+            tokio::select! {
+                biased;
+                () = shared.no_use.cancelled(), if request.is_waiting() => host.interrupt(),
+                () = poll_fn(|cx| host.poll_input(request, cx)) => {}
+                () = timer.wait(&shared.clock) => host.handle_timeouts(request),
             }
-            (Step::CheckAvailability, _) => {
-                let now = shared.clock.now();
-                let availability = availability(shared, now);
-                shared.tell_of_young_nodes(availability, now);
-                acquisition.handle_availability(availability, random(), now);
-            }
-            // Without ranks there is no queue, so the acquisition fails.
-            (Step::Fail | Step::Queue { .. }, _) => return Err(NotAcquired::Failed(acquisition.into_end())),
         }
     }
 }
 
-async fn handle_failure(
-    shared: &Shared,
-    (failed, mut driver): (Failed, Driver),
-    retries: &mut Retries,
-    acquisition: &mut Acquisition,
-) {
-    if !retries.allow(shared, &failed.round).await {
-        acquisition.handle_failure(failed, random(), shared.clock.now());
-    }
-    if acquisition.awaits_undo() {
-        driver.undone().await;
-    }
+/// A request that is abandoned when it is dropped.
+struct Running<'a> {
+    request: Request,
+    host: RequestHost<'a>,
 }
 
-/// When a quorum of nodes votes, as far as is known at `now`.
-fn availability(shared: &Shared, now: Instant) -> Availability {
-    let connected = shared.nodes.iter().enumerate().filter(|(_, node)| {
-        let state = node.state();
-        matches!(*state.borrow(), State::Up | State::Suspect)
-    });
-    let eligibilities = connected.map(|(index, _)| {
-        let node = NodeId::new(index);
-        (node, shared.node_table.last_eligibility(node))
-    });
-    Availability::of(shared.quorum, eligibilities, now)
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.request.abandon(&mut self.host);
+    }
 }

@@ -11,22 +11,22 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use tokio::task::coop::consume_budget;
 
 use super::alarm::EARLY;
 use super::loss::Watched;
+use super::timer::Timer;
 use crate::clock::Clock;
 use crate::metrics;
 use crate::node::Outgoing;
 use crate::protocol::answer::Answer;
-use crate::protocol::in_doubt::Doubt;
-use crate::protocol::lease::{Event, Lease, ToSend, UNDO};
+use crate::protocol::lease::{End, Event, Lease, ToSend};
 use crate::protocol::message::{CallId, ConnectionId, NotSent};
-use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::quorum::NodeId;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
 use crate::registry::{Listening, Mailbox};
 use crate::runtime::shared::Shared;
 
@@ -42,8 +42,6 @@ pub(crate) struct Driver {
     extras: Option<Box<extras::Extras>>,
     /// `None` until the lease has a guard.
     pub(crate) is_renewed: Option<bool>,
-    /// The nodes that owe the reply to an undo.
-    undoing: NodeSet,
     shared: Arc<Shared>,
 }
 
@@ -59,7 +57,6 @@ impl Driver {
             listening: None,
             extras: None,
             is_renewed: None,
-            undoing: NodeSet::EMPTY,
             shared,
         };
         driver.pump();
@@ -111,46 +108,41 @@ impl Driver {
         self.listening = listening.map(Box::new);
     }
 
-    /// After a failed claim: the doubt of the node that had voted. From now on it belongs to the waiter, under another
-    /// owner. This owner is not sent again in any form.
-    pub(crate) fn surrender(&mut self) -> Doubt {
-        self.take_answers();
-        self.mailbox().end();
-        self.lease.surrender().unwrap_or_default()
-    }
-
-    /// Changes the lease and starts what follows.
-    pub(crate) fn mutate(&mut self, change: impl FnOnce(&mut Lease, &Clock)) {
-        change(&mut self.lease, &self.shared.clock);
+    /// Changes the lease, and sends its commands.
+    pub(crate) fn mutate<T>(&mut self, change: impl FnOnce(&mut Lease, &Clock) -> T) -> T {
+        let result = change(&mut self.lease, &self.shared.clock);
         self.pump();
+        result
     }
 
-    /// Begins the release. [`Event::Released`] follows.
+    /// Starts the release. [`Event::Released`] follows.
     pub(crate) fn release(&mut self) {
-        self.note_queues();
-        self.mutate(|lease, clock| lease.release(clock.now()));
+        self.end(Lease::release);
     }
 
     /// Releases without an event, in any state.
     pub(crate) fn abandon(&mut self) {
-        self.note_queues();
-        self.mutate(|lease, clock| lease.abandon(clock.now()));
+        self.end(Lease::abandon);
     }
 
-    fn note_queues(&mut self) {
-        if self.lease.validity().is_some()
-            && let Some(ranks) = self.shared.ranks(self.lease.key())
-        {
+    fn end(&mut self, end: fn(&mut Lease, Instant)) {
+        let was_held = self.lease.validity().is_some();
+        if was_held && let Some(ranks) = self.shared.ranks(self.lease.key()) {
             self.lease.note_queues(self.shared.queues(&ranks));
+        }
+        self.mutate(|lease, clock| end(lease, clock.now()));
+        let (Shared { contended_keys, wakeups, clock, .. }, lease) = (&*self.shared, &self.lease);
+        if was_held && lease.end() == Some(End::Released) && contended_keys.contains(lease.key()) {
+            wakeups.change(|groups| groups.handle_release(lease.owner(), lease.key(), clock.now()));
         }
     }
 
-    /// Begins an extension whose commands go out together with those of other leases. Each command goes to `bundle`. Its
-    /// outcome comes back by [`Driver::sent`] and [`Driver::answered`]. Everything else starts as usual.
-    pub(crate) fn extend_in_company(&mut self, ttl: Ttl, now: Instant, bundle: impl FnMut(ToSend)) {
+    /// Starts an extension whose commands go to `batch`, to be sent with those of other leases. Their results come back through
+    /// [`Driver::sent`] and [`Driver::answered`].
+    pub(crate) fn extend_in_batch(&mut self, extend: impl FnOnce(&mut Lease), batch: impl FnMut(ToSend)) {
         self.rest();
-        self.lease.extend(ttl, now);
-        self.pump_but(Some(bundle));
+        extend(&mut self.lease);
+        self.pump_but(Some(batch));
     }
 
     /// Whether a node admitted a bundled command.
@@ -167,10 +159,36 @@ impl Driver {
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
         let event = self.lease.poll_event()?;
         self.hold.happened(event, || self.shared.clock.now());
-        if let Event::Extended(_) = event {
-            self.publish();
+        match event {
+            Event::Extended(_) => self.publish(),
+            // Even without an undo, the owner must not be sent again: its waiter moves on to a new one.
+            Event::Failed(_) if self.lease.end().is_some() => {
+                self.mailbox().end();
+                self.listening = None;
+            }
+            _ => {}
         }
         Some(event)
+    }
+
+    /// Takes in replies. Ready with the lease's event, or with `None` after replies that caused none.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event>> {
+        if let Some(event) = self.poll_event() {
+            return Poll::Ready(Some(event));
+        }
+        let Some(mailbox) = &self.mailbox else { return Poll::Pending };
+        // After the verdict any reply may complete an undo.
+        let deferrable = self.lease.deferrable_grants().filter(|_| self.lease.poll_timeout().is_some());
+        let mut answers = Vec::new();
+        ready!(mailbox.poll_round(cx, deferrable, &mut answers));
+        self.handle(&mut answers);
+        Poll::Ready(self.poll_event())
+    }
+
+    /// The time of [`Lease::poll_timeout`] has come.
+    pub(crate) fn handle_timeout(&mut self) {
+        self.take_answers();
+        self.mutate(|lease, clock| lease.handle_timeout(clock.now()));
     }
 
     /// Waits for the next event of the lease.
@@ -181,54 +199,16 @@ impl Driver {
     pub(crate) async fn event(&mut self) -> Event {
         // If no node can be asked, the event is there at once. A loop of such calls must let the tasks run that connect again.
         consume_budget().await;
-        // New answers are exchanged for the empty list of the last ones, so two lists are enough.
-        let mut answers = Vec::new();
+        let clock = self.shared.clock.clone();
         loop {
-            self.take_answers();
-            if let Some(event) = self.poll_event() {
-                return event;
-            }
-            let (mailbox, clock) = (self.mailbox(), self.shared.clock.clone());
-            let deadline = self.lease.poll_timeout();
-            let mut timeout = pin!(clock.sleep_until(deadline.unwrap_or(Instant::FAR_FUTURE)));
-            // The timer is made once per deadline, not once per answer.
-            while self.lease.poll_timeout() == deadline {
-                let deferrable = self.lease.deferrable_grants();
-                tokio::select! {
-                    biased;
-                    () = poll_fn(|cx| mailbox.poll_round(cx, deferrable, &mut answers)) => self.handle(&mut answers),
-                    () = &mut timeout => {
-                        if self.lease.reply_deadline() == deadline {
-                            // If this process was paused, replies may be waiting in the sockets.
-                            Box::pin(clock.yield_to_io()).await;
-                            self.take_answers();
-                        }
-                        self.mutate(|lease, clock| lease.handle_timeout(clock.now()));
-                        break;
-                    }
-                }
-            }
-        }
-    }
-
-    /// After a failed acquire: waits until the nodes that set the key have replied to its deletion. Nodes that have not replied
-    /// to the acquire are not waited for, so a hung one costs nothing. Their deletion only gets time to be written.
-    pub(crate) async fn undone(&mut self) {
-        let (mailbox, clock) = (self.mailbox(), self.shared.clock.clone());
-        let mut over = pin!(clock.sleep_until(clock.now().after(self.shared.timeouts().reply)));
-        let mut written = pin!(clock.yield_to_io());
-        let mut answers = Vec::new();
-        loop {
-            let round = self.lease.round();
-            let is_undone = (self.undoing & round.may_have_set()).is_empty();
-            if is_undone && (self.undoing & (round.pending() | round.timed_out())).is_empty() {
-                return;
-            }
+            let due = self.lease.poll_timeout();
+            let timer = Timer::new(due, due == self.lease.reply_deadline());
             tokio::select! {
                 biased;
-                () = poll_fn(|cx| mailbox.poll_take(cx, &mut answers)) => self.handle(&mut answers),
-                () = &mut written, if is_undone => return,
-                () = &mut over => return,
+                event = poll_fn(|cx| self.poll(cx)) => if let Some(event) = event {
+                    return event;
+                },
+                () = timer.wait(&clock) => self.handle_timeout(),
             }
         }
     }
@@ -269,9 +249,6 @@ impl Driver {
         for answer in answers.drain(..) {
             let (node, key) = (answer.node, self.lease.key());
             tracing::debug!(%node, %key, reply = %self.lease.weighed(&answer), "vote");
-            if answer.call == UNDO {
-                self.undoing.remove(node);
-            }
             self.lease.handle_answer(answer, now);
             if self.lease.has_unsent() {
                 self.pump();
@@ -302,9 +279,6 @@ impl Driver {
             let (operation, cleanup) = (send.operation, send.cleanup);
             let admitted = node.send(Outgoing { operation, cleanup, mailbox, call: send.call });
             let now = *now.get_or_insert_with(|| self.shared.clock.now());
-            if send.call == UNDO && admitted.is_ok() {
-                self.undoing.insert(send.node);
-            }
             self.lease.handle_sent(send.node, send.call, admitted, now);
         }
     }

@@ -1,25 +1,24 @@
-//! The runtime: pumps that carry messages between the protocol and the nodes. It decides nothing.
+//! The runtime: tasks and futures that carry messages and timers between the protocol and the nodes.
 
 pub(crate) mod acquire;
 pub(crate) mod alarm;
-pub(crate) mod attempt;
 #[cfg(any(target_os = "linux", target_os = "android"))]
 mod boot_alarm;
 #[cfg(any(target_os = "linux", target_os = "android"))]
 mod boot_timer;
 pub(crate) mod broadcast;
 pub(crate) mod driver;
+pub(crate) mod gate;
+pub(crate) mod host;
 pub(crate) mod inspect;
 pub(crate) mod janitor;
 pub(crate) mod job;
 pub(crate) mod loss;
 mod overdue;
-pub(crate) mod primitives;
 pub(crate) mod release;
 pub(crate) mod renewal;
 pub(crate) mod resume;
-pub(crate) mod retries;
 pub(crate) mod shared;
 pub(crate) mod start;
-mod waiting;
+mod timer;
 pub(crate) mod worst_round_trip;

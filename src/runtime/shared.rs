@@ -10,12 +10,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::config::Config;
-use crate::node::Node;
+use crate::node::{Node, State};
 use crate::protocol::acquire::Availability;
 use crate::protocol::fencing;
 use crate::protocol::in_doubt::Balance;
 use crate::protocol::message::{Holder, HolderValue, Key, Owner};
 use crate::protocol::quorum::{NodeId, Quorum};
+use crate::protocol::request::NodeStates;
 use crate::protocol::restart::RestartDelay;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
@@ -66,8 +67,6 @@ pub(crate) struct Shared {
     pub(crate) cleanups: Arc<CleanupChannel>,
     pub(crate) balance: watch::Receiver<Balance>,
     pub(crate) wakeups: Arc<Wakeups>,
-    /// The keys for which a reader of this client has just passed the gate.
-    pub(crate) readable: tokio::sync::broadcast::Sender<Key>,
     pub(crate) contended_keys: Arc<ContendedKeys>,
     pub(crate) node_table: Arc<NodeTable>,
     pub(crate) lists_in_use: Arc<ListsInUse>,
@@ -83,11 +82,6 @@ impl Shared {
     /// Whether the client no longer sends anything: it was closed, or its runtime is gone.
     pub(crate) fn serves_no_more(&self) -> bool {
         self.shutdown.is_cancelled() || self.has_ended()
-    }
-
-    /// Whether a node takes work now, as far as is known.
-    pub(crate) fn is_usable(&self, node: NodeId) -> bool {
-        self.nodes.get(node.index()).is_some_and(Node::is_usable)
     }
 
     /// The round-trip estimate of the slowest node that takes requests.
@@ -248,6 +242,16 @@ impl Shared {
         self.leases.load(Ordering::SeqCst) == 0
             && self.nodes.iter().all(Node::is_idle)
             && self.cleanups.under_way() == 0
+    }
+}
+
+impl NodeStates for Shared {
+    fn is_usable(&self, node: NodeId) -> bool {
+        self.nodes.get(node.index()).is_some_and(Node::is_usable)
+    }
+
+    fn is_suspect(&self, node: NodeId) -> bool {
+        self.nodes.get(node.index()).is_some_and(|node| *node.state().borrow() == State::Suspect)
     }
 }
 

@@ -143,7 +143,6 @@ pub(crate) fn start(
         leases: AtomicUsize::new(0),
         held,
         handed_on: AtomicU64::new(0),
-        readable: tokio::sync::broadcast::Sender::new(16),
         cleanups,
         balance: balance_seen,
         wakeups,

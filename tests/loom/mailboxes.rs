@@ -156,13 +156,18 @@ fn a_waiter_may_come_back_at_once() {
     });
 }
 
-/// A waiter that moves to another node may depend on others there. The task that acts for it hears of that.
+/// A waiter may have to wait for its turn to enter a queue. The task that gives the turns hears of that.
 #[test]
-fn a_waiter_that_moves_on_is_told_of() {
+fn a_waiter_without_a_turn_is_told_of() {
     crate::every_order(|| {
         let wakeups = Wakeups::new(ClientId::default(), Clock, CleanupChannel::channel().0);
-        let seat = wakeups.seat(Owner::from_bytes([1; 16]));
-        let waiter = thread::spawn(move || seat.move_on(NodeId::new(1)));
+        let (shared, owner) = (wakeups.clone(), Owner::from_bytes([1; 16]));
+        let waiter = thread::spawn(move || {
+            shared.change(|groups| {
+                groups.listen(owner, Key::new(*b"k"));
+                while groups.enter(owner, NodeId::new(1), Clock.now()) {}
+            });
+        });
 
         block_on(wakeups.notified());
 

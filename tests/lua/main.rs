@@ -17,6 +17,7 @@ mod permissions;
 mod primitives;
 mod runner;
 mod ttls;
+mod turns;
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;

@@ -4,5 +4,5 @@ mod checker;
 mod exhaustive;
 mod groups;
 mod jobs;
-mod primitives;
+mod readers;
 mod simulation;

@@ -10,10 +10,10 @@ use crate::client::primitives::history::JobRun;
 use crate::client::report::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::acquire::{End, Failed};
-use crate::protocol::lease::Failure;
+use crate::protocol::lease::{Failure, Terms};
 use crate::protocol::message::{HolderValue, Key, READERS};
 use crate::protocol::time::Instant;
-use crate::runtime::attempt::{NotAcquired, Request};
+use crate::runtime::host::NotAcquired;
 use crate::runtime::shared::Shared;
 
 /// Why a lock was not acquired. The attempt's keys are deleted before the error is returned; nodes that do not reply in
@@ -288,14 +288,14 @@ impl AcquireError {
 
 impl AcquireError {
     /// The error of a request that ended without the lock.
-    pub(crate) fn of(why: NotAcquired, request: &Request, shared: &Shared) -> Self {
-        let End { last, waited, holder } = match why {
+    pub(crate) fn of(why: NotAcquired, terms: &Terms, shared: &Shared) -> Self {
+        let (key, End { last, waited, holder }) = match why {
             NotAcquired::Closed => return Self::Closed,
             NotAcquired::RuntimeEnded => return Self::RuntimeEnded,
             NotAcquired::NoRandomness(why) => return Self::NoRandomness(why),
-            NotAcquired::Failed(end) => end,
+            NotAcquired::Failed(key, end) => (key, end),
         };
-        let last = match (Self::of_failure(&last, request, shared), holder, waited) {
+        let last = match (Self::of_failure(&last, key, terms, shared), holder, waited) {
             (Self::Held { key, report }, Some((node, holder)), Some(waited)) => {
                 let is_own = shared.holds(&holder.value);
                 Self::Held { key, report: report.with_holder(node, holder, waited).of_own_lock(is_own) }
@@ -317,9 +317,9 @@ impl AcquireError {
         }
     }
 
-    fn of_failure(failed: &Failed, request: &Request, shared: &Shared) -> Self {
-        let (key, report) = (request.key.clone(), Report::new(&failed.round, &shared.nodes));
-        let report = report.with_hint(super::hint::of(failed, &request.terms, shared));
+    fn of_failure(failed: &Failed, key: Key, terms: &Terms, shared: &Shared) -> Self {
+        let report = Report::new(&failed.round, &shared.nodes);
+        let report = report.with_hint(super::hint::of(failed, terms, shared));
         match failed.failure {
             Failure::Contended => {
                 let is_own = failed.round.majority_holder().is_some_and(|holder| shared.holds(holder));
@@ -332,7 +332,7 @@ impl AcquireError {
                 Self::NodesTooYoung { key, remaining, report }
             }
             Failure::Exhausted { remaining } => {
-                Self::TooSlow { key, remaining, needed: request.terms.min_validity, report }
+                Self::TooSlow { key, remaining, needed: terms.min_validity, report }
             }
         }
     }

@@ -7,7 +7,7 @@ use crate::client::target::Kind;
 use crate::client::{LockGuard, LockRequest, Redlock};
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::message::Key;
-use crate::protocol::primitives::multi::MAX_KEYS;
+use crate::protocol::request::MAX_KEYS;
 
 impl Redlock {
     /// A request for 1 to 256 locks: the caller gets all of them or none. Duplicates count once.

@@ -4,6 +4,7 @@ use crate::client::guards::impl_guard;
 use crate::client::target::Kind;
 use crate::client::{LockGuard, LockRequest, Redlock};
 use crate::protocol::fencing::FencingToken;
+use crate::protocol::primitives::slots;
 
 impl Redlock {
     /// The semaphore `name` with 1 to 256 permits. This sends nothing; invalid arguments fail its requests.
@@ -27,8 +28,8 @@ impl Redlock {
 ///
 /// # Fairness
 ///
-/// With up to eight permits, waiters are served in the order of arrival, as for a lock. With more, each waiter queues
-/// for eight slots and checks the others at least once a second.
+/// Waiters share one queue and are served in the order of arrival, as for a lock. A released permit goes to the first of
+/// them. While plain locks or clients before 0.1.1 wait for single slots, the order holds only for each slot.
 #[derive(Clone, Debug)]
 pub struct Semaphore {
     redlock: Redlock,
@@ -41,7 +42,8 @@ impl Semaphore {
     /// that is only awaited expires after one TTL.
     pub fn acquire(&self) -> LockRequest<SemaphorePermit> {
         LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Slots(self.permits), |acquired| {
-            SemaphorePermit { slot: acquired.slot, locks: acquired.into_locks() }
+            let slot = slots::Semaphore::of_slot(acquired.first.key()).map_or(0, |(_, slot)| slot.into());
+            SemaphorePermit { slot, locks: acquired.into_locks() }
         })
     }
 

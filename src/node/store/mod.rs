@@ -17,6 +17,7 @@ use crate::protocol::fencing::{Carry, Counter, Fence};
 use crate::protocol::message::{
     ClientId, Extension, Found, Holder, HolderValue, Key, Operation, Owner, READERS, Reply,
 };
+use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{MOST_PASSED, MOST_QUEUED};
@@ -110,7 +111,10 @@ impl Store {
                 let (owner, client, hand_over) = (*owner, *client, *hand_over);
                 let ask =
                     Ask { owner, client, polls: *polls, earlier: *rename_from, score: *score, hand_over };
-                self.queue(key, &ask, now)
+                match Semaphore::of_waiter(key, owner) {
+                    Some(semaphore) => self.semaphore_queue(&semaphore, &ask, now),
+                    None => self.queue(key, &ask, now),
+                }
             }
             Operation::Reader { key, owner, action } => self.reader(key, *owner, action, now),
             Operation::Auxiliary { key, request } => self.auxiliary(key, request, now),

@@ -1,9 +1,11 @@
 //! The queues of one server: who waits for which key, as the scripts keep it in a sorted set and a hash.
 
+mod turns;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Store, StoredValue, millis};
-use crate::protocol::message::{ClientId, Holder, Key, Owner, Place, Reply};
+use crate::protocol::message::{ClientId, GATE_SUFFIX, Holder, Key, Owner, Place, Reply};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{QUEUE_LIFE, SILENT_AFTER};
@@ -50,6 +52,8 @@ pub(super) struct WaitQueue {
     lives: BTreeMap<ClientId, Poll>,
     /// Who had the last hand-over, as long as it has not released it.
     last: Option<Member>,
+    /// For a semaphore, by slot.
+    offers: BTreeMap<u8, turns::Offer>,
     /// The last millisecond of the hash.
     lives_expire: u64,
 }
@@ -91,6 +95,7 @@ impl WaitQueue {
         }
         if now > self.lives_expire {
             self.lives.clear();
+            self.offers.clear();
             self.last = None;
         }
     }
@@ -161,8 +166,40 @@ impl WaitQueue {
         }
     }
 
+    /// As `enter.lua`. Returns whether the entry is new, or `None` if the queue is full.
+    fn enter(&mut self, ask: &Ask, capacity: u64, now: Instant) -> Option<bool> {
+        let member = (ask.owner, ask.client);
+        if let (None, Some(earlier)) = (self.scores.get(&member), ask.earlier)
+            && let Some(score) = self.remove((earlier, ask.client))
+        {
+            self.insert(member, score);
+        }
+        let entered = !self.scores.contains_key(&member);
+        if entered {
+            if self.scores.len() as u64 >= capacity {
+                return None;
+            }
+            let last = self.order.last().map_or(0, |(score, _)| score + 1);
+            self.insert(member, ask.score.unwrap_or((now.as_nanos() / 1_000).max(last)));
+        }
+        self.expires = millis(now.after(QUEUE_LIFE));
+        let entries = self.lives.get(&ask.client).map_or(0, |poll| poll.entries) + u64::from(entered);
+        self.lives
+            .insert(ask.client, Poll { at: Some(millis(now)), polls: ask.polls, entries: entries.max(1) });
+        Some(entered)
+    }
+
+    /// The position of an entry, without a holder.
+    fn place(&self, member: Member, entered: bool, now: Instant) -> Place {
+        let score = self.scores.get(&member).copied().unwrap_or_default();
+        let mut ahead = self.order.range(..(score, member));
+        let (before, behind) =
+            (ahead.clone().count() as u32, ahead.next_back().map(|(_, (owner, _))| *owner));
+        Place { before, behind, score, entered, time: millis(now), holder: None, unfinished: false }
+    }
+
     fn is_over(&self) -> bool {
-        self.scores.is_empty() && self.lives.is_empty() && self.last.is_none()
+        self.scores.is_empty() && self.lives.is_empty() && self.last.is_none() && self.offers.is_empty()
     }
 }
 
@@ -189,25 +226,10 @@ impl Store {
             return Reply::Voted;
         }
 
-        let mut entered = false;
-        if let (None, Some(earlier)) = (queue.scores.get(&member), ask.earlier)
-            && let Some(score) = queue.remove((earlier, ask.client))
-        {
-            queue.insert(member, score);
-        }
-        if !queue.scores.contains_key(&member) {
-            if queue.scores.len() as u64 >= self.most_queued {
-                self.keep(key, queue);
-                return Reply::QueueFull;
-            }
-            entered = true;
-            let last = queue.order.last().map_or(0, |(score, _)| score + 1);
-            let score = ask.score.unwrap_or((now.as_nanos() / 1_000).max(last));
-            queue.insert(member, score);
-        }
-        queue.expires = millis(now.after(QUEUE_LIFE));
-        let entries = queue.lives.get(&ask.client).map_or(0, |poll| poll.entries) + u64::from(entered);
-        queue.lives.insert(ask.client, Poll { at: Some(at), polls: ask.polls, entries: entries.max(1) });
+        let Some(entered) = queue.enter(ask, self.most_queued, now) else {
+            self.keep(key, queue);
+            return Reply::QueueFull;
+        };
         let mut unfinished = false;
         if held.is_none() {
             match self.give_to_first(key, &mut queue, ask.hand_over, Some(member), now) {
@@ -221,11 +243,9 @@ impl Store {
                 Turn::Unfinished => unfinished = true,
             }
         }
-        let score = queue.scores.get(&member).copied().unwrap_or_default();
-        let before = queue.order.range(..(score, member)).count() as u32;
+        let place = Place { holder: self.holder(key, now), unfinished, ..queue.place(member, entered, now) };
         self.keep(key, queue);
-        let (time, holder) = (now.as_nanos() / 1_000_000, self.holder(key, now));
-        Reply::Queued(Place { before, score, entered, time, holder, unfinished })
+        Reply::Queued(place)
     }
 
     /// Gives the free key to the first live waiter, or to none if no waiter may be woken. If it is the turn of `asking`, it
@@ -275,6 +295,12 @@ impl Store {
         hand_over: Ttl,
         now: Instant,
     ) -> Reply {
+        if let Some(reply) = self.hand_over_slot(key, (owner, client), hand_over, now) {
+            return reply;
+        }
+        if key.ends_with(GATE_SUFFIX) {
+            self.wake_readers(key, (owner, client), now);
+        }
         let at = millis(now);
         let held = self.holder(key, now);
         let ours = matches!(self.live(key, now), Some(entry) if entry.value == StoredValue::Owner(owner));

@@ -1,10 +1,11 @@
 //! The readers of a key, as `reader.lua` keeps them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::{Store, Stored, StoredValue, millis};
 use crate::protocol::message::{Holder, HolderValue, Key, MAX_READERS, Owner, ReaderAction, Reply};
-use crate::protocol::primitives::rw_lock::GateHolder;
+use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
@@ -24,11 +25,15 @@ impl Store {
             }
             (_, Some(holder)) if members.is_none() => Reply::Held(Holder { remaining: None, ..holder }),
             (ReaderAction::Claim { ttl, gate }, _) => {
-                let is_writer = |holder: &Holder| matches!(holder.value, HolderValue::Owner(owner) if GateHolder::of(owner) == GateHolder::Writer);
+                let is_writer = |holder: &Holder| matches!(holder.value, HolderValue::Owner(owner) if OwnerKind::of(owner) == OwnerKind::Writer);
                 match gate.as_ref().and_then(|gate| self.holder(gate, now)).filter(is_writer) {
                     Some(writer) if !is_member => Reply::Held(writer),
                     _ => self.join(key, owner, *ttl, now),
                 }
+            }
+            (ReaderAction::Release { .. }, Some(_)) if count == 0 => {
+                self.entries.remove(key);
+                Reply::Absent
             }
             _ if !is_member => Reply::Absent,
             (ReaderAction::Extend { ttl }, _) => self.join(key, owner, *ttl, now),
@@ -39,6 +44,9 @@ impl Store {
             (ReaderAction::Release { .. }, _) => {
                 if let Some(members) = self.members(key, now) {
                     members.remove(&owner);
+                    let latest =
+                        members.values().max().map_or(0, |deadline| deadline.saturating_sub(millis(now) + 1));
+                    self.set_ttl(key, Duration::from_millis(latest.max(1)), now);
                 }
                 Reply::Granted
             }
@@ -48,6 +56,12 @@ impl Store {
     /// The readers of a key that have not expired.
     pub fn readers(&mut self, key: &Key, now: Instant) -> Vec<Owner> {
         self.members(key, now).map(|members| members.keys().copied().collect()).unwrap_or_default()
+    }
+
+    /// How much longer `owner` is one of the key's readers.
+    pub fn reader_ttl(&mut self, key: &Key, owner: Owner, now: Instant) -> Option<Duration> {
+        let deadline = self.members(key, now)?.get(&owner)?;
+        Some(Duration::from_millis(deadline.saturating_sub(millis(now) + 1)))
     }
 
     fn members(&mut self, key: &Key, now: Instant) -> Option<&mut Members> {

@@ -137,7 +137,7 @@ enum State {
 /// Mutate once, then drain: after [`Acquisition::new`] and after each `handle_*`, do what [`Acquisition::step`] says, and
 /// tell how that went. An event that does not belong to the step changes nothing. When an attempt or a claim succeeds, drop
 /// the acquisition.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Acquisition {
     quorum: Quorum,
     wait: Wait,
@@ -208,9 +208,19 @@ impl Acquisition {
         }
     }
 
-    /// Whether the undo of a failed attempt must be awaited: an error may be returned next, and the caller may exit on it.
-    pub fn awaits_undo(&self) -> bool {
-        matches!(self.step(), Step::Fail | Step::CheckAvailability)
+    /// Whether contention at `now` leads into the queue.
+    pub fn would_queue(&self, now: Instant) -> bool {
+        self.queues(now) && now < self.deadline
+    }
+
+    /// Whether it had time to wait, and that time is over.
+    pub fn is_overdue(&self, now: Instant) -> bool {
+        self.started < self.deadline && self.deadline <= now
+    }
+
+    /// Whether no failure has been reported yet.
+    pub fn is_first_attempt(&self) -> bool {
+        self.last.is_none()
     }
 
     /// An attempt failed. `random` is uniform over all its values.

@@ -118,6 +118,7 @@ impl Cleanup {
         if *reply == Reply::Awaited && self.doubt.is_settled_by(connection, &Reply::Granted) {
             self.doubt.handle_deleted();
             self.is_reader = false;
+            self.late_until = self.late_until.min(now.after(self.life));
         }
         if reply.answers_release() {
             self.doubt.queued_until = Instant::default();

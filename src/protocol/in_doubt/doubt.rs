@@ -87,6 +87,7 @@ impl Doubt {
                 | Reply::CounterExhausted
                 | Reply::Uncounted(_)
                 | Reply::Voted
+                | Reply::Offered(_)
                 | Reply::Queued(_)
         ) {
             self.granted = true;

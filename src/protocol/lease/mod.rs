@@ -275,6 +275,8 @@ pub struct Lease {
     unanswered_polls: (ConnectionId, u8),
     /// The claim failed, and the waiter has not yet taken back the reservation.
     can_surrender: bool,
+    /// The nodes that were sent a release and have not replied to it.
+    releasing: NodeSet,
     retry_budget: Option<Box<RetryBudget>>,
     fencing: Option<Box<Fencing>>,
     reader: Option<Box<reader::Reader>>,
@@ -299,9 +301,7 @@ impl Lease {
             vote.node
         });
         let unanswered_polls = options.vote.map(|vote| vote.doubt.unanswered_here()).unwrap_or_default();
-        let deadline = now.after(terms.timeouts.reply);
-        let patient = options.vote.filter(|vote| vote.patient);
-        Self {
+        let mut lease = Self {
             terms,
             key,
             owner,
@@ -322,13 +322,30 @@ impl Lease {
             voted_by,
             unanswered_polls,
             can_surrender: false,
+            releasing: NodeSet::EMPTY,
             reader: None,
             hold_until: Instant::default(),
-            retry_budget: patient.map(|_| Box::new(RetryBudget::new(terms.quorum, now, deadline))),
+            retry_budget: None,
             fencing: options
                 .fence
                 .map(|fence| Box::new(Fencing::new(fence, options.near, options.expected, now))),
+        };
+        if options.vote.is_some_and(|vote| vote.patient) {
+            lease.retry_refusals();
         }
+        lease
+    }
+
+    /// Makes the acquire ask refusing nodes again, as a patient claim does. Call it before the first send.
+    pub fn retry_refusals(&mut self) {
+        let started = self.round.started();
+        let budget = RetryBudget::new(self.terms.quorum, started, started.after(self.terms.timeouts.reply));
+        self.retry_budget = Some(Box::new(budget));
+    }
+
+    /// Whether the current round asks refusing nodes again.
+    pub fn retries_refusals(&self) -> bool {
+        self.retry_budget.is_some()
     }
 
     /// The next call to make. Report each with [`Lease::handle_sent`] before the next.
@@ -415,7 +432,8 @@ impl Lease {
             Purpose::Heal(ttl) => doubt.wrote(connection, now, ttl),
             Purpose::Resume { .. } => doubt.lengthened(now, self.terms.ttl),
             Purpose::Extend { sent, .. } => doubt.lengthened(now, sent),
-            Purpose::Raise(_) | Purpose::Release | Purpose::Undo => {}
+            Purpose::Release | Purpose::Undo => self.releasing.insert(node),
+            Purpose::Raise(_) => {}
         }
     }
 
@@ -451,6 +469,9 @@ impl Lease {
         let may_have_waited =
             answer.reply.is_granted() && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let Answer { node, call, connection, creates, .. } = answer;
+        if call == UNDO || (call == self.call && self.request == Purpose::Release) {
+            self.releasing.remove(node);
+        }
         if reply.is_granted() {
             self.voters.insert(node);
         } else if reply.denies_ownership() {

@@ -48,6 +48,18 @@ impl Lease {
         self.reader.iter().fold(release, |release, reader| self.for_reader(reader, release))
     }
 
+    /// Whether every node that is known to have set the key has replied to its release. Nodes that never replied to the acquire
+    /// are not waited for, so a hung one costs nothing.
+    pub fn is_undone(&self) -> bool {
+        let may_have_set = self.round.may_have_set() | self.voters;
+        !{ self.releasing }.any(|node| may_have_set.contains(node) || self.doubts[node.index()].is_granted())
+    }
+
+    /// Whether a release went to a node that has replied to nothing yet, so that it may not even have been written.
+    pub fn has_unwritten_undo(&self) -> bool {
+        !(self.releasing & (self.round.pending() | self.round.timed_out())).is_empty()
+    }
+
     /// Sets a minimum hold, capped at the current validity.
     pub fn hold_until(&mut self, until: Instant) {
         self.hold_until = self.validity().map_or(Instant::default(), |validity| until.min(validity.until()));

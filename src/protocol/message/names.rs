@@ -26,6 +26,8 @@ helper_keys! {
     READERS_SUFFIX = ":redquorum:readers";
     /// The lock that orders the readers and writers of a key.
     GATE_SUFFIX = ":redquorum:gate";
+    /// The key, never set, under which the waiters of a semaphore queue.
+    PERMITS_SUFFIX = ":redquorum:permits";
     /// The record that describes a key's holder.
     HOLDER_SUFFIX = ":redquorum:holder";
     /// The record of a finished period of `once`.
@@ -143,6 +145,11 @@ impl Owner {
     /// An owner of these random bytes.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
+    }
+
+    /// The inverse of [`Owner::from_bytes`].
+    pub const fn to_bytes(self) -> [u8; 16] {
+        self.0
     }
 
     /// All 32 hex digits. `Display` shows only the first 16.

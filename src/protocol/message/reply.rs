@@ -36,6 +36,10 @@ pub enum Reply {
     HandedOver,
     /// The queue node reserved the key for this waiter. This is not a grant: the waiter must still claim it (rule 1).
     Voted,
+    /// It is this waiter's turn to try a semaphore's slot. The slot's key is untouched.
+    Offered(u8),
+    /// The semaphore's queue takes no waiters now, because others wait in the queues of single slots.
+    SlotQueuesInUse,
     /// The outcome for each lease, in the order of the request (extend all).
     Each(Arc<[Reply]>),
     /// The waiter is in the queue.
@@ -92,6 +96,8 @@ impl fmt::Display for Reply {
             Self::Voted => f.write_str("voted for the waiter"),
             Self::Each(replies) => write!(f, "{} answers", replies.len()),
             Self::Queued(place) => write!(f, "in the queue, behind {}", place.before),
+            Self::Offered(slot) => write!(f, "offered slot {slot}"),
+            Self::SlotQueuesInUse => f.write_str("other clients wait for single slots"),
             Self::QueueFull => f.write_str("the queue is full"),
             Self::Data(Data::Revoked(_)) => f.write_str("revoked"),
             Self::Data(Data::PageTooLarge) => f.write_str("the keys are too long for one reply"),
@@ -144,6 +150,8 @@ impl fmt::Display for Uncounted {
 pub struct Place {
     /// The number of entries before this one. Some of them may be dead.
     pub before: u32,
+    /// The owner of the entry directly before this one, if the node reports it.
+    pub behind: Option<Owner>,
     /// The entry's sort key, which is its arrival time. Sending it again restores the position.
     pub score: u64,
     /// Whether this poll created the entry, because it is new or the node had dropped it.

@@ -101,7 +101,8 @@ fn operations_say_what_they_do() {
 /// Each reply is classified correctly by the `Reply` predicates.
 #[test]
 fn replies_say_what_they_count_for() {
-    let place = Place { before: 0, score: 1, entered: true, time: 0, holder: None, unfinished: false };
+    let place =
+        Place { before: 0, behind: None, score: 1, entered: true, time: 0, holder: None, unfinished: false };
     for (reply, answer, released, granted, denied) in [
         (Reply::Granted, true, true, true, false),
         (Reply::Fenced(FencingToken::new(1)), true, false, true, false),

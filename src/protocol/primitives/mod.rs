@@ -1,10 +1,9 @@
 //! The decisions of the primitives that are composed of leases. Exclusion always comes from the leases themselves.
 
 pub mod holder;
-pub mod multi;
 pub mod once;
+pub mod owner;
 pub mod revocation;
-pub mod rw_lock;
 pub mod slots;
 pub mod turnout;
 

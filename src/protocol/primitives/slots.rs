@@ -1,119 +1,113 @@
-//! Finding a free slot of a semaphore. Each slot is an ordinary lock.
+//! The slots of a semaphore: their names, and the search for a free one. Each slot is an ordinary lock.
 //!
 //! Counting permits on each node would be unsafe: with two permits on nodes A, B and C, three clients can win AB, BC and AC.
 
-use std::time::Duration;
-
 use super::nodes_where;
-use crate::protocol::message::{Data, Reply};
+use super::owner::OwnerKind;
+use crate::protocol::message::{Data, Key, Owner, PERMITS_SUFFIX, Reply};
 use crate::protocol::quorum::Quorum;
-use crate::protocol::time::Instant;
 
 /// The most permits of a semaphore.
 pub const MAX_PERMITS: usize = 256;
 
-/// The most queues that one waiter enters.
-pub const MAX_QUEUES: usize = 8;
+/// Stands between a semaphore's name and the number of a slot.
+const SLOT_INFIX: &[u8] = b":slot:";
 
-/// The most other slots that a waiter probes at a time.
-const WINDOW: usize = 64;
-
-/// The pause between a waiter's probes. It sees every slot once a second.
-const PROBE_INTERVAL: Duration = Duration::from_millis(250);
-
-/// What the search does next. It ends with the first slot that is acquired, by an attempt or from a queue.
+/// The keys of one semaphore.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
-    /// Try this slot once.
-    Try(usize),
-    /// Ask the nodes which of these slots are taken; then [`SlotSearch::handle_probe`].
-    Probe(Vec<usize>),
-    /// Wait in the queues of these slots until the deadline, while the next steps go on.
-    Enqueue(Vec<usize>),
-    /// Pause until then.
-    Sleep(Instant),
-    /// Report the last failure.
-    Fail,
+pub struct Semaphore {
+    queue: Key,
+    last_slot: u8,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Phase {
-    Survey,
-    Enqueue,
-    Sleep,
-    Probe,
-}
-
-/// One request for a permit.
-#[derive(Clone, Debug)]
-pub struct SlotSearch {
-    /// All slots, from a random one on. The waiter queues for the first ones.
-    order: Vec<usize>,
-    /// The slots to try, the most promising last.
-    candidates: Vec<usize>,
-    /// What follows when no candidate is left.
-    phase: Phase,
-    deadline: Instant,
-}
-
-impl SlotSearch {
-    /// A search that may wait until `deadline`. `contended` says that all slots are known to have waiters.
-    pub fn new(permits: usize, deadline: Instant, contended: bool, random: u32, now: Instant) -> Self {
-        let first = random as usize % permits.max(1);
-        let (candidates, phase) = match contended && permits <= MAX_QUEUES && now < deadline {
-            true => (Vec::new(), Phase::Enqueue),
-            false => (vec![first], if permits > 1 { Phase::Survey } else { Phase::Enqueue }),
-        };
-        Self { order: (first..permits).chain(0..first).collect(), candidates, phase, deadline }
+impl Semaphore {
+    /// The semaphore of this name, which includes the client's prefix. `None` unless there are 1 to [`MAX_PERMITS`] permits.
+    pub fn new(name: &[u8], permits: usize) -> Option<Self> {
+        Some(Self { queue: Self::queue_key(name), last_slot: permits.checked_sub(1)?.try_into().ok()? })
     }
 
-    /// Takes the next step.
-    pub fn next(&mut self, now: Instant) -> Step {
-        if let Some(slot) = self.candidates.pop() {
-            return Step::Try(slot);
-        }
-        let queues = self.order.len().min(MAX_QUEUES);
-        let (step, phase) = match self.phase {
-            Phase::Survey => (Step::Probe(self.order[1..].to_vec()), Phase::Enqueue),
-            Phase::Enqueue if now >= self.deadline => (Step::Fail, Phase::Enqueue),
-            Phase::Enqueue => (Step::Enqueue(self.order[..queues].to_vec()), Phase::Sleep),
-            Phase::Sleep if queues == self.order.len() => (Step::Sleep(Instant::FAR_FUTURE), Phase::Sleep),
-            Phase::Sleep => (Step::Sleep(now.after(PROBE_INTERVAL)), Phase::Probe),
-            Phase::Probe => {
-                let others = &mut self.order[queues..];
-                let window = others[..others.len().min(WINDOW)].to_vec();
-                others.rotate_left(window.len());
-                (Step::Probe(window), Phase::Sleep)
+    /// The key under which the waiters of the semaphore `name` queue. It is never set.
+    pub fn queue_key(name: &[u8]) -> Key {
+        Key::new([name, PERMITS_SUFFIX].concat())
+    }
+
+    /// The semaphore for which `owner` waits in the queue of `key`, if that is a semaphore's queue.
+    pub fn of_waiter(key: &Key, owner: Owner) -> Option<Self> {
+        match OwnerKind::of(owner) {
+            OwnerKind::QueuedForPermit { last_slot } if key.ends_with(PERMITS_SUFFIX) => {
+                Some(Self { queue: key.clone(), last_slot })
             }
-        };
-        self.phase = phase;
-        step
+            _ => None,
+        }
     }
 
-    /// Each node's reply to the probe of these slots. Nodes that refuse probes leave every slot a candidate.
-    pub fn handle_probe(&mut self, slots: &[usize], quorum: Quorum, replies: &[Reply], random: u32) {
-        let ranked = slots.iter().enumerate().filter_map(|(index, slot)| {
-            let taken = nodes_where(
-                replies,
-                |reply| matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(index) == Some(&true)),
-            );
+    /// The queue key of the semaphore that `key` is a slot of, and the slot's number.
+    pub fn of_slot(key: &Key) -> Option<(Key, u8)> {
+        let digits = key.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+        let (stem, number) = key.split_at(key.len() - digits);
+        let name = stem.strip_suffix(SLOT_INFIX).filter(|_| !matches!(number, [b'0', _, ..]))?;
+        let number = std::str::from_utf8(number).ok()?.parse().ok()?;
+        Some((Self::queue_key(name), number))
+    }
+
+    /// The key under which its waiters queue.
+    pub fn queue(&self) -> &Key {
+        &self.queue
+    }
+
+    /// The key of a slot.
+    pub fn slot(&self, number: u8) -> Key {
+        let name = self.queue.strip_suffix(PERMITS_SUFFIX).unwrap_or_default();
+        Key::new([name, SLOT_INFIX, number.to_string().as_bytes()].concat())
+    }
+
+    /// The numbers of its slots.
+    pub fn slots(&self) -> std::ops::RangeInclusive<u8> {
+        0..=self.last_slot
+    }
+
+    /// The slot that a uniform random number selects.
+    pub fn random_slot(&self, random: u64) -> u8 {
+        (random % (u64::from(self.last_slot) + 1)) as u8
+    }
+
+    /// The kind of its waiters' owners.
+    pub fn waiter_kind(&self) -> OwnerKind {
+        OwnerKind::QueuedForPermit { last_slot: self.last_slot }
+    }
+
+    /// The slots that may be free by the nodes' replies to a probe of all slots, the most promising last. Nodes that refuse
+    /// probes rule out no slot.
+    pub fn candidates(&self, quorum: Quorum, replies: &[Reply], random: u32) -> Vec<u8> {
+        let ranked = self.slots().filter_map(|slot| {
+            let taken = nodes_where(replies, |reply| {
+                matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(usize::from(slot)) == Some(&true))
+            });
             // Clients that probe at the same time must not try the same slots in the same order.
-            let shuffled = (*slot as u32 ^ random).wrapping_mul(random | 1);
-            quorum.is_reached_without(taken).then_some((taken.len(), shuffled, *slot))
+            let shuffled = (u32::from(slot) ^ random).wrapping_mul(random | 1);
+            quorum.is_reached_without(taken).then_some((taken.len(), shuffled, slot))
         });
         let mut ranked: Vec<_> = ranked.collect();
         ranked.sort_unstable();
-        if self.phase == Phase::Sleep {
-            ranked.truncate(MAX_QUEUES);
-        }
-        self.candidates = ranked.into_iter().rev().map(|(_, _, slot)| slot).collect();
+        ranked.into_iter().rev().map(|(_, _, slot)| slot).collect()
     }
+}
 
-    /// An attempt failed for another reason than contention, so other slots would fail too.
-    pub fn handle_outage(&mut self) {
-        self.candidates.clear();
-        if self.phase == Phase::Survey {
-            self.phase = Phase::Enqueue;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_is_recognised_by_its_exact_name() {
+        let semaphore = Semaphore::new(b"a:slot:1", MAX_PERMITS).unwrap();
+        for number in semaphore.slots() {
+            assert_eq!(
+                Semaphore::of_slot(&semaphore.slot(number)),
+                Some((semaphore.queue().clone(), number))
+            );
+        }
+        for other in ["a", "7", "a:slot:", "a:slot:01", "a:slot:256", "a:slot:-1", "a:slots:1", "a:slot:1 "] {
+            assert_eq!(Semaphore::of_slot(&Key::new(other.as_bytes())), None, "{other}");
         }
     }
 }

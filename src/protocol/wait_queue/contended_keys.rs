@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use crate::protocol::message::{Key, Reply};
+use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::NodeId;
 
 /// Most keys remembered. At some 100 bytes each they cost half a megabyte. If there are more, any other key is forgotten.
@@ -44,7 +45,14 @@ impl ContendedKeys {
     pub fn released(&mut self, key: &Key, node: NodeId, reply: &Reply) {
         match reply {
             Reply::Awaited | Reply::HandedOver => self.note(key, node),
-            Reply::Granted if self.0.get(key) == Some(&node) => _ = self.0.remove(key),
+            Reply::Granted => {
+                let semaphore = Semaphore::of_slot(key).map(|(queue, _)| queue);
+                for key in semaphore.iter().chain([key]) {
+                    if self.0.get(key) == Some(&node) {
+                        self.0.remove(key);
+                    }
+                }
+            }
             _ => {}
         }
     }

@@ -15,7 +15,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
 use crate::protocol::in_doubt::{Cleanup, Doubt};
-use crate::protocol::message::{ClientId, Key, Operation, Owner};
+use crate::protocol::message::{self, ClientId, Key, Operation, Owner};
+use crate::protocol::primitives::owner::OwnerKind;
+use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
@@ -43,6 +45,10 @@ const LONG_ENOUGH: Duration = Duration::from_millis(900);
 /// A leader loses the lead this long after it should have looked or claimed: its task is not polled.
 const OVERDUE: Duration = Duration::from_millis(400);
 
+/// The most hand-overs within the client that may precede the queue node's wake-ups. Without a limit, a client would never notice
+/// that the node has reserved the key for someone who re-entered ahead of its waiters.
+const MAX_UNCONFIRMED_HAND_OVERS: u8 = 2;
+
 /// The answer to a waiter's look.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stand {
@@ -54,6 +60,20 @@ pub struct Stand {
     pub time: u64,
     /// The nodes that take work now, as far as the client knows.
     pub usable: NodeSet,
+    /// The owner after whose release it is this waiter's turn.
+    pub predecessor: Option<Owner>,
+}
+
+impl Stand {
+    /// The stand that a node's reply describes.
+    pub fn of(place: &message::Place, dropped: bool, usable: NodeSet) -> Self {
+        let holder = match &place.holder {
+            Some(message::Holder { value: message::HolderValue::Owner(owner), .. }) => Some(*owner),
+            _ => None,
+        };
+        let predecessor = if place.before == 0 { holder } else { place.behind };
+        Self { score: place.score, dropped, time: place.time, usable, predecessor }
+    }
 }
 
 /// The waiters of one client, in groups.
@@ -95,6 +115,10 @@ struct Place {
     group: Option<(GroupName, u64)>,
     /// The node may have dropped its entry, so it has to poll.
     unconfirmed: bool,
+    /// See [`Stand::predecessor`].
+    predecessor: Option<Owner>,
+    /// The client woke it on a release of its own, and the node's wake-up is still to come.
+    woken_early: bool,
 }
 
 /// Owners that waited a short time ago: a node may still give them its vote.
@@ -110,17 +134,19 @@ struct Former {
     key: Key,
     /// The nodes whose vote was passed on, and when last.
     passed_on: BTreeMap<NodeId, Instant>,
+    /// The node's regular wake-up is still to come.
+    woken_early: bool,
 }
 
 impl Retired {
-    fn insert(&mut self, owner: Owner, key: Key, now: Instant) {
+    fn insert(&mut self, owner: Owner, key: Key, woken_early: bool, now: Instant) {
         self.forget_before(now);
         if self.ends.len() >= MOST_RETIRED
             && let Some((_, earliest)) = self.ends.pop_front()
         {
             self.owners.remove(&earliest);
         }
-        let former = Former { key, passed_on: BTreeMap::new() };
+        let former = Former { key, passed_on: BTreeMap::new(), woken_early };
         if self.owners.insert(owner, former).is_none() {
             self.ends.push_back((now.after(QUEUE_LIFE), owner));
         }
@@ -136,7 +162,9 @@ impl Retired {
     /// Whether to pass on the vote of this node for this owner.
     fn passes_on(&mut self, node: NodeId, owner: Owner, key: &Key, now: Instant) -> bool {
         self.forget_before(now);
-        let Some(former) = self.owners.get_mut(&owner).filter(|former| former.key == *key) else {
+        let Some(former) =
+            self.owners.get_mut(&owner).filter(|former| wake_up_signal(&former.key, key).is_some())
+        else {
             return false;
         };
         let is_new = former.passed_on.get(&node).is_none_or(|last| now.since(*last) >= AGAIN);
@@ -169,6 +197,8 @@ struct Group {
     better: NodeSet,
     /// The node to which the members are moving, one after the other.
     follows: Option<NodeId>,
+    /// The hand-overs within the client since the node's last wake-up.
+    unconfirmed_hand_overs: u8,
 }
 
 impl Group {
@@ -221,7 +251,7 @@ impl Groups {
     pub fn forget(&mut self, owner: Owner, now: Instant) {
         if let Some(place) = self.owners.get_mut(&owner) {
             if let Some(key) = place.listens.take() {
-                self.retired.insert(owner, key, now);
+                self.retired.insert(owner, key, place.woken_early, now);
             }
             if place.group.is_none() {
                 self.owners.remove(&owner);
@@ -241,31 +271,26 @@ impl Groups {
         if now.since(*since) >= Duration::from_secs(1) {
             (*since, *count) = (now, 0);
         }
-        // The first wake-up of a leader is a normal hand-over, however many of them a second has.
-        let leads =
-            |(name, _): &(GroupName, u64)| self.groups.get(name).and_then(Group::leader) == Some(owner);
-        let is_due = |place: &Place| place.woken.is_none() && place.group.as_ref().is_some_and(leads);
-        if *count >= MOST_HEARD && !self.owners.get(&owner).is_some_and(is_due) {
+        let is_over_limit = *count >= MOST_HEARD;
+        if let Some(group) = self.groups.get_mut(&(node, key.clone())) {
+            group.unconfirmed_hand_overs = 0;
+        }
+        if !self.expects_wake_up(owner) && is_over_limit {
             self.dropped += 1;
             return None;
         }
-        let place = self.owners.get_mut(&owner).filter(|place| place.listens.is_some());
-        if let Some(place) = place {
+        let count = &mut self.heard.entry(node).or_default().1;
+        if let Some(place) = self.owners.get_mut(&owner)
+            && let Some(awaited) = &place.listens
+        {
             let is_new = place.woken.is_none_or(|last| now.since(last) >= AGAIN);
-            if place.listens.as_ref() != Some(&key) || !is_new {
+            let Some(signal) = wake_up_signal(awaited, &key).filter(|_| is_new) else {
                 self.dropped += 1;
                 return None;
-            }
+            };
             *count += 1;
             place.woken = Some(now);
-            if let Some((name, _)) = place.group.clone()
-                && let Some(group) = self.groups.get_mut(&name)
-                && group.leader() == Some(owner)
-            {
-                group.woken.get_or_insert(now);
-                self.watch(&name);
-            }
-            self.signals.push_back((owner, Signal::Woken));
+            self.wake(owner, signal, now);
             return None;
         }
         if !self.retired.passes_on(node, owner, &key, now) {
@@ -276,6 +301,54 @@ impl Groups {
         let life = Ttl::unchecked(QUEUE_LIFE);
         let cleanup = Cleanup::new(node, key, owner, Doubt::named(now, life), life, Drift::default());
         Some(cleanup.in_queue(self.client, Ttl::unchecked(PASSED_ON)))
+    }
+
+    /// Whether this is the one wake-up that a regular hand-over brings. Those are exempt from the rate limit.
+    fn expects_wake_up(&mut self, owner: Owner) -> bool {
+        let Some(place) = self.owners.get(&owner) else {
+            return self
+                .retired
+                .owners
+                .get_mut(&owner)
+                .is_some_and(|former| std::mem::take(&mut former.woken_early));
+        };
+        let leads =
+            |(name, _): &(GroupName, u64)| self.groups.get(name).and_then(Group::leader) == Some(owner);
+        let is_one_of_many =
+            matches!(OwnerKind::of(owner), OwnerKind::QueuedReader | OwnerKind::QueuedForPermit { .. });
+        place.woken.is_none()
+            && (is_one_of_many || place.woken_early || place.group.as_ref().is_some_and(leads))
+    }
+
+    /// Signals a waiter. A leader that then does not claim is replaced.
+    fn wake(&mut self, owner: Owner, signal: Signal, now: Instant) {
+        if let Some((name, _)) = self.owners.get(&owner).and_then(|place| place.group.clone())
+            && let Some(group) = self.groups.get_mut(&name)
+            && group.leader() == Some(owner)
+        {
+            group.woken.get_or_insert(now);
+            self.watch(&name);
+        }
+        self.signals.push_back((owner, signal));
+    }
+
+    /// The releases of a lock of this client have been handed to the nodes. If the next in the queue is a waiter of this client,
+    /// it claims at once: its commands follow the releases on the same connections, which saves the round trip of the wake-up.
+    pub fn handle_release(&mut self, released: Owner, key: &Key, now: Instant) {
+        let next = self.pacers.keys().find_map(|node| {
+            let group = self.groups.get_mut(&(*node, key.clone()))?;
+            let leader = group.leader()?;
+            let place = self.owners.get_mut(&leader)?;
+            let is_next = place.predecessor.take_if(|predecessor| *predecessor == released).is_some();
+            (is_next && group.unconfirmed_hand_overs < MAX_UNCONFIRMED_HAND_OVERS).then(|| {
+                group.unconfirmed_hand_overs += 1;
+                place.woken_early = true;
+                leader
+            })
+        });
+        if let Some(next) = next {
+            self.wake(next, Signal::Woken, now);
+        }
     }
 
     /// How many wake-ups were not believed.
@@ -293,8 +366,10 @@ impl Groups {
         let poll = waiter.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
         let leads = self.take_place(&name, (stand.score, owner), poll, better, now);
         waiter.set_leads(leads, poll);
-        let was_unconfirmed =
-            self.owners.get_mut(&owner).is_some_and(|place| std::mem::take(&mut place.unconfirmed));
+        let was_unconfirmed = self.owners.get_mut(&owner).is_some_and(|place| {
+            place.predecessor = stand.predecessor;
+            std::mem::take(&mut place.unconfirmed)
+        });
         if self.stands_still(name.0, stand.time, waiter.asked(), now) {
             if leads {
                 self.signals.push_back((owner, Signal::Useless(name.0)));
@@ -472,6 +547,7 @@ impl Groups {
         if place.listens.is_none() {
             self.owners.remove(&owner);
         } else if place.woken.is_none()
+            && !place.woken_early
             && let Some(group) = self.groups.get_mut(&name)
         {
             // It claims without a wake-up, so the node may have dropped the others. The next leader polls to find out.
@@ -550,6 +626,14 @@ impl Groups {
     pub fn poll_signal(&mut self) -> Option<(Owner, Signal)> {
         self.signals.pop_front()
     }
+}
+
+/// The signal of a wake-up that names `key`, for a waiter in the queue of `awaited`. `None` if the two do not belong together.
+fn wake_up_signal(awaited: &Key, key: &Key) -> Option<Signal> {
+    if !awaited.ends_with(message::PERMITS_SUFFIX) {
+        return (awaited == key).then_some(Signal::Woken);
+    }
+    Semaphore::of_slot(key).filter(|(queue, _)| queue == awaited).map(|(_, slot)| Signal::Offered(slot))
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use crate::protocol::time::Instant;
 pub enum Signal {
     /// A node has given its vote to the owner.
     Woken,
+    /// A semaphore's queue has offered this slot to the owner.
+    Offered(u8),
     /// A look is worthwhile.
     Nudged,
     /// From now on it looks for its group, next at this moment; `None` ends that.
@@ -24,6 +26,7 @@ pub enum Signal {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Signals {
     pub(super) woken: bool,
+    pub(super) offered: Option<u8>,
     pub(super) nudged: bool,
     pub(super) leads: Option<Option<Instant>>,
     pub(super) usable: NodeSet,
@@ -36,6 +39,7 @@ impl Signals {
     pub fn add(&mut self, signal: Signal) {
         match signal {
             Signal::Woken => self.woken = true,
+            Signal::Offered(slot) => self.offered = Some(slot),
             Signal::Nudged => self.nudged = true,
             Signal::Leads(leads) => self.leads = Some(leads),
             Signal::Usable(node) => self.usable.insert(node),

@@ -24,6 +24,7 @@ use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::message::{
     CallId, ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Place, Reply, Unknown,
 };
+use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
@@ -200,6 +201,10 @@ pub struct Waiter {
     jitter: u64,
     /// It returned its vote, but may still be in the queue if it was woken too late. It leaves the queue when it goes on.
     leaves: bool,
+    /// See [`Waiter::wait_for_turns`].
+    waits_for_turns: bool,
+    /// The slot that a semaphore's queue offered last.
+    slot: u8,
     sends: VecDeque<ToSend>,
     event: Option<Event>,
 }
@@ -231,9 +236,59 @@ impl Waiter {
             futile: 0,
             jitter,
             leaves: false,
+            waits_for_turns: false,
+            slot: 0,
             sends: VecDeque::new(),
             event: None,
         }
+    }
+
+    /// Gives it the position that it had in another queue.
+    #[must_use]
+    pub fn with_score(self, score: Option<u64>) -> Self {
+        Self { score, ..self }
+    }
+
+    /// Its position, once a node has assigned one.
+    pub fn score(&self) -> Option<u64> {
+        self.score
+    }
+
+    /// Makes it wait for a turn to acquire another key: a slot of the semaphore, or the key behind the gate. That claim has an
+    /// owner of its own, so the waiter has to leave the queue even after a success.
+    pub fn wait_for_turns(&mut self) {
+        self.waits_for_turns = true;
+    }
+
+    /// See [`Waiter::wait_for_turns`].
+    pub fn waits_for_turns(&self) -> bool {
+        self.waits_for_turns
+    }
+
+    /// The key that the queue offers: the slot of a semaphore, and otherwise the queue's own key.
+    pub fn offered_key(&self) -> Key {
+        self.semaphore().map_or_else(|| self.key.clone(), |semaphore| semaphore.slot(self.slot))
+    }
+
+    fn semaphore(&self) -> Option<Semaphore> {
+        Semaphore::of_waiter(&self.key, self.own.owner)
+    }
+
+    /// A semaphore's queue names the slot that the next claim is for. Returns whether the waiter has such a slot.
+    fn accept_offer(&mut self, slot: u8) -> bool {
+        let exists = self.semaphore().is_some_and(|semaphore| semaphore.slots().contains(&slot));
+        if exists {
+            self.slot = slot;
+        }
+        exists
+    }
+
+    /// Whether it keeps a reservation after a failed claim.
+    pub fn keeps_reservation(&self) -> bool {
+        matches!(
+            self.state,
+            State::KeepAlive { .. } | State::Asking { renaming: Some(_), .. } | State::Wanting(Want::Rename)
+        )
     }
 
     /// Whether it needs an owner that was never sent before.
@@ -391,9 +446,10 @@ impl Waiter {
             return None;
         }
         let State::Asking { renaming, since, .. } = self.state.clone() else { return None };
-        let took = matches!(reply, Reply::Voted | Reply::Queued(_)).then(|| now.since(since));
+        let took =
+            matches!(reply, Reply::Voted | Reply::Offered(_) | Reply::Queued(_)).then(|| now.since(since));
         match reply {
-            Reply::Voted | Reply::Queued(_) => {
+            Reply::Voted | Reply::Offered(_) | Reply::Queued(_) => {
                 if let Some(earlier) = &renaming
                     && !earlier.doubt.is_all_on(connection)
                 {
@@ -401,6 +457,9 @@ impl Waiter {
                     self.release(*earlier);
                 }
                 self.misses = 0;
+                if let Reply::Offered(slot) = reply {
+                    self.accept_offer(slot);
+                }
                 match reply {
                     Reply::Queued(place) => self.stand(place, now),
                     _ if renaming.is_some() => {
@@ -414,7 +473,7 @@ impl Waiter {
                 self.forget(renaming);
                 self.state = State::Queued { poll: now.after(self.poll_interval() / 8) };
             }
-            Reply::QueueFull | Reply::Forbidden(_) => {
+            Reply::QueueFull | Reply::SlotQueuesInUse | Reply::Forbidden(_) => {
                 self.forget(renaming);
                 self.unable(reply);
             }
@@ -495,6 +554,10 @@ impl Waiter {
     fn stand(&mut self, place: Place, now: Instant) {
         let dropped = place.entered && self.stood;
         (self.score, self.stood) = (Some(place.score), true);
+        if self.semaphore().is_some() {
+            // The queue paces the claims for a slot that failed, and the next offer may be for another one.
+            self.failed_claims = 0;
+        }
         let mut pause =
             if self.polls { POLL * place.before.saturating_add(1).min(20) } else { POLL_INTERVAL };
         pause = pause.min(self.poll_interval());
@@ -513,6 +576,9 @@ impl Waiter {
         if let Some(since) = self.endless {
             if now.since(since) >= ENDLESS {
                 self.endless = Some(now);
+                if let Some(semaphore) = self.semaphore() {
+                    self.slot = semaphore.random_slot(self.draw(u64::MAX));
+                }
                 self.claim(false);
                 return;
             }

@@ -83,17 +83,7 @@ impl Driver {
         runtime.spawn(async move {
             shutdown.run_until_cancelled(clock.sleep_until(until)).await?;
             let (shared, watched) = (shared.upgrade()?, Arc::default());
-            drop(Self {
-                lease,
-                mailbox,
-                watched,
-                hold,
-                listening,
-                extras: None,
-                is_renewed: None,
-                undoing: Default::default(),
-                shared,
-            });
+            drop(Self { lease, mailbox, watched, hold, listening, extras: None, is_renewed: None, shared });
             Some(())
         });
     }

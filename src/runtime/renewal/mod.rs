@@ -1,6 +1,6 @@
 //! The task that extends kept leases: one per client, for any number of them.
 //!
-//! It carries, and decides nothing: [Schedule] says when a lease is extended, the lease itself whether that succeeded and until
+//! It carries, and decides nothing: [`renewal::Renewal`] says when a lease is extended, the lease itself whether that succeeded and until
 //! when the holder may act. Leases that are due together go to each node in one call. Here is what guards see of it; the task
 //! itself is in [`work`].
 //!
@@ -24,7 +24,7 @@ use crate::clock::Clock;
 use crate::node::redis::LINGER;
 use crate::protocol::lease::Event;
 use crate::protocol::message::Owner;
-use crate::protocol::renewal::Schedule;
+use crate::protocol::renewal;
 use crate::protocol::round::Round;
 use crate::protocol::validity::Ttl;
 use crate::runtime::shared::Counted;
@@ -42,7 +42,7 @@ pub(crate) struct Renewal {
 
 /// What guards ask of the renewal. Bounded by the guards there are.
 enum Order {
-    Keep { id: LeaseId, kept: Arc<RenewedLease>, keep: Schedule },
+    Keep { id: LeaseId, kept: Arc<RenewedLease>, keep: renewal::Renewal },
     Extend { id: LeaseId, ttl: Ttl, told: oneshot::Sender<Event> },
     GiveBack { id: LeaseId, given: oneshot::Sender<()> },
     LetGo { id: LeaseId },
@@ -87,7 +87,7 @@ impl Renewal {
     /// Hands a held lease to the renewal, which extends it to `ttl` again and again.
     pub(crate) fn keep(self: &Arc<Self>, driver: Driver, counted: Counted, ttl: Ttl) -> RenewalHandle {
         let id = LeaseId(self.next.fetch_add(1, Ordering::Relaxed));
-        let keep = Schedule::new(ttl, driver.lease().round().started(), random());
+        let keep = renewal::Renewal::new(driver.lease(), ttl, random());
         let watched = driver.watched().clone();
         let (driver, counted) = (Mutex::new(Some(driver)), Mutex::new(Some(counted)));
         let kept = Arc::new(RenewedLease { driver, counted });

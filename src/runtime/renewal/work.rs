@@ -13,14 +13,13 @@ use super::{LeaseId, Order, Orders, RenewedLease};
 use crate::clock::Clock;
 use crate::node::{Node, Outgoing};
 use crate::protocol::answer::Answer;
-use crate::protocol::lease::{Event, Lease, NotExtended};
+use crate::protocol::lease::{Event, NotExtended};
 use crate::protocol::message::{
     CallId, Extension, Extensions, MOST_EXTENSIONS, Operation, ReaderAction, Reply,
 };
 use crate::protocol::quorum::NodeId;
-use crate::protocol::renewal::Schedule;
+use crate::protocol::renewal::{Due, Renewal};
 use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
 use crate::registry::Mailbox;
 use crate::runtime::driver::Driver;
 use crate::runtime::loss::Lost;
@@ -96,75 +95,23 @@ struct Work {
     /// Whose commands a call carries, in their order.
     bundles: HashMap<CallId, Vec<(LeaseId, CallId)>>,
     next_bundle: CallId,
-    /// What guards asked for.
-    asked: HashMap<LeaseId, Asked>,
+    /// Where the results of explicit extensions go.
+    asked: HashMap<LeaseId, oneshot::Sender<Event>>,
     /// Leases that may still get answers to their acquire or healing, and when to look.
     fresh: VecDeque<(Instant, LeaseId)>,
     stale: VecDeque<(Instant, LeaseId)>,
     closed: bool,
 }
 
-/// An extension that a guard asked for.
-struct Asked {
-    ttl: Ttl,
-    /// The guard's channel for the result.
-    told: oneshot::Sender<Event>,
-    /// Before this is true, a verdict may belong to an earlier extension that was under way.
-    begun: bool,
-}
-
 struct Renewing {
     kept: Arc<RenewedLease>,
-    keep: Schedule,
-    waits: Waits,
+    keep: Renewal,
+    waits: Due,
 }
 
-/// What a lease waits for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Waits {
-    Due(Instant),
-    Verdict(Instant),
-    /// The lease is over, but its guard does not know it yet.
-    Guard,
-}
-
-impl Waits {
-    fn of(lease: &Lease, keep: &Schedule) -> Self {
-        match (lease.validity(), lease.poll_timeout()) {
-            (None, _) => Self::Guard,
-            (Some(validity), Some(deadline)) => Self::Verdict(deadline.min(validity.until())),
-            // To be extended no further.
-            (Some(validity), None) if validity.until() >= lease.limit() => Self::Due(validity.until()),
-            (Some(validity), None) => Self::Due(keep.due().min(validity.until())),
-        }
-    }
-}
-
-/// What happened to a lease, for its schedule and for the log.
-fn tell(event: Event, driver: &Driver, keep: &mut Schedule, now: Instant) {
-    let key = driver.lease().key();
-    match event {
-        Event::Extended(validity) => {
-            keep.extended(driver.lease().round().started(), validity.until(), random());
-        }
-        Event::NotExtended(NotExtended::Unconfirmed) => {
-            tracing::debug!(%key, "extension not confirmed, trying again");
-            keep.unconfirmed(now, random());
-        }
-        Event::NotExtended(NotExtended::Lost | NotExtended::Expired) => {
-            let why = driver.watched().lost_by(now).unwrap_or(Lost::Expired);
-            tracing::warn!(%key, %why, "kept lock lost");
-        }
-        // A kept lease was held before, and is released elsewhere.
-        Event::Held(_) | Event::Failed(_) | Event::Released(_) => {}
-    }
-}
-
-/// Releases a lease whose holder was told of the loss shortly before its end. Otherwise the lock would live on without any
-/// work under it. Returns whether it did so.
+/// Releases a lease that has outlived its term. Returns whether it did so.
 fn give_up(driver: &mut Driver, now: Instant) -> bool {
-    let lives = driver.lease().validity().is_some_and(|validity| validity.holds_at(now));
-    let gives_up = lives && driver.watched().ran_out();
+    let gives_up = driver.watched().term().is_outlived_by(driver.lease(), now);
     if gives_up {
         tracing::warn!(key = %driver.lease().key(), "a kept lock was extended too late: its holder had been told of the loss, so it is released");
         driver.abandon();
@@ -172,11 +119,25 @@ fn give_up(driver: &mut Driver, now: Instant) -> bool {
     gives_up
 }
 
+fn log(event: Event, driver: &Driver, now: Instant) {
+    let key = driver.lease().key();
+    match event {
+        Event::NotExtended(NotExtended::Unconfirmed) => {
+            tracing::debug!(%key, "extension not confirmed, trying again")
+        }
+        Event::NotExtended(NotExtended::Lost | NotExtended::Expired) => {
+            let why = driver.watched().lost_by(now).unwrap_or(Lost::Expired);
+            tracing::warn!(%key, %why, "kept lock lost");
+        }
+        _ => {}
+    }
+}
+
 impl Work {
     fn take_order(&mut self, order: Order) {
         match order {
             Order::Keep { id, kept, keep } => {
-                self.leases.insert(id, Renewing { kept, keep, waits: Waits::Guard });
+                self.leases.insert(id, Renewing { kept, keep, waits: Due::Nothing });
                 self.fresh.push_back((self.clock.now().after(FRESH), id));
                 if self.closed {
                     return self.end(id);
@@ -184,9 +145,10 @@ impl Work {
                 self.settle(id);
             }
             Order::Extend { id, ttl, told } => {
-                if self.leases.contains_key(&id) {
-                    self.asked.insert(id, Asked { ttl, told, begun: false });
-                    self.wait(id, Waits::Due(Instant::default()));
+                if let Some(entry) = self.leases.get_mut(&id) {
+                    entry.keep.request(ttl);
+                    self.asked.insert(id, told);
+                    self.settle(id);
                 }
             }
             Order::GiveBack { id, given } => {
@@ -209,14 +171,14 @@ impl Work {
     }
 
     fn forget(&mut self, id: LeaseId) -> Option<Renewing> {
-        self.wait(id, Waits::Guard);
+        self.wait(id, Due::Nothing);
         self.asked.remove(&id);
         self.leases.remove(&id)
     }
 
     /// Ends a lease because the client closes. Its guard may still ask what became of it.
     fn end(&mut self, id: LeaseId) {
-        self.wait(id, Waits::Guard);
+        self.wait(id, Due::Nothing);
         self.asked.remove(&id);
         let Some(entry) = self.leases.get(&id) else { return };
         if let Some(driver) = entry.kept.lock().as_mut() {
@@ -250,18 +212,11 @@ impl Work {
     fn pass(&mut self) -> bool {
         let now = self.clock.now();
         while let Some((_, id)) = self.under_way.first().copied().filter(|(at, _)| *at <= now) {
-            self.wait(id, Waits::Guard);
+            self.wait(id, Due::Nothing);
             if let Some(entry) = self.leases.get(&id)
                 && let Some(driver) = entry.kept.lock().as_mut()
             {
-                let ttl = entry.keep.ttl();
-                driver.mutate(|lease, _| {
-                    lease.handle_timeout(now);
-                    // The validity may end before the round does. Then its answers do not matter.
-                    if lease.validity().is_some_and(|validity| !validity.holds_at(now)) {
-                        lease.extend(ttl, now);
-                    }
-                });
+                driver.mutate(|lease, _| entry.keep.handle_timeout(lease, now));
             }
             self.settle(id);
         }
@@ -302,18 +257,14 @@ impl Work {
 
     /// Begins one extension.
     fn begin(&mut self, id: LeaseId, now: Instant, bundles: &mut Bundles) {
-        let Some(entry) = self.leases.get(&id) else { return };
-        let asked = self.asked.get_mut(&id);
-        let ttl = asked.as_ref().map_or(entry.keep.ttl(), |asked| asked.ttl);
-        if let Some(asked) = asked {
-            asked.begun = true;
-        }
+        let Some(entry) = self.leases.get_mut(&id) else { return };
         if let Some(driver) = entry.kept.lock().as_mut() {
             if give_up(driver, now) {
                 // No event follows. Without its channel the guard asks no longer.
                 self.asked.remove(&id);
             } else {
-                driver.extend_in_company(ttl, now, |send| {
+                let extend = |lease: &mut _| entry.keep.extend(lease, now);
+                driver.extend_in_batch(extend, |send| {
                     let (is_reader, extension) = match send.operation {
                         Operation::Extend { key, owner, ttl, carry } => {
                             (false, Extension { key, owner, ttl, carry })
@@ -379,38 +330,34 @@ impl Work {
                     self.asked.remove(&id);
                 }
                 if let Some(event) = driver.poll_event() {
-                    tell(event, driver, keep, self.clock.now());
-                    let is_over = driver.lease().validity().is_none();
-                    let answered = |asked: &Asked| asked.begun || is_over;
-                    if self.asked.get(&id).is_some_and(answered)
-                        && let Some(asked) = self.asked.remove(&id)
+                    let now = self.clock.now();
+                    log(event, driver, now);
+                    if keep.handle_event(event, driver.lease(), random(), now)
+                        && let Some(told) = self.asked.remove(&id)
                     {
-                        let _ = asked.told.send(event);
+                        let _ = told.send(event);
                     }
                 }
-                match self.asked.get(&id) {
-                    Some(asked) if !asked.begun => Waits::Due(Instant::default()),
-                    _ => Waits::of(driver.lease(), keep),
-                }
+                keep.due(driver.lease())
             }
-            None => Waits::Guard,
+            None => Due::Nothing,
         };
         drop(kept);
         self.wait(id, waits);
     }
 
     /// Lets a lease wait for this, and for nothing else.
-    fn wait(&mut self, id: LeaseId, waits: Waits) {
+    fn wait(&mut self, id: LeaseId, waits: Due) {
         let Some(entry) = self.leases.get_mut(&id).filter(|entry| entry.waits != waits) else { return };
         match std::mem::replace(&mut entry.waits, waits) {
-            Waits::Due(at) => self.due.remove(&(at, id)),
-            Waits::Verdict(at) => self.under_way.remove(&(at, id)),
-            Waits::Guard => false,
+            Due::Extension(at) => self.due.remove(&(at, id)),
+            Due::Verdict(at) => self.under_way.remove(&(at, id)),
+            Due::Nothing => false,
         };
         match waits {
-            Waits::Due(at) => self.due.insert((at, id)),
-            Waits::Verdict(at) => self.under_way.insert((at, id)),
-            Waits::Guard => false,
+            Due::Extension(at) => self.due.insert((at, id)),
+            Due::Verdict(at) => self.under_way.insert((at, id)),
+            Due::Nothing => false,
         };
     }
 

@@ -9,6 +9,7 @@ mod multi;
 mod once;
 mod rw_lock;
 mod semaphore;
+mod throughput;
 
 use std::time::Duration;
 

@@ -66,3 +66,22 @@ async fn opposite_orders_do_not_deadlock() {
     };
     futures::future::join_all(clients.iter().zip(orders).map(task)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn keys_that_become_free_in_order_cost_linear_work() {
+    let (cluster, [redlock, other]) = start().await;
+    let names: Vec<_> = (0..256).map(|key| format!("{key:03}")).collect();
+    let held =
+        futures::future::try_join_all(names.iter().map(|name| other.lock(name).keep_alive().into_future()));
+    let held = held.await.unwrap();
+    let before = cluster.node(0).executed();
+    let waiter = waiting(redlock.lock_all(&names).wait_forever()).await;
+
+    for guard in held {
+        guard.release().await.unwrap();
+        sleep(4 * RTT).await;
+    }
+    let _all = waiter.await.unwrap();
+    let commands = cluster.node(0).executed() - before;
+    assert!(commands < 20 * 256, "{commands} commands");
+}

@@ -88,3 +88,56 @@ async fn the_waiting_readers_of_a_client_enter_together() {
     let (writer, took) = timed(a.rw_lock("k").write()).await;
     assert!(writer.is_ok() && took <= 5 * RTT, "the readers have left the gate: {took:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn all_readers_ahead_of_the_next_writer_enter_together() {
+    let (_cluster, [first, second, readers @ ..]) = start::<103>().await;
+    let writer = first.rw_lock("k").write().await.unwrap();
+    let early: Vec<_> =
+        readers[1..].iter().map(|each| tokio::spawn(each.rw_lock("k").read().into_future())).collect();
+    sleep(10 * RTT).await;
+    let next = waiting(second.rw_lock("k").write()).await;
+    let late = waiting(readers[0].rw_lock("k").read()).await;
+
+    drop(writer);
+    let (early, took) = timed(futures::future::try_join_all(early)).await;
+    assert!(early.as_ref().unwrap().iter().all(Result::is_ok) && took <= 4 * RTT, "{took:?}");
+    sleep(10 * RTT).await;
+    drop(early);
+    let _next = next.await.unwrap();
+    assert!(!late.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_lock_ends_with_its_last_live_reader() {
+    let (cluster, [redlock]) = start().await;
+    let long = redlock.rw_lock("k").read().await.unwrap();
+    let _hangs = redlock.rw_lock("k").read().ttl(ms(1_000)).await.unwrap();
+    long.release().await.unwrap();
+
+    sleep(ms(900)).await;
+    assert_eq!(keys(&cluster), ["k"]);
+    sleep(ms(200)).await;
+    assert_eq!(keys(&cluster), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_that_dies_while_it_waits_is_skipped_like_any_silent_waiter() {
+    let (_cluster, [a, b, c]) = start().await;
+    let reader = a.rw_lock("k").read().await.unwrap();
+    // A future that is no longer polled renews and releases nothing.
+    let mut writer = b.rw_lock("k").write().into_future();
+    assert!(tokio::time::timeout(10 * RTT, &mut writer).await.is_err());
+    drop(reader);
+
+    let (reader, took) = timed(c.rw_lock("k").read()).await;
+    assert!(reader.is_ok() && took <= ms(3_100), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_keeps_its_gate_while_it_holds_the_lock() {
+    let (cluster, [redlock]) = start().await;
+    let _writer = redlock.rw_lock("k").write().await.unwrap();
+    sleep(TTL / 2).await;
+    assert!(cluster.node(0).remaining("{k}:redquorum:gate") > Some(TTL / 2));
+}

@@ -41,22 +41,103 @@ async fn waiters_are_woken_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_on_many_permits_has_a_bounded_cost_and_finds_any_slot() {
+async fn idle_waiters_share_one_poll_and_get_any_slot_in_order() {
     let (cluster, [holder, redlock]) = start().await;
     let mut held = exhaust(&holder, 256).await;
-    let waiter = waiting(redlock.semaphore("s", 256).acquire()).await;
-    let is_queued =
-        |slot: &usize| cluster.nodes().iter().any(|node| node.waiting(format!("s:slot:{slot}")) > 0);
-    assert_eq!((0..256).filter(is_queued).count(), 8);
+    let mut waiters = Vec::new();
+    for _ in 0..40 {
+        waiters.push(waiting(redlock.semaphore("s", 256).acquire()).await);
+    }
 
-    let before = cluster.node(0).executed();
-    sleep(ms(1_000)).await;
-    assert!(cluster.node(0).executed() - before < 30);
+    let executed = || cluster.nodes().iter().map(|node| node.executed()).collect::<Vec<_>>();
+    let before = executed();
+    sleep(ms(3_000)).await;
+    // Renewals reach all nodes alike, so the difference between the nodes is the polls.
+    let commands: Vec<_> = executed().iter().zip(before).map(|(after, before)| after - before).collect();
+    assert!(commands.iter().max().unwrap() - commands.iter().min().unwrap() <= 3, "{commands:?}");
 
-    let slot = (0..256).find(|slot| !is_queued(slot)).unwrap();
-    drop(held.remove(slot));
-    let (permit, took) = timed(waiter).await;
-    assert!(permit.unwrap().slot() == slot && took < ms(1_100), "{took:?}");
+    for (number, waiter) in waiters.into_iter().enumerate() {
+        let slot = held.remove(number * 5).slot();
+        let (permit, took) = timed(waiter).await;
+        held.push(permit.unwrap());
+        assert!(held[255].slot() == slot && took <= 2 * RTT, "waiter {number}: {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_gets_no_slot_beyond_its_permits() {
+    let (_cluster, [holder, few, many]) = start().await;
+    let mut held = exhaust(&holder, 4).await;
+    let few = waiting(few.semaphore("s", 2).acquire()).await;
+    let many = waiting(many.semaphore("s", 4).acquire()).await;
+
+    held.pop();
+    let (permit, took) = timed(many).await;
+    assert!(took <= 2 * RTT && permit.as_ref().unwrap().slot() == 3 && !few.is_finished(), "{took:?}");
+    drop(held.remove(1));
+    assert_eq!(few.await.unwrap().slot(), 1);
+}
+
+/// Earlier releases wait in the queues of single slots, as these plain locks do.
+#[tokio::test(start_paused = true)]
+async fn waiters_for_single_slots_and_for_any_slot_both_get_their_share() {
+    let (_cluster, clients) = start::<8>().await;
+    let end = Instant::now() + ms(60_000);
+    let task = async |(number, redlock): (usize, &Redlock)| {
+        let mut turns = 0;
+        while Instant::now() < end {
+            if number < 4 {
+                redlock
+                    .lock(format!("s:slot:{}", number % 2))
+                    .with(async |_| sleep(20 * RTT).await)
+                    .await
+                    .unwrap();
+            } else {
+                redlock.semaphore("s", 2).acquire().with(async |_| sleep(20 * RTT).await).await.unwrap();
+            }
+            turns += 1;
+        }
+        turns
+    };
+    let turns = futures::future::join_all(clients.iter().enumerate().map(task)).await;
+    assert!(turns.iter().all(|turns| *turns >= 40), "about 68 each: {turns:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slot_that_is_free_only_on_the_queue_node_does_not_hold_up_a_waiter() {
+    for forgetful in 0..5 {
+        let (cluster, [holder, redlock]) = start().await;
+        let _first = holder.lock("s:slot:0").await.unwrap();
+        let second = holder.semaphore("s", 2).acquire().await.unwrap();
+        cluster.node(forgetful).forget("s:slot:0");
+        let waiter = waiting(redlock.semaphore("s", 2).acquire()).await;
+        sleep(ms(2_000)).await;
+
+        drop(second);
+        let (permit, took) = timed(waiter).await;
+        assert!(permit.unwrap().slot() == 1 && took <= 7 * RTT, "node {forgetful}: {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_wait_in_a_crowd_ends_on_time() {
+    for queues in [true, false] {
+        let (cluster, [holder]) = start().await;
+        let builder = cluster.builder();
+        let redlock = if queues { builder } else { builder.without_wait_queue() }.build().await.unwrap();
+        let _held = holder.lock_all((0..100).map(|slot| format!("s:slot:{slot}"))).await.unwrap();
+        let crowd = (0..500).map(|_| redlock.semaphore("s", 256).acquire().wait(10 * RTT).into_future());
+
+        let (permits, took) = timed(futures::future::join_all(crowd)).await;
+        assert!(took <= 13 * RTT && permits.iter().any(Result::is_ok), "queues: {queues}, {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_shorter_than_a_round_trip_finds_a_free_permit() {
+    let (_cluster, [holder, redlock]) = start().await;
+    let _held = holder.lock_all((1..20).map(|slot| format!("s:slot:{slot}"))).await.unwrap();
+    assert_eq!(redlock.semaphore("s", 20).acquire().wait(ms(1)).await.unwrap().slot(), 0);
 }
 
 #[tokio::test(start_paused = true)]

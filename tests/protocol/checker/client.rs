@@ -11,6 +11,7 @@ use redquorum::protocol::message::{ConnectionId, NotSent, Operation, Owner, Repl
 use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
+use redquorum::protocol::wait_queue::waiter::Waiter;
 
 use super::coverage::{Seen, Sights};
 use super::queued::Queued;
@@ -195,10 +196,10 @@ impl Client {
         };
         let lease = self.lease.as_ref();
         let held = lease.is_some_and(|lease| lease.validity().is_some());
-        let waiter = self.queued.waiter.as_ref();
+        let waiter = self.queued.waiter();
         let idle = lease.is_none() && waiter.is_none() && self.tries > 0;
         Summary {
-            owner: lease.map(Lease::owner).or_else(|| self.queued.owner()),
+            owner: lease.map(Lease::owner).or_else(|| waiter.map(Waiter::owner)),
             valid_until: self.witness.acts_until,
             token: lease.and_then(Lease::fencing_token),
             parcel: self.parcel,
@@ -235,7 +236,7 @@ impl Client {
         match stimulus {
             Stimulus::Try if scope.clients[usize::from(self.number)].waits => {
                 self.tries -= 1;
-                self.stand_in_queue(scope, effects);
+                self.stand_in_queue(scope, now, effects);
             }
             Stimulus::Try => self.set_out(scope, now, effects),
             Stimulus::Extend => {
@@ -252,7 +253,9 @@ impl Client {
             Stimulus::TimeOut => {
                 effects.tell(|| format!("{} waits for no more answers", self.name()));
                 self.falsify_timeout(scope, now);
-                self.change(scope, now, Lease::handle_timeout);
+                self.change(scope, now, |lease, now| {
+                    lease.handle_timeout(lease.reply_deadline().unwrap_or(now).max(now))
+                });
             }
             Stimulus::Die => {
                 effects.tell(|| format!("{} dies", self.name()));
@@ -281,19 +284,15 @@ impl Client {
                 }
                 self.cleanup_queue.handle_usable(NodeId::new(usize::from(node)), now);
             }
-            Stimulus::Settle => self.poll_again(scope, now),
+            Stimulus::Settle => self.poll_again(scope, now, effects),
         }
         loop {
             self.drain(scope, now, effects);
-            // Its cleanups see to the answers to its release.
-            if let Some(lease) = self.lease.take_if(|lease| lease.end().is_some()) {
-                self.claim_is_over(lease, now, effects);
-            }
             if !self.drive(scope, now, effects) {
                 break;
             }
-            self.falsify_claim(scope, now, effects);
         }
+        self.forget_ended_lease(now);
         if self.lease.is_none() {
             self.resumed = None;
             let (released, split) = (self.witness.released, self.witness.split);
@@ -388,7 +387,12 @@ impl Client {
         let number = match call.purpose {
             Purpose::Lease(number) => number,
             Purpose::Release => return,
-            Purpose::Poll(number) => return self.hear_poll(number, call.connection, reply, now),
+            Purpose::Poll(number) => {
+                let (connection, reply, eligibility) = (call.connection, reply.clone(), Eligibility::COUNTS);
+                let answer =
+                    Answer { node, call: number, connection, creates: true, reply, eligibility, read: now };
+                return self.hear_poll(scope, answer, effects);
+            }
             Purpose::Settlement(cleanup) => {
                 self.settling -= 1;
                 let granted = Reply::Granted;

@@ -1,18 +1,25 @@
-//! One client in the wait queue: drives the real `Waiter` and `Groups` by their contracts, as the simulation does.
+//! One client in the wait queue: the `Host` of the shipped `Request`.
 //!
 //! It has no policy. When it enters, leaves, hears a wake-up or dies is chosen by the search.
 
 use std::fmt;
 use std::time::Duration;
 
-use redquorum::protocol::lease::{Asking, Lease, Options};
-use redquorum::protocol::message::{CallId, ClientId, ConnectionId, Owner, Reply};
+use redquorum::protocol::acquire::Wait;
+use redquorum::protocol::answer::Answer;
+use redquorum::protocol::backoff::Backoff;
+use redquorum::protocol::lease::{Event, Lease, Options, Terms};
+use redquorum::protocol::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
+use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::quorum::NodeId;
+use redquorum::protocol::request::{Host, NodeStates, Observation, Request, Spec, Target};
+use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::group::{Groups, Stand};
+use redquorum::protocol::timeout::{RoundTrip, Timeouts};
+use redquorum::protocol::wait_queue::group::Groups;
 use redquorum::protocol::wait_queue::rank::{self, NodeName, QueueNodes, Ranks};
 use redquorum::protocol::wait_queue::signal::Signals;
-use redquorum::protocol::wait_queue::waiter::{Event, Waiter, WaiterSettings};
+use redquorum::protocol::wait_queue::waiter::{ToSend, Waiter};
 
 use super::client::{Client, Effects};
 use super::coverage::Seen;
@@ -20,18 +27,25 @@ use super::scope::{NODES, Scope, number_of};
 use super::wire::{Call, Purpose};
 use crate::simulation::invariants::{Invariant, require};
 
+/// The reply timeout of a client that waits in the queue.
+const PATIENCE: Duration = Duration::from_secs(3_600);
+
 /// A client's part in the queue.
 #[derive(Clone, Debug)]
 pub struct Queued {
     /// While it waits, or claims.
-    pub waiter: Option<Waiter>,
+    pub request: Option<Request>,
     groups: OwnGroups,
     /// How many owners it had.
     owners: u8,
+    /// The owner that it listens for, unless a lease has taken that over.
+    listens: Option<Owner>,
+    /// The event of its lease that the request has yet to take.
+    pub event: Option<Event>,
     /// The last owner whose late wake-up was answered by a release, and when. The next one within a short time needs
     /// none.
     answered: Option<(Owner, Instant)>,
-    /// It was given a vote by the answer to a look, and not by a wake-up.
+    /// It was given a vote by the reply to a poll, and not by a wake-up.
     found: bool,
 }
 
@@ -72,137 +86,228 @@ impl Scope {
 impl Queued {
     pub fn new(client: u8) -> Self {
         let groups = OwnGroups { client: Scope::client_id(client), groups: None };
-        Self { waiter: None, groups, owners: 0, answered: None, found: false }
+        Self { request: None, groups, owners: 0, listens: None, event: None, answered: None, found: false }
     }
 
-    /// The owner that waits, or claims.
-    pub fn owner(&self) -> Option<Owner> {
-        self.waiter.as_ref().map(Waiter::owner)
+    pub fn waiter(&self) -> Option<&Waiter> {
+        self.request.as_ref()?.waiter()
     }
 }
 
+/// A client during one stimulus.
+struct Actor<'a> {
+    client: &'a mut Client,
+    scope: &'a Scope,
+    now: Instant,
+    effects: &'a mut Effects,
+}
+
+impl NodeStates for Actor<'_> {
+    /// Moving to another node's queue is left to the simulation.
+    fn is_usable(&self, _: NodeId) -> bool {
+        false
+    }
+
+    fn is_suspect(&self, _: NodeId) -> bool {
+        false
+    }
+}
+
+impl Host for Actor<'_> {
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn random(&mut self) -> u64 {
+        self.client.number.into()
+    }
+
+    fn new_owner(&mut self, _: OwnerKind) -> Option<Owner> {
+        let owners = &mut self.client.queued.owners;
+        *owners += 1;
+        Some(self.scope.owner(self.client.number, if self.scope.keeps_owner() { 0 } else { *owners - 1 }))
+    }
+
+    fn client(&self) -> ClientId {
+        Scope::client_id(self.client.number)
+    }
+
+    fn hears_wake_ups(&self, _: NodeId) -> bool {
+        true
+    }
+
+    fn eligibility(&self, _: NodeId) -> Option<Eligibility> {
+        Some(Eligibility::COUNTS)
+    }
+
+    fn slowest(&self) -> RoundTrip {
+        RoundTrip::default()
+    }
+
+    fn slowest_poll(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn ranks(&self, _: &Key) -> Option<Ranks> {
+        Some(self.scope.ranks())
+    }
+
+    fn is_contended(&self, _: &Key) -> bool {
+        true
+    }
+
+    fn attempts_in_flight(&self, _: &Key) -> u32 {
+        0
+    }
+
+    fn fencing(&mut self) -> Options {
+        Options::default()
+    }
+
+    fn start_lease(&mut self, _: usize, lease: Lease, _: Option<&Key>) {
+        self.effects.tell(|| format!("{} claims the lock", self.client.name()));
+        (self.client.lease, self.client.queued.listens) = (Some(lease), None);
+        self.client.falsify_claim(self.scope, self.now, self.effects);
+    }
+
+    fn lease(&self, _: usize) -> Option<&Lease> {
+        self.client.lease.as_ref()
+    }
+
+    fn update_lease<T>(&mut self, _: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T> {
+        self.client.lease.as_mut().map(change)
+    }
+
+    fn drop_lease(&mut self, _: usize) {
+        self.update_lease(0, {
+            let now = self.now;
+            move |lease| lease.abandon(now)
+        });
+        self.client.drain(self.scope, self.now, self.effects);
+        self.client.forget_ended_lease(self.now);
+    }
+
+    fn listen(&mut self, owner: Owner, key: &Key, _: NodeId) {
+        self.stop_listening();
+        self.client.queued.listens = Some(owner);
+        self.client.queued.groups.get().listen(owner, key.clone());
+    }
+
+    fn stop_listening(&mut self) {
+        if let Some(owner) = self.client.queued.listens.take() {
+            self.client.queued.groups.get().forget(owner, self.now);
+        }
+    }
+
+    fn send(
+        &mut self,
+        ToSend { node, call, operation, cleanup, .. }: ToSend,
+    ) -> Result<ConnectionId, NotSent> {
+        let (client, releases) = (&mut *self.client, operation.releases());
+        let bit = 1 << operation.owner().map_or(0, number_of);
+        let finding = require(releases || client.witness.released & bit == 0, || {
+            format!("{} sends {} after its release", client.name(), operation.name())
+        });
+        self.effects.demand(Invariant::OwnerIsRetired, finding);
+        if matches!(operation, Operation::Queue { rename_from: Some(_), .. }) {
+            self.effects.sights.add(Seen::VoteKept);
+        }
+        if releases {
+            client.witness.released |= bit;
+            if self.scope.leaves_without_release() {
+                return Err(NotSent::Closed);
+            }
+        }
+        let purpose = if releases { Purpose::Release } else { Purpose::Poll(call) };
+        client.send(
+            node,
+            Call { connection: ConnectionId::default(), purpose, operation, cleanup },
+            self.effects,
+        )
+    }
+
+    fn groups<T>(&mut self, change: impl FnOnce(&mut Groups) -> T) -> T {
+        change(self.client.queued.groups.get())
+    }
+
+    fn probe(&mut self, _: Vec<Key>) {}
+
+    fn observe(&mut self, _: Observation<'_>) {}
+}
+
 impl Client {
-    /// Enters the queue.
-    pub(super) fn stand_in_queue(&mut self, scope: &Scope, effects: &mut Effects) {
+    /// Starts a request that enters the queue.
+    pub(super) fn stand_in_queue(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         effects.tell(|| format!("{} enters the queue", self.name()));
-        let settings = WaiterSettings {
-            client: Scope::client_id(self.number),
-            hand_over: rank::hand_over(Duration::ZERO, scope.ttl()),
-            // It does not go to another node: that is the simulation's.
-            reply_timeout: Duration::from_secs(3_600),
-            drift: scope.terms().drift,
+        let spec = Spec {
+            target: Target::Lock(scope.key()),
+            // A poll never times out here. A round does when the search says so.
+            terms: Terms { timeouts: Timeouts::fixed(PATIENCE), ..scope.terms() },
+            wait: Wait::Unlimited,
+            queues: true,
+            backoff: Backoff::new(Duration::ZERO, Duration::ZERO),
+            fenced: false,
+            max_hold: None,
+            contended: true,
         };
-        let waiter = Waiter::new(scope.key(), scope.ranks(), settings, self.number.into());
-        self.queued.waiter = Some(waiter);
+        self.queued.request =
+            Some(Request::start(spec, now, &mut Actor { client: self, scope, now, effects }));
     }
 
-    /// Takes all that the waiter has to give. Returns whether it claims, so that there is a new lease.
+    fn tell_request(
+        &mut self,
+        scope: &Scope,
+        now: Instant,
+        effects: &mut Effects,
+        tell: impl FnOnce(&mut Request, &mut Actor<'_>),
+    ) {
+        let Some(mut request) = self.queued.request.take() else { return };
+        tell(&mut request, &mut Actor { client: self, scope, now, effects });
+        match request.poll_outcome() {
+            Some(_) => effects.sights.add(if self.queued.found { Seen::VoteFound } else { Seen::HandedOver }),
+            None => self.queued.request = Some(request),
+        }
+    }
+
+    /// Gives the request its lease's event or its signals. Returns whether there was anything.
     pub(super) fn drive(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) -> bool {
-        if self.lease.is_some() {
-            return false;
+        if let Some(event) = self.queued.event.take() {
+            self.tell_request(scope, now, effects, |request, host| {
+                request.handle_lease(0, Some(event), host)
+            });
+            return true;
         }
-        loop {
-            self.supply(scope, now, effects);
-            let Some(waiter) = &mut self.queued.waiter else { return false };
-            match waiter.poll_event() {
-                Some(Event::Claim(vote)) => {
-                    let owner = waiter.owner();
-                    effects.tell(|| format!("{} claims the lock", self.name()));
-                    self.queued.groups.get().leave(owner, now);
-                    let queues = scope.queues(self.number);
-                    let options = Options { queues, vote: Some(vote), ..Options::default() };
-                    let claim =
-                        Lease::acquire(scope.terms(), scope.key(), owner, Asking::Claim, options, now);
-                    self.lease = Some(claim);
-                    return true;
-                }
-                Some(Event::Queued { place, dropped }) => {
-                    let stand =
-                        Stand { score: place.score, dropped, time: place.time, usable: Default::default() };
-                    self.queued.groups.get().stand(waiter, stand, now);
-                    self.take_signals(now);
-                }
-                Some(Event::Unable(_)) => {
-                    self.queued.waiter = None;
-                    return false;
-                }
-                None => return false,
-            }
-        }
-    }
-
-    /// Sends what the waiter sends, and gives it new owners.
-    fn supply(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
-        self.pump(scope, now, effects);
-        while let Some(waiter) = self.queued.waiter.as_mut().filter(|waiter| waiter.wants_owner()) {
-            let (earlier, node) = (waiter.owner(), waiter.node());
-            let keeps = scope.keeps_owner() && self.queued.owners > 0;
-            let owner = if keeps { earlier } else { scope.owner(self.number, self.queued.owners) };
-            let groups = self.queued.groups.get();
-            if self.queued.owners > 0 {
-                groups.move_on(earlier, node, now);
-                groups.forget(earlier, now);
-            }
-            self.queued.owners += 1;
-            groups.listen(owner, scope.key());
-            let at_once = !waiter.wants_turn() || groups.enter(owner, node, now);
-            waiter.supply(owner, false, at_once, now);
-            self.pump(scope, now, effects);
-        }
-    }
-
-    fn pump(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
-        while let Some(send) = self.queued.waiter.as_mut().and_then(Waiter::poll_send) {
-            let releases = send.operation.releases();
-            let owner = send.operation.owner().unwrap_or(Owner::from_bytes([0; 16]));
-            let retired = self.witness.released & (1 << number_of(owner)) != 0;
-            let name = send.operation.name();
-            effects.demand(
-                Invariant::OwnerIsRetired,
-                require(releases || !retired, || format!("{} sends {name} after its release", self.name())),
-            );
-            if releases {
-                self.witness.released |= 1 << number_of(owner);
-                if scope.leaves_without_release() {
-                    continue;
-                }
-            }
-            let call = Call {
-                connection: ConnectionId::default(),
-                purpose: if releases { Purpose::Release } else { Purpose::Poll(send.call) },
-                operation: send.operation,
-                cleanup: send.cleanup,
-            };
-            let admitted = self.send(send.node, call, effects);
-            if send.leaves {
-                self.queued.groups.get().forget(owner, now);
-            }
-            if let Some(waiter) = &mut self.queued.waiter {
-                waiter.handle_sent(send.call, admitted, now);
-            }
-        }
-    }
-
-    fn take_signals(&mut self, now: Instant) {
         let mut signals = Signals::default();
-        while let Some((owner, signal)) = self.queued.groups.get().poll_signal() {
-            if self.queued.owner() == Some(owner) {
+        while let Some((owner, signal)) =
+            self.queued.groups.groups.as_mut().and_then(|groups| groups.0.poll_signal())
+        {
+            if self.queued.listens == Some(owner) {
                 signals.add(signal);
             }
         }
-        if let Some(waiter) = &mut self.queued.waiter
-            && !signals.is_empty()
-        {
-            waiter.handle_signals(&signals, now);
+        if !signals.is_empty() {
+            self.tell_request(scope, now, effects, |request, host| {
+                request.handle_queue([], Some(&signals), host)
+            });
+        }
+        !signals.is_empty()
+    }
+
+    /// Forgets a lease that is over. Its cleanups see to the replies to its release.
+    pub(super) fn forget_ended_lease(&mut self, now: Instant) {
+        if let Some(lease) = self.lease.take_if(|lease| lease.end().is_some()) {
+            self.queued.groups.get().forget(lease.owner(), now);
         }
     }
 
-    /// The answer to a look. While the waiter claims, it reads none.
-    pub(super) fn hear_poll(&mut self, call: CallId, connection: ConnectionId, reply: &Reply, now: Instant) {
-        if let (Some(waiter), None) = (&mut self.queued.waiter, &self.lease) {
-            self.queued.found = *reply == Reply::Voted;
-            waiter.handle_reply(call, connection, reply.clone(), now);
+    /// The reply to a poll.
+    pub(super) fn hear_poll(&mut self, scope: &Scope, answer: Answer, effects: &mut Effects) {
+        if self.queued.request.is_some() && self.lease.is_none() {
+            self.queued.found = answer.reply == Reply::Voted;
         }
+        self.tell_request(scope, answer.read, effects, |request, host| {
+            request.handle_queue([answer], None, host)
+        });
     }
 
     /// A node says that it has given its vote to an owner of this client.
@@ -230,51 +335,20 @@ impl Client {
             self.cleanup_queue.owe(cleanup, now);
         }
         self.queued.found = false;
-        self.take_signals(now);
     }
 
-    /// Time went by: the waiter looks again, if it is to.
-    pub(super) fn poll_again(&mut self, scope: &Scope, now: Instant) {
-        if scope.never_polls() {
-            return;
-        }
-        self.queued.groups.get().handle_timeout(now);
-        self.take_signals(now);
-        if let (Some(waiter), None) = (&mut self.queued.waiter, &self.lease) {
-            waiter.handle_timeout(now);
+    /// Time went by: the waiter polls again, if it is due.
+    pub(super) fn poll_again(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
+        if !scope.never_polls() {
+            self.queued.groups.get().handle_timeout(now);
+            self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
         }
     }
 
-    /// The future is dropped: the waiter leaves.
+    /// The future is dropped.
     pub(super) fn leave_queue(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
-        if let Some(waiter) = &mut self.queued.waiter {
-            waiter.give_up();
-            let owner = waiter.owner();
-            self.pump(scope, now, effects);
-            self.queued.groups.get().leave(owner, now);
-            self.queued.waiter = None;
-        }
-    }
-
-    /// Its lease is over: a claim failed, or a lock was let go.
-    pub(super) fn claim_is_over(&mut self, mut lease: Lease, now: Instant, effects: &mut Effects) {
-        let Some(waiter) = &mut self.queued.waiter else {
-            return self.queued.groups.get().forget(lease.owner(), now);
-        };
-        let failure = waiter.claim_failure(lease.round());
-        let doubt = lease.surrender().unwrap_or_default();
-        self.queued.groups.get().forget(lease.owner(), now);
-        waiter.claim_failed(doubt, failure, now);
-        if waiter.wants_owner() {
-            effects.sights.add(Seen::VoteKept);
-        }
-    }
-
-    /// It has the lock, and waits no more.
-    pub(super) fn claim_is_granted(&mut self, effects: &mut Effects) {
-        if self.queued.waiter.take().is_some() {
-            effects.sights.add(if self.queued.found { Seen::VoteFound } else { Seen::HandedOver });
-        }
+        self.tell_request(scope, now, effects, |request, host| request.abandon(host));
+        self.queued.request = None;
     }
 }
 

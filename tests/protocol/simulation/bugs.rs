@@ -4,6 +4,7 @@
 //! it asks for; nothing inside the protocol knows of injected bugs. Each names the invariant whose checker must notice.
 
 use super::invariants::Invariant;
+use super::primitives::Primitive;
 
 macro_rules! bugs {
     ($(#[doc = $what:literal] $name:ident => $invariant:ident,)+) => {
@@ -190,6 +191,34 @@ bugs! {
     ClocksApart => TokensRise,
     /// Extending and healing leave the counter behind.
     CounterLeftBehind => TokenStandsAtQuorum,
+    /// An attempt that lost its connections is not repeated.
+    NoImmediateRetry => LostConnectionIsRetried,
+    /// A client does not notice that many of its tasks are attempting one key.
+    CrowdUnnoticed => CrowdQueues,
+    /// A request fails before its undo is answered.
+    UndoNotAwaited => FailureAwaitsUndo,
+    /// An extension that is confirmed late takes back a reported loss.
+    LossIsTakenBack => LossIsFinal,
+    /// A client that closes releases a lock during its minimum hold.
+    CloseReleasesMinimumHold => MutualExclusion,
+    /// A revocation deletes the key.
+    RevocationDeletesKey => OthersAreUntouched,
+    /// A request for several keys keeps a later one while it waits.
+    WaitsHoldingLaterKey => NoDeadlock,
+    /// A reader sets the shared key's TTL to its own.
+    ReaderShortensKey => OthersAreUntouched,
+    /// A reader that leaves deletes the shared key.
+    ReaderDeletesSharedKey => OthersAreUntouched,
+    /// A reader extends the shared key although it is no member.
+    ReaderExtendsWithoutMembership => StillHeldByQuorum,
+    /// A reader counts a node in its restart delay.
+    ReaderCountsRestartedNode => OnlyGrantsCount,
+    /// The cleanup of a reader is a compare-and-delete.
+    ReaderCleanupIsExclusive => SettledStaysClear,
+    /// A semaphore serves its newest waiter first.
+    NewestWaiterFirst => OvertakenRarely,
+    /// A released slot is offered to nobody, so waiters find it only by polling.
+    SlotIsNotOffered => FreePermitIsTaken,
 }
 
 impl Bug {
@@ -200,6 +229,16 @@ impl Bug {
 
     pub fn name(self) -> &'static str {
         ALL[self as usize].1
+    }
+
+    /// The primitive whose histories show it.
+    pub fn primitive(self) -> Primitive {
+        match self {
+            Self::WaitsHoldingLaterKey => Primitive::Multi,
+            Self::NewestWaiterFirst | Self::SlotIsNotOffered => Primitive::Semaphore(2),
+            _ if self.name().starts_with("Reader") => Primitive::ReadWrite,
+            _ => Primitive::Lock,
+        }
     }
 
     /// Whether it shows only where waiters stand at worse nodes for some time.

@@ -8,9 +8,10 @@ use std::time::Duration;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::in_doubt::{Cleanup, CleanupQueue};
 use redquorum::protocol::lease::{End, Event as LeaseEvent, Lease, ToSend};
-use redquorum::protocol::message::{ClientId, Reply};
+use redquorum::protocol::message::{ClientId, Key, NotSent, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::restart::ClientClock;
+use redquorum::protocol::term::Term;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::contended_keys::ContendedKeys;
 use redquorum::protocol::wait_queue::group::Groups;
@@ -20,11 +21,13 @@ use super::clock::{Clock, TrueTime};
 use super::counters::Seen;
 use super::invariants::{self, Invariant};
 use super::network::{Purpose, connection_id};
-use super::queue_invariants;
+use super::primitives::exclusive_form;
+use super::task::State;
 use super::trace::note;
 use super::wakeups::client_id;
 use super::witness::{CleanupWitness, RoundKind, RoundWitness};
 use super::world::{Event, World};
+use super::{queue_invariants, request_invariants};
 
 /// One client.
 #[derive(Debug)]
@@ -106,6 +109,15 @@ pub struct Tenure {
     pub owner: usize,
     /// The waiter whose claim it is, if it began in the queue.
     pub waiter: Option<usize>,
+    /// The queue that it bypasses, if it is an attempt.
+    pub bypasses: Option<Key>,
+    /// What its holder has been told, and whether that includes a loss.
+    pub term: Term,
+    pub loss_reported: bool,
+    /// The end of its minimum hold, during which it excludes others even if it is abandoned.
+    pub min_hold: Option<Instant>,
+    /// The client's waiters have been told of its release.
+    announced: bool,
     /// Asks nodes that refuse again.
     pub patient: bool,
     pub ttl_millis: u64,
@@ -142,6 +154,11 @@ impl Tenure {
             task: Some(task),
             owner,
             waiter: None,
+            bypasses: None,
+            term: Term::default(),
+            loss_reported: false,
+            min_hold: None,
+            announced: false,
             patient: false,
             ttl_millis,
             began,
@@ -175,6 +192,7 @@ impl World {
             }
             self.tenures[tenure].resuming = false;
             self.see_validity(tenure);
+            self.announce_release(tenure);
             match self.tenures[tenure].lease.poll_event() {
                 Some(event) => self.happened(tenure, event),
                 None => break,
@@ -213,13 +231,25 @@ impl World {
         let now = self.lease_now(tenure);
         self.tenures[tenure].lease.abandon(now);
         self.see_validity(tenure);
-        if let Some(waiter) = self.tenures[tenure].waiter
-            && self.waiters[waiter].claim == Some(tenure)
-        {
-            self.leave_queue(waiter);
+        match self.tenures[tenure].task.take() {
+            Some(task) if self.tasks[task].state == State::Acquiring => {
+                self.tasks[task].acquiring.walks_away = true;
+                self.schedule(self.now, Event::RequestTimer(task));
+            }
+            Some(task) => self.forget_lease(task),
+            None => {}
         }
-        if let Some(task) = self.tenures[tenure].task.take() {
-            self.forget_lease(task);
+    }
+
+    /// Once the releases of a lock have been sent, the next waiter may claim if it belongs to the same client.
+    fn announce_release(&mut self, tenure: usize) {
+        let Tenure { client, ref lease, ref mut announced, .. } = self.tenures[tenure];
+        if lease.end() == Some(End::Released) && !std::mem::replace(announced, true) {
+            let (owner, key, now) = (lease.owner(), lease.key().clone(), self.client_now(client));
+            self.clients[client].groups.handle_release(owner, &key, now);
+            if self.deliver_signals(client, false) {
+                self.counters.add(Seen::HandedOverWithinClient);
+            }
         }
     }
 
@@ -235,7 +265,7 @@ impl World {
     /// The client listens for an owner that waited in the queue until its releases have been handed to the nodes.
     fn stop_listening(&mut self, tenure: usize) {
         let Tenure { waiter, client, owner, ref lease, .. } = self.tenures[tenure];
-        if waiter.is_some() && lease.end().is_some() {
+        if waiter.is_some() && lease.end().is_some_and(|end| end != End::HandedOn) {
             self.listen_no_more(client, owner);
         }
     }
@@ -247,13 +277,15 @@ impl World {
             let gave_back = record.nodes.iter().any(|node| node.given_back);
             // If a vote was given back, the waiter still has to leave the queue. That request follows when the waiter is
             // gone.
-            if !gave_back {
+            // After a failed claim the waiter decides about its node. It is checked when it leaves.
+            let is_the_waiters = holder.waiter.is_some_and(|waiter| !self.waiters[waiter].over);
+            if !gave_back && !is_the_waiters {
                 self.demand(
                     Invariant::ReleaseReachesEveryWrite,
                     invariants::release_reaches_every_write(record),
                 );
             }
-        } else if !holder.dropped && holder.round.kind != RoundKind::Release {
+        } else if !holder.dropped && holder.min_hold.is_none() && holder.round.kind != RoundKind::Release {
             self.demand(
                 Invariant::DecidedAtOnce,
                 invariants::decided_at_once(&holder.round, self.plan.quorums[holder.client]),
@@ -296,9 +328,9 @@ impl World {
     fn hand_over(&mut self, tenure: usize, send: ToSend) {
         let ToSend { node, call, mut operation, cleanup } = send;
         let Tenure { client, owner, .. } = self.tenures[tenure];
-        self.witness_call(tenure, node, call, &operation);
+        self.witness_call(tenure, node, call, &exclusive_form(&operation));
         let finding = invariants::extension_covers_validity(
-            &operation,
+            &exclusive_form(&operation),
             self.lease_now(tenure),
             self.tenures[tenure].valid_until,
         );
@@ -312,7 +344,7 @@ impl World {
             self.falsify_release_in_queue(tenure, &mut operation);
             if let (Some(waiter), Some(End::Released)) =
                 (self.tenures[tenure].waiter, self.tenures[tenure].lease.end())
-                && self.waiters[waiter].waiter.node() == node
+                && self.waiters[waiter].node == node.index()
             {
                 self.demand(
                     Invariant::OwnQueueIsServed,
@@ -328,6 +360,9 @@ impl World {
         let purpose = Purpose::Lease { tenure, call };
         let admitted = self.send(client, node.index(), owner, operation, purpose, cleanup);
         let (now, went) = (self.lease_now(tenure), admitted.is_ok());
+        if !releases && matches!(admitted, Err(NotSent::Down(_) | NotSent::Suspect)) {
+            self.tenures[tenure].round.cut_off.insert(node);
+        }
         self.tenures[tenure].lease.handle_sent(node, call, admitted, now);
         if releases {
             self.release_went(client, owner, node, owed, went);
@@ -406,6 +441,11 @@ impl World {
         if !self.tenures[tenure].interrupted {
             self.drain(tenure);
         }
+        if let Some(task) =
+            self.tenures[tenure].task.filter(|task| self.tasks[*task].state == State::Acquiring)
+        {
+            self.tell_request(task, tenure, None);
+        }
     }
 
     pub fn feed_lease(&mut self, tenure: usize, answer: Answer) {
@@ -415,7 +455,20 @@ impl World {
 
     /// Notes what the lease says about its validity, and checks it whenever it begins or grows.
     fn see_validity(&mut self, tenure: usize) {
+        let holder = &mut self.tenures[tenure];
+        if self.broken == Some(Bug::LossIsTakenBack)
+            && holder.lease.validity().map(|validity| validity.until()) > holder.valid_until
+        {
+            holder.term = Term::default();
+        }
+        holder.term.follow(&holder.lease);
+        let finding =
+            request_invariants::loss_is_final(holder.loss_reported, holder.term.validity().is_some());
+        self.demand(Invariant::LossIsFinal, finding);
         let holder = &self.tenures[tenure];
+        if holder.min_hold.is_some() {
+            return;
+        }
         let (told, before) = (holder.lease.validity(), holder.valid_until);
         let Some(until) = self.falsify_validity(tenure, told.map(|validity| validity.until())) else {
             self.tenures[tenure].valid_until = None;

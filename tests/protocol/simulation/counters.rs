@@ -182,7 +182,7 @@ counters! {
     TakenOverElsewhere,
     /// The first waiter gave its vote back, since a better node's queue had answered.
     VoteGivenBack,
-    /// The first waiter gave up its vote, after it had kept it for long without success.
+    /// The first waiter gave up its vote after a failed claim.
     GaveWay,
     /// Two nodes kept a queue for one key at once.
     TwoQueues,
@@ -238,6 +238,30 @@ counters! {
     TokensExhausted,
     /// A token rose although a node had lost its counters.
     TokenAfterLoss,
+    /// An attempt that lacked connections was repeated at once.
+    RetriedAtOnce,
+    /// A release woke the next waiter of its own client.
+    HandedOverWithinClient,
+    /// A lease was released because its extension was confirmed after its loss had been reported.
+    ExtendedAfterLoss,
+    /// A client closed during a minimum hold.
+    MinimumHold,
+    /// A lock was revoked.
+    Revoked,
+    /// A request acquired several leases.
+    SeveralKeysHeld,
+    /// A request renewed an early key.
+    EarlyKeyExtended,
+    /// Two readers held a key together.
+    TwoReaders,
+    /// A reader was woken behind another one.
+    ReadersWokenTogether,
+    /// A semaphore's queue offered a slot.
+    SlotOffered,
+    /// A request without a queue probed a semaphore's slots.
+    SlotsProbed,
+    /// A waiter for a permit stood in a slot's own queue.
+    WaitedInSlotQueue,
 }
 
 /// How often each was seen.

@@ -44,6 +44,8 @@ pub enum Fault {
     FalseWake,
     /// A waiter's future is not polled for some time, or never again.
     Unpolled,
+    /// An operator revokes a lock.
+    Revoke,
     /// A foreign client's value takes a free key, on one node or wherever it can.
     Foreign,
     /// Another client deletes a key of a lock. No lock survives that, so it comes only in histories that say so.
@@ -56,7 +58,7 @@ pub enum Fault {
     ServerStep,
 }
 
-const ALL: [Fault; 15] = [
+const ALL: [Fault; 16] = [
     Fault::Reset,
     Fault::Stall,
     Fault::Detour,
@@ -70,6 +72,7 @@ const ALL: [Fault; 15] = [
     Fault::Kill,
     Fault::FalseWake,
     Fault::Unpolled,
+    Fault::Revoke,
     Fault::Foreign,
     Fault::WallStep,
 ];
@@ -134,6 +137,7 @@ impl World {
             Fault::Kill => self.kill(client),
             Fault::FalseWake => self.wake_falsely(),
             Fault::Unpolled => self.stop_polling(),
+            Fault::Revoke => self.revoke(),
             Fault::Flush => {
                 self.nodes[node].forget();
                 self.fencing.counters_lost();

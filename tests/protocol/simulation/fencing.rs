@@ -86,7 +86,7 @@ impl Fencing {
             tame: tame.then_some(bound),
             retention,
             off: vec![0; plan.clients],
-            last: vec![None; plan.keys],
+            last: vec![None; plan.keys.len()],
             lost: false,
             spends: false,
             next_node: 0,
@@ -296,7 +296,7 @@ impl World {
         if raises && !std::mem::replace(&mut self.tenures[tenure].raises, true) {
             self.counters.add(Seen::RaiseNeeded);
             if let Some(task) = self.tenures[tenure].task {
-                self.tasks[task].raises = true;
+                self.tasks[task].acquiring.raises = true;
             }
         }
     }
@@ -384,7 +384,7 @@ fn micros(local: Instant) -> u64 {
 #[test]
 fn tame_clocks_are_within_the_guard() {
     for seed in 0..1_000 {
-        let plan = Plan::draw(&mut Draw::new(seed));
+        let plan = Plan::draw(&mut Draw::new(seed), None);
         let fencing = Fencing::draw(seed, &plan, None);
         assert!(fencing.off.len() == plan.clients && MOST_NODES >= plan.nodes);
         if let Some(bound) = fencing.tame {

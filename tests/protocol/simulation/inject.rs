@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
+use redquorum::node::store::Store;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::in_doubt::Cleanup;
 use redquorum::protocol::lease::End;
-use redquorum::protocol::message::{CallId, ConnectionId, NotSent, Operation, Reply};
+use redquorum::protocol::message::{CallId, ConnectionId, NotSent, Operation, ReaderAction, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::restart::{Eligibility, Reading, Run};
 use redquorum::protocol::time::Instant;
@@ -138,13 +139,26 @@ impl World {
                 self.heal_regardless(tenure, answer.node.index(), call);
                 Some(answer)
             }
+            Some(Bug::ReaderCountsRestartedNode) if self.owners[self.calls[call].owner].is_reader => {
+                Some(Answer { eligibility: Eligibility::COUNTS, ..answer })
+            }
             Some(Bug::WaitsForAll) => self.withhold(tenure, answer),
             _ => Some(answer),
         }
     }
 
+    /// The owner that an injected bug uses again in place of a new one.
+    pub fn reused_owner(&self, task: usize) -> Option<usize> {
+        match (self.broken?, self.tasks[task].acquiring.waiter) {
+            (Bug::OwnerReused, None) => self.tasks[task].last_owner,
+            (Bug::HeadKeepsItsOwner, Some(waiter)) => self.waiters[waiter].owner,
+            _ => None,
+        }
+    }
+
     /// The cleanup that the cleanup queue gets. It is unchanged, unless an injected bug treats silence as an answer.
-    pub fn falsify_cleanup(&self, cleanup: Cleanup, now: Instant) -> Cleanup {
+    pub fn falsify_cleanup(&self, mut cleanup: Cleanup, now: Instant) -> Cleanup {
+        cleanup.is_reader &= self.broken != Some(Bug::ReaderCleanupIsExclusive);
         if self.broken != Some(Bug::CleanupsEndInSilence) {
             return cleanup;
         }
@@ -312,6 +326,44 @@ pub fn give_life_falsely(
     let reply = node.store.execute(operation, local);
     if reply.is_granted() || reply == Reply::Voted {
         node.store.put_foreign(key, &owner.to_hex(), Some(ttl.duration()), local);
+    }
+    Some(reply)
+}
+
+/// What a node does to readers and revocations instead while an injected bug is on. `None` if it does the usual.
+pub fn share_falsely(
+    bug: Option<Bug>,
+    store: &mut Store,
+    operation: &Operation,
+    now: Instant,
+) -> Option<Reply> {
+    let (bug, key) = (bug?, operation.key());
+    let action = match operation {
+        Operation::Reader { action, .. } => action,
+        Operation::Auxiliary { .. } if bug == Bug::RevocationDeletesKey => {
+            let reply = store.execute(operation, now);
+            return Some(if matches!(reply, Reply::Data(_)) && store.remove(key) {
+                Reply::Absent
+            } else {
+                reply
+            });
+        }
+        _ => return None,
+    };
+    let reply = store.execute(operation, now);
+    let left = store.holder(key, now).and_then(|holder| holder.remaining);
+    match (bug, action, &reply, left) {
+        (Bug::ReaderShortensKey, ReaderAction::Claim { ttl, .. }, Reply::Granted, _) => {
+            store.set_ttl(key, ttl.duration(), now);
+        }
+        (Bug::ReaderDeletesSharedKey, ReaderAction::Release { .. }, Reply::Granted, _) => {
+            _ = store.remove(key)
+        }
+        (Bug::ReaderExtendsWithoutMembership, ReaderAction::Extend { ttl }, Reply::Absent, Some(left)) => {
+            store.set_ttl(key, left.max(ttl.duration()), now);
+            return Some(Reply::Granted);
+        }
+        _ => {}
     }
     Some(reply)
 }

@@ -1,12 +1,14 @@
 //! What the injected bugs of `bugs.rs` do to waiting in the queue. Without an injected bug, every function here hands on what it was
 //! given.
 
+use redquorum::protocol::answer::Answer;
 use redquorum::protocol::lease::End;
-use redquorum::protocol::message::{Operation, Owner, Reply};
+use redquorum::protocol::message::{ConnectionId, Operation, Owner, Reply, Unknown};
 use redquorum::protocol::quorum::NodeId;
+use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
+use redquorum::protocol::wait_queue::rank::Ranks;
 use redquorum::protocol::wait_queue::signal::Signal;
-use redquorum::protocol::wait_queue::waiter::ClaimFailure;
 
 use super::bugs::Bug;
 use super::node::Node;
@@ -20,24 +22,41 @@ impl World {
             Some(Bug::ClientsClockOrders) if score.is_none() => {
                 *score = Some(self.client_now(client).as_nanos() / 1_000);
             }
+            Some(Bug::NewestWaiterFirst) if score.is_none() => {
+                *score = Some(u64::from(u32::MAX) - self.now / 1_000)
+            }
             Some(Bug::PlaceNotGivenBack) => *score = None,
             _ => {}
         }
     }
 
-    /// The part among its client's waiters that an injected bug gives to a waiter, in place of the one from the groups.
+    /// Overrides the role that the groups are about to give to a waiter.
     pub fn falsify_lead(&mut self, number: usize, poll: Option<Instant>) {
         let leads = match self.broken {
-            Some(Bug::EverybodyPolls) => true,
-            Some(Bug::NeverWokenNorPolling | Bug::LeadersNeverPoll) => false,
+            Some(Bug::EverybodyPolls) => Some(poll.unwrap_or(Instant::FAR_FUTURE)),
+            Some(Bug::NeverWokenNorPolling | Bug::LeadersNeverPoll) => None,
             _ => return,
         };
-        self.waiters[number].waiter.set_leads(leads, poll.unwrap_or(Instant::FAR_FUTURE));
+        self.waiters[number].signals.add(Signal::Leads(leads));
+    }
+
+    /// The ranks that a request is told.
+    pub fn falsify_ranks(&self, task: usize, ranks: Ranks) -> Option<Ranks> {
+        let task = &self.tasks[task];
+        let has_entered = task.acquiring.waiter.is_some_and(|waiter| self.waiters[waiter].claim.is_none());
+        match self.broken {
+            Some(Bug::RanksAreKept) if has_entered => None,
+            // Another node that replied seems to keep the queue that counts.
+            Some(Bug::HeadGivesUpItsVote) if task.handles_failed_claim => Some(
+                ranks.as_slice().iter().rev().fold(Ranks::default(), |reversed, node| reversed.and(*node)),
+            ),
+            _ => Some(ranks),
+        }
     }
 
     /// Whether a signal does not reach its waiter.
     pub fn keeps_signal_back(&self, number: usize, signal: Signal) -> bool {
-        let stands: NodeId = self.waiters[number].waiter.node();
+        let stands = NodeId::new(self.waiters[number].node);
         match (self.broken, signal) {
             (Some(Bug::LeadersNeverPoll), Signal::Leads(Some(_))) => true,
             (Some(Bug::NobodyIsMoved), Signal::Usable(node)) => node != stands,
@@ -52,17 +71,28 @@ impl World {
             && matches!(signal, Signal::Leads(Some(_)) | Signal::Nudged)
     }
 
-    /// What an acquisition is told of a queue that cannot be used.
+    /// The reply that a waiter gets.
     pub fn falsify_unable(&self, reply: Reply) -> Reply {
-        if self.broken == Some(Bug::UnreachedIsRefused) { Reply::QueueFull } else { reply }
+        let is_unreached = matches!(reply, Reply::Unknown(Unknown::ConnectionLost(_)));
+        if self.broken == Some(Bug::UnreachedIsRefused) && is_unreached { Reply::QueueFull } else { reply }
     }
 
-    /// What a waiter learns of its failed claim.
-    pub fn falsify_setback(&self, claim_failure: &mut ClaimFailure) {
-        match self.broken {
-            Some(Bug::HeadGivesUpItsVote) => claim_failure.best = false,
-            Some(Bug::HeadsNeverGiveWay) => claim_failure.holder = true,
-            _ => {}
+    /// Makes a failed claim show one holder on all nodes that did not refuse it, so that its waiter sees no reason to give way.
+    pub fn falsify_failed_claim(&mut self, tenure: usize) {
+        if self.broken != Some(Bug::HeadsNeverGiveWay) {
+            return;
+        }
+        let (now, holder) = (self.lease_now(tenure), &mut self.tenures[tenure]);
+        let refusal = holder
+            .lease
+            .votes()
+            .find_map(|vote| vote.reply.filter(|reply| matches!(reply, Reply::Held(_))).cloned());
+        for (node, reply) in self.plan.quorums[holder.client].all().zip(refusal.into_iter().cycle()) {
+            let (call, connection, eligibility) = (holder.lease.call(), ConnectionId(0), Eligibility::COUNTS);
+            holder.lease.handle_answer(
+                Answer { node, call, connection, creates: false, reply, eligibility, read: now },
+                now,
+            );
         }
     }
 
@@ -106,7 +136,7 @@ impl World {
                 self.drain(tenure);
             }
             Some(Bug::VoteIsGrant) if !over(self) => {
-                let node = self.waiters[waiter].waiter.node();
+                let node = NodeId::new(self.waiters[waiter].node);
                 self.grant_falsely(tenure, node);
                 self.drain(tenure);
             }
@@ -135,6 +165,14 @@ pub fn keep_queue_falsely(
         (Bug::ReleasesWithoutHandOver, Operation::HandOver { key, owner, .. }) => {
             let release = Operation::Release { key: key.clone(), owner: *owner, asks: false };
             Some(node.store.execute(&release, local))
+        }
+        (Bug::SlotIsNotOffered, Operation::HandOver { key, owner, .. })
+            if node.carries_at(key, *owner, local) =>
+        {
+            Some(
+                node.store
+                    .execute(&Operation::Release { key: key.clone(), owner: *owner, asks: false }, local),
+            )
         }
         (Bug::QueuesAreNotLeft, Operation::HandOver { key, owner, .. }) => {
             let own = node.carries_at(key, *owner, local);

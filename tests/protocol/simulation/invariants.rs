@@ -6,14 +6,15 @@ use std::time::Duration;
 use redquorum::protocol::in_doubt::{Cleanup, MARGIN};
 use redquorum::protocol::message::{HolderValue, Operation, Owner};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::request::Target;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::rank::QUEUE_LIFE;
 
+use super::acquiring::Acquiring;
 use super::client::Client;
 use super::clock::TrueTime;
 use super::node::Node;
 use super::queue_witness::Change;
-use super::task::Task;
 use super::witness::{CleanupWitness, OwnerWitness, RoundKind, RoundWitness};
 use super::world::World;
 
@@ -63,6 +64,13 @@ pub enum Invariant {
     TokensRise,
     TokenStandsAtQuorum,
     TokensAreBounded,
+    LostConnectionIsRetried,
+    CrowdQueues,
+    FailureAwaitsUndo,
+    LossIsFinal,
+    NoDeadlock,
+    OvertakenRarely,
+    FreePermitIsTaken,
 }
 
 /// An invariant that did not hold.
@@ -77,7 +85,8 @@ pub fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Finding {
     if holds { Ok(()) } else { Err(otherwise()) }
 }
 
-/// The purpose of all rules: there is no true moment at which two leases of one key are valid by their holders' clocks.
+/// The purpose of all rules: there is no true moment at which two leases of one key are valid by their holders' clocks, unless
+/// both are readers.
 /// Checked whenever a lease becomes valid or is lengthened, or a clock steps.
 pub fn mutual_exclusion(world: &World, tenure: usize) -> Finding {
     let holds = |tenure: usize| {
@@ -89,8 +98,11 @@ pub fn mutual_exclusion(world: &World, tenure: usize) -> Finding {
     if !holds(tenure) {
         return Ok(());
     }
-    let key = world.owners[world.tenures[tenure].owner].key;
-    let same_key = |other: usize| world.owners[world.tenures[other].owner].key == key;
+    let own = &world.owners[world.tenures[tenure].owner];
+    let same_key = |other: usize| {
+        let other = &world.owners[world.tenures[other].owner];
+        other.key == own.key && !(other.is_reader && own.is_reader)
+    };
     let rival =
         world.holders.iter().copied().find(|other| *other != tenure && same_key(*other) && holds(*other));
     let owner = |tenure: usize| world.tenures[tenure].owner;
@@ -174,6 +186,8 @@ pub fn others_are_untouched(subject: Owner, operation: &Operation, change: &Chan
         }
         _ => false,
     };
+    let was_revoked = before.as_ref().and_then(HolderValue::revoked) == Some(HolderValue::Owner(subject));
+    let given = given || (was_revoked && operation.releases());
     let allowed =
         before == after || (before.is_none() && own(after)) || (own(before) && after.is_none()) || given;
     require(allowed, || format!("a command of {subject} made {after:?} of {before:?}"))
@@ -326,16 +340,21 @@ pub fn silent_before_release(now: Instant, valid_until: Option<Instant>) -> Find
 }
 
 /// Section 4: an acquire sends no more requests after a quorum of nodes said that no token is left. Without waiting, it
-/// makes only one attempt.
-pub fn asks_no_more(task: &Task) -> Finding {
-    require(!task.spent, || "asks again although no token is left".into())?;
-    require(task.waits || task.asked == 0, || "asks again, and was not to wait".into())
+/// makes only one attempt, with its immediate retries.
+pub fn asks_no_more(acquiring: &Acquiring, index: usize) -> Finding {
+    require(!acquiring.spent, || "asks again although no token is left".into())?;
+    // A semaphore's attempt goes on with the slots that its probe found free.
+    let most =
+        if let Some(Target::Permit(semaphore)) = &acquiring.target { 1 + semaphore.slots().len() } else { 1 };
+    require(acquiring.waits || acquiring.rounds[index].fresh as usize <= most, || {
+        "asks again, and was not to wait".into()
+    })
 }
 
 /// Section 4: if a quorum of nodes refused an acquire, since another owner holds the key there, the acquire waits in the
 /// queue next. This is so if it waits at all, and no queue has refused it.
-pub fn contention_queues(task: &Task) -> Finding {
-    require(!task.must_queue, || "asks again beside the queue".into())
+pub fn contention_queues(acquiring: &Acquiring) -> Finding {
+    require(!acquiring.must_queue, || "asks again beside the queue".into())
 }
 
 /// Section 4: when all faults are over, every task gets its lock.
@@ -355,11 +374,15 @@ pub fn all_cleanups_end(world: &World) -> Finding {
 pub fn no_leftovers(world: &mut World, ttl_has_passed: bool) -> Finding {
     for (index, node) in world.nodes.iter_mut().enumerate() {
         for key in &world.keys {
-            let Some(value) = node.value(key, world.now) else { continue };
-            let HolderValue::Owner(owner) = value else { continue };
-            let record = world.owners.iter().find(|record| record.owner == owner);
-            let left = record.is_some_and(|record| record.nodes[index].left_to_ttl);
-            require(left && !ttl_has_passed, || format!("{} still carries {owner}", NodeId::new(index)))?;
+            let mut owners = node.store.readers(key, node.clock.at(world.now));
+            if let Some(HolderValue::Owner(owner)) = node.value(key, world.now) {
+                owners.push(owner);
+            }
+            for owner in owners {
+                let record = world.owners.iter().find(|record| record.owner == owner);
+                let left = record.is_some_and(|record| record.nodes[index].left_to_ttl);
+                require(left && !ttl_has_passed, || format!("{} still carries {owner}", NodeId::new(index)))?;
+            }
         }
     }
     Ok(())

@@ -16,6 +16,7 @@
 //! - A node between the two commands of a fenced set has not closed that connection.
 //! - No client can notice a foreign delete between those two commands.
 
+mod acquiring;
 pub mod bugs;
 mod cleanups;
 mod client;
@@ -25,22 +26,24 @@ pub mod draw;
 mod faults;
 mod fencing;
 mod forgotten;
-mod inject;
+mod host;
+pub mod inject;
 mod inject_queue;
 pub mod invariants;
 mod markers;
 mod network;
 mod node;
 mod plan;
+mod primitives;
 mod probes;
 mod queue_invariants;
 pub mod queue_witness;
+mod request_invariants;
 pub mod runner;
 mod steps;
 mod task;
 mod trace;
 mod unpolled;
-mod waiter;
 mod wakeups;
 mod wide_area;
 mod witness;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::fencing::{Fence, FencingToken};
-use redquorum::protocol::message::{HolderValue, Key, Operation, Owner, Reply, Unknown};
+use redquorum::protocol::message::{Holder, HolderValue, Key, Operation, Owner, Reply, Unknown};
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::restart::{Id, Marker, MarkerSeen, Reading, Run};
 use redquorum::protocol::time::Instant;
@@ -15,9 +15,10 @@ use super::bugs::Bug;
 use super::clock::{Clock, MILLI, TrueTime};
 use super::counters::Seen;
 use super::fencing::count_falsely;
-use super::inject::{execute_falsely, give_life_falsely};
+use super::inject::{execute_falsely, give_life_falsely, share_falsely};
 use super::inject_queue::keep_queue_falsely;
 use super::invariants::{self, Invariant};
+use super::primitives::exclusive_form;
 use super::queue_witness::Change;
 use super::trace::note;
 use super::world::{Event, World};
@@ -192,11 +193,22 @@ impl Node {
         self.store.holder(key, self.clock.at(now)).map(|holder| holder.value)
     }
 
+    /// The holder of a key as it concerns `owner`: to one of its readers, a shared key is that reader's.
+    fn holder_for(&mut self, key: &Key, owner: Owner, local: Instant) -> Option<Holder> {
+        let holder = self.store.holder(key, local)?;
+        Some(match self.store.reader_ttl(key, owner, local) {
+            Some(ttl) => {
+                Holder { value: HolderValue::Owner(owner), remaining: holder.remaining.min(Some(ttl)) }
+            }
+            None => holder,
+        })
+    }
+
     /// The time until which the node really keeps a key for `owner`. `None` if the key has another value, or is free.
     pub fn keeps_until(&mut self, key: &Key, owner: Owner, now: TrueTime) -> Option<TrueTime> {
         let local = self.clock.at(now);
-        let holder = self.store.holder(key, local)?;
-        if holder.value != HolderValue::Owner(owner) {
+        let holder = self.holder_for(key, owner, local)?;
+        if holder.value.revoked().unwrap_or(holder.value) != HolderValue::Owner(owner) {
             return None;
         }
         let remaining = holder.remaining?.as_nanos() as u64;
@@ -207,11 +219,11 @@ impl Node {
 
     /// Whether the key has this owner on the node, at this moment of its own clock.
     pub fn carries_at(&mut self, key: &Key, owner: Owner, local: Instant) -> bool {
-        self.store.holder(key, local).is_some_and(|holder| holder.value == HolderValue::Owner(owner))
+        self.holder_for(key, owner, local).is_some_and(|holder| holder.value == HolderValue::Owner(owner))
     }
 
     pub fn carries(&mut self, key: &Key, owner: Owner, now: TrueTime) -> bool {
-        self.value(key, now) == Some(HolderValue::Owner(owner))
+        self.carries_at(key, owner, self.clock.at(now))
     }
 }
 
@@ -363,12 +375,19 @@ impl World {
     /// Executes one operation on the store, watching what it does to the key.
     fn execute(&mut self, node: usize, call: usize) -> Reply {
         let owner = self.calls[call].owner;
-        let subject = self.owners[owner].owner;
+        let (subject, is_reader) = (self.owners[owner].owner, self.owners[owner].is_reader);
+        let protected = if is_reader { self.protected_by(node, Some(owner)) } else { Vec::new() };
+        // The other readers of a key are no obstacle to a reader. `protected` checks that they keep it.
+        let seen = |holder: Option<Holder>| {
+            holder
+                .filter(|holder| !(is_reader && holder.value.is_shared()))
+                .map(|holder| (holder.value, holder.remaining))
+                .unzip()
+        };
         let place = &mut self.nodes[node];
         let local = place.clock.at(self.now);
         let key = self.calls[call].operation.key();
-        let (before, life) =
-            place.store.holder(key, local).map(|holder| (holder.value, holder.remaining)).unzip();
+        let (before, life) = seen(place.holder_for(key, subject, local));
         let operation = &self.calls[call].operation;
         let released = match self.broken {
             Some(Bug::HandsOverToReleased) => self.retired_before(owner),
@@ -377,16 +396,16 @@ impl World {
         let place = &mut self.nodes[node];
         let falsely = execute_falsely(self.broken, place, operation, local)
             .or_else(|| keep_queue_falsely(self.broken, place, operation, released, local))
+            .or_else(|| share_falsely(self.broken, &mut place.store, operation, local))
             .or_else(|| count_falsely(self.broken, place, operation, local))
             .or_else(|| give_life_falsely(self.broken, &self.plan.ttls, place, operation, local));
         let reply = falsely.unwrap_or_else(|| place.store.execute(operation, local));
-        let (after, left) =
-            place.store.holder(key, local).map(|holder| (holder.value, holder.remaining)).unzip();
+        let (after, left) = seen(place.holder_for(key, subject, local));
         let wake_ups = place.store.take_wake_ups();
 
         let carried = before == Some(HolderValue::Owner(subject));
         let carries = after == Some(HolderValue::Owner(subject));
-        let operation = operation.clone();
+        let operation = exclusive_form(operation).into_owned();
         let creates = operation.creates();
         let change = Change { before, after };
         self.calls[call].truly_granted = reply.is_granted() && (creates || carried);
@@ -410,7 +429,10 @@ impl World {
             );
         }
         self.witness_execution(node, call, creates && carries && !carried, carries && carried);
-        self.witness_queue(node, owner, &operation, &reply, &change);
+        if is_reader {
+            self.see_still_protected(node, Some(owner), &protected);
+        }
+        self.witness_queue(node, owner, &operation, &reply, &change, &wake_ups);
         self.witness_counter(node, call, &reply);
         self.publish(node, wake_ups);
         reply

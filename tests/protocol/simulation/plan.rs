@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use redquorum::protocol::lease::Terms;
+use redquorum::protocol::message::Key;
 use redquorum::protocol::quorum::Quorum;
 use redquorum::protocol::restart::{Memory, RestartDelay};
 use redquorum::protocol::timeout::Timeouts;
@@ -12,6 +13,7 @@ use super::bugs::Bug;
 use super::clock::MILLI;
 use super::draw::Draw;
 use super::faults::Fault;
+use super::primitives::Primitive;
 use super::steps;
 
 /// The shape of one history.
@@ -23,7 +25,8 @@ pub struct Plan {
     pub clients: usize,
     /// Tasks of each client.
     pub tasks: Vec<usize>,
-    pub keys: usize,
+    pub primitive: Primitive,
+    pub keys: Vec<Key>,
     /// The TTLs that tasks ask for, the longest last.
     pub ttls: [Ttl; 3],
     pub reply_timeout: Duration,
@@ -78,7 +81,8 @@ fn ttl(millis: u64) -> Ttl {
 }
 
 impl Plan {
-    pub fn draw(draw: &mut Draw) -> Self {
+    pub fn draw(draw: &mut Draw, broken: Option<Bug>) -> Self {
+        let primitive = Primitive::draw(draw, broken);
         let nodes = draw.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 6, 7]);
         let clients = draw.between(1, 5) as usize;
         let latency = draw.spread(50_000, 8 * MILLI);
@@ -90,7 +94,8 @@ impl Plan {
             quorums: vec![Quorum::of(nodes).expect("at least one node"); clients],
             clients,
             tasks: (0..clients).map(|_| draw.pick(&[1, 1, 1, 1, 2, 3])).collect(),
-            keys: draw.pick(&[1, 1, 2, 3]),
+            primitive,
+            keys: primitive.keys(draw.pick(&[1, 1, 2, 3])),
             ttls: [ttl(shortest), ttl(shorter), ttl(longest)],
             reply_timeout: Duration::from_nanos(draw.between(4 * latency, 40 * latency).max(2 * MILLI)),
             latency,
@@ -116,7 +121,7 @@ impl Plan {
             bad_timing: draw.pick(&[0, 50, 200]),
             other_markers: draw.pick(&[0, 0, 0, 300]),
         };
-        if draw.chance(120) {
+        if draw.chance(120) || matches!(broken, Some(Bug::NewestWaiterFirst | Bug::SlotIsNotOffered)) {
             return plan.calmed(draw);
         }
         Self { quorums: steps::draw(draw, nodes, clients), ..plan }

@@ -336,9 +336,9 @@ impl World {
                 self.schedule(self.now, Event::LeaseTimer(tenure));
             }
         }
-        for waiter in 0..self.waiters.len() {
-            if self.waiters[waiter].client == client && !self.waiters[waiter].over {
-                self.schedule(self.now, Event::WaiterTimer(waiter));
+        for task in 0..self.tasks.len() {
+            if self.tasks[task].client == client {
+                self.schedule(self.now, Event::RequestTimer(task));
             }
         }
         self.schedule(self.now, Event::CleanupTimer(client));

@@ -2,16 +2,18 @@
 //!
 //! It is written while commands are executed and owners are sent. The nodes' own data is compared with it.
 
+use redquorum::node::store::WakeUp;
 use redquorum::protocol::message::{ConnectionId, HolderValue, Operation, Owner, Reply};
 use redquorum::protocol::quorum::NodeId;
 
 use super::clock::TrueTime;
 use super::counters::Seen;
+use super::host::Queued;
 use super::invariants::{self, Invariant};
-use super::queue_invariants;
+use super::primitives::Primitive;
 use super::trace::note;
-use super::waiter::Queued;
 use super::world::World;
+use super::{queue_invariants, request_invariants};
 
 /// The queue for one key at one node.
 #[derive(Clone, Debug, Default)]
@@ -36,9 +38,9 @@ pub struct Change {
 }
 
 impl World {
-    /// The number of an owner, which is in its first half.
+    /// The number of an owner, which follows its mark.
     pub fn owner_number(&self, owner: Owner) -> Option<usize> {
-        let number = u64::from_str_radix(std::str::from_utf8(&owner.to_hex()[..16]).ok()?, 16).ok()?;
+        let number = u64::from_str_radix(std::str::from_utf8(&owner.to_hex()[8..16]).ok()?, 16).ok()?;
         let number = usize::try_from(number).ok()?;
         self.owners.get(number).filter(|record| record.owner == owner).map(|_| number)
     }
@@ -63,9 +65,13 @@ impl World {
         operation: &Operation,
         reply: &Reply,
         change: &Change,
+        wake_ups: &[WakeUp],
     ) {
-        let key = self.owners[subject].key;
+        let key = self.key_number(operation.key());
         let holder = self.owner_of(change.after.as_ref());
+        // The waiters that were given a turn without the key.
+        let woken = wake_ups.iter().filter_map(|wake_up| self.owner_number(wake_up.owner));
+        let mut turns: Vec<_> = woken.filter(|owner| Some(*owner) != holder).collect();
         self.see_lapsed_vote(key, node, subject, operation, change);
         match operation {
             Operation::Queue { rename_from, .. } => {
@@ -79,6 +85,20 @@ impl World {
                         if let Some(next) = holder.filter(|_| change.before != change.after) {
                             self.see_handed(key, node, next);
                             self.counters.add(Seen::HandedOverByPoll);
+                        }
+                    }
+                    Reply::Offered(_) => {
+                        std::mem::take(&mut turns)
+                            .into_iter()
+                            .for_each(|owner| self.see_turn(node, owner, true));
+                        let waits = self.owners[subject].nodes[node].in_queue;
+                        if earlier.is_none()
+                            && (waits
+                                || self
+                                    .waiter_of(subject)
+                                    .is_some_and(|waiter| waiter.arrival.is_none() && !waiter.had_turn))
+                        {
+                            self.see_turn(node, subject, false);
                         }
                     }
                     Reply::Voted => {
@@ -99,7 +119,9 @@ impl World {
                 let leaves = matches!(operation, Operation::HandOver { .. });
                 let stood = leaves && std::mem::take(&mut self.owners[subject].nodes[node].in_queue);
                 if let (true, Some(waiter)) = (stood, self.owners[subject].waiter) {
-                    self.queue_record(key, node).waiting.retain(|other| *other != waiter);
+                    self.queue_record(self.owners[subject].key, node)
+                        .waiting
+                        .retain(|other| *other != waiter);
                 }
                 let own = self.owner_of(change.before.as_ref()) == Some(subject);
                 match holder {
@@ -115,7 +137,20 @@ impl World {
             }
             _ => {}
         }
+        turns.into_iter().for_each(|owner| self.see_turn(node, owner, true));
         self.see_taken(key, node, change);
+    }
+
+    fn waiter_of(&self, owner: usize) -> Option<&Queued> {
+        Some(&self.waiters[self.owners[owner].waiter?])
+    }
+
+    /// A node offers a slot to an owner, or wakes it behind another reader.
+    fn see_turn(&mut self, node: usize, owner: usize, woken: bool) {
+        let is_reader = self.plan.primitive == Primitive::ReadWrite;
+        self.counters.add(if is_reader { Seen::ReadersWokenTogether } else { Seen::SlotOffered });
+        self.see_vote(self.owners[owner].key, node, owner, woken);
+        self.owners[owner].nodes[node].in_queue = false;
     }
 
     /// A release left the key free. If a client waits, the answer says so, and a hand-over follows.
@@ -189,9 +224,14 @@ impl World {
             self.counters.add(Seen::DeadOwnerInQueue);
         }
         let Some(waiter) = self.owners[subject].waiter else { return };
-        let line = self.queue_record(key, node);
-        if !line.waiting.contains(&waiter) {
-            line.waiting.push(waiter);
+        let arrival = *self.waiters[waiter].arrival.get_or_insert(self.now);
+        let waiting = &mut self.queue_records[key * self.nodes.len() + node].waiting;
+        if !waiting.contains(&waiter) {
+            // After a failed claim, a waiter for a turn enters again at its position.
+            let is_later = |other: &usize| {
+                self.waiters[waiter].takes_turns && self.waiters[*other].arrival > Some(arrival)
+            };
+            waiting.insert(waiting.iter().position(is_later).unwrap_or(waiting.len()), waiter);
         }
         let elsewhere = (0..self.nodes.len()).any(|other| {
             let live = |waiter: &usize| !self.waiters[*waiter].over;
@@ -227,7 +267,9 @@ impl World {
                 queue_invariants::first_come_first_served(&waiting, waiter),
             );
         }
-        let left = self.waiters[waiter].over;
+        self.waiters[waiter].had_turn = true;
+        // Turns are claimed side by side.
+        let left = self.waiters[waiter].over || self.waiters[waiter].takes_turns;
         let line = self.queue_record(key, node);
         line.waiting.retain(|other| *other != waiter);
         if !left && !line.voted.contains(&waiter) {
@@ -252,10 +294,28 @@ impl World {
 
     /// The waiter's claim was granted.
     pub fn grant_in_queue(&mut self, waiter: usize) {
-        let (key, node) = (self.waiters[waiter].key, self.waiters[waiter].waiter.node().index());
-        if self.plan.calm {
+        let Queued { key, node, takes_turns, arrival, .. } = self.waiters[waiter];
+        self.counters.add(Seen::HandOverClaimed);
+        if self.plan.calm && !takes_turns {
             let finding = queue_invariants::grants_follow_votes(&self.queue_record(key, node).voted, waiter);
             self.demand(Invariant::FirstComeFirstServed, finding);
+        }
+        let holders = match self.plan.primitive {
+            Primitive::Semaphore(permits) => permits,
+            Primitive::ReadWrite => self.tasks.len(),
+            Primitive::Lock | Primitive::Multi => 1,
+        };
+        for other in self.tasks.iter().filter_map(|task| task.acquiring.waiter).collect::<Vec<_>>() {
+            let earlier = &mut self.waiters[other];
+            if self.plan.calm
+                && earlier.key == key
+                && earlier.arrival.is_some_and(|first| arrival.is_none_or(|own| first < own))
+                && other != waiter
+            {
+                earlier.overtaken += 1;
+                let finding = request_invariants::overtaken_rarely(other, earlier.overtaken, holders);
+                self.demand(Invariant::OvertakenRarely, finding);
+            }
         }
         for node in 0..self.nodes.len() {
             self.queue_record(key, node).voted.retain(|other| *other != waiter);
@@ -343,8 +403,10 @@ impl World {
         let client = self.waiters[waiter].client;
         let now = self.client_now(client);
         let resumed = self.clients[client].clock.at(self.clients[client].paused_until);
-        let node = self.waiters[waiter].waiter.node();
-        let ranks = self.ranks(client, self.waiters[waiter].key);
+        let Queued { node, key, takes_turns, .. } = self.waiters[waiter];
+        // A semaphore's queue is at the nodes of its first slot.
+        let (node, ranks) =
+            (NodeId::new(node), self.ranks(client, &self.keys[if takes_turns { 0 } else { key }]));
         for better in ranks.as_slice().iter().copied().take_while(|better| *better != node) {
             let link = self.link_of(client, better.index());
             let since = self.links[link].usable_since.max(self.waiters[waiter].since).max(resumed);

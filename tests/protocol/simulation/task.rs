@@ -1,118 +1,70 @@
 //! The work of users: acquire, hold, extend, release, and give up at any moment. After the last fault, each must get its
 //! lock.
 
-use std::time::Duration;
+use redquorum::protocol::lease::{Event as LeaseEvent, NotExtended, Released};
+use redquorum::protocol::renewal::{Due, Renewal};
 
-use redquorum::protocol::acquire::{Acquisition, Availability, Failed, Rules, Step, Wait};
-use redquorum::protocol::backoff::Backoff;
-use redquorum::protocol::lease::{
-    Asking, Event as LeaseEvent, Failure, Lease, NotExtended, Options, Released,
-};
-use redquorum::protocol::message::{HolderValue, Owner};
-use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::renewal::Schedule;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Ttl;
-
+use super::acquiring::Acquiring;
 use super::bugs::Bug;
 use super::client::Tenure;
-use super::clock::{MILLI, TrueTime};
+use super::clock::TrueTime;
 use super::counters::Seen;
-use super::invariants::{self, Invariant};
-use super::queue_invariants;
 use super::trace::note;
-use super::waiter::Queued;
-use super::witness::{OwnerWitness, RoundKind};
+use super::witness::RoundKind;
 use super::world::{Event, World};
 
 /// The state of a task.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum State {
+    #[default]
     Thinking,
-    Acquiring(usize),
-    /// In the queue, or claiming from there.
-    Queued(usize),
-    /// Between two attempts.
-    Waiting,
+    Acquiring,
     Holding(usize),
     Releasing(usize),
     Done,
 }
 
 /// One task of one client.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Task {
     pub client: usize,
     pub state: State,
-    pub key: usize,
-    pub ttl: Ttl,
-    /// Its acquisition, until it has the lock.
-    acquisition: Option<Acquisition>,
+    /// Its present or last request.
+    pub acquiring: Acquiring,
+    pub reads: bool,
+    /// The leases that it holds beside the one that it extends.
+    others: Vec<usize>,
     extensions_left: u64,
-    /// It extends in time, again and again, with the schedule of the renewal task.
-    keep: Option<Schedule>,
-    /// Whether its acquire waits, and until when on its client's clock. This is noted apart from the acquisition's own data.
-    pub waits: bool,
-    pub deadline: Instant,
-    /// How often its acquire asked all nodes.
-    pub asked: u64,
-    /// A queue was refused to its acquire.
-    pub refused: bool,
-    /// A quorum of nodes told its acquire that no token is left.
-    pub spent: bool,
-    /// A quorum of nodes refused its last attempt, so that it has to wait in the queue next.
-    pub must_queue: bool,
-    /// One of its claims needed a second round for its token.
-    pub raises: bool,
+    /// Set if its lock is renewed automatically.
+    renewal: Option<Renewal>,
     /// Since when it is polled again.
     pub polled_from: TrueTime,
     /// Each wake-up carries the number it was set with; an older one means nothing any more.
     alarm: u32,
     /// It has acquired and released in the healed world.
-    got_in: bool,
-    /// The owner of the attempt before, for the injected bug that uses it again.
-    last_owner: Option<usize>,
+    pub got_in: bool,
+    /// For injected bugs: the owner of the last attempt, and whether the request is learning of a failed claim.
+    pub last_owner: Option<usize>,
+    pub handles_failed_claim: bool,
 }
 
 impl Task {
-    pub fn new(client: usize, ttl: Ttl) -> Self {
-        Self {
-            client,
-            state: State::Thinking,
-            key: 0,
-            ttl,
-            acquisition: None,
-            extensions_left: 0,
-            keep: None,
-            waits: false,
-            deadline: Instant::FAR_FUTURE,
-            asked: 0,
-            refused: false,
-            spent: false,
-            must_queue: false,
-            raises: false,
-            polled_from: 0,
-            alarm: 0,
-            got_in: false,
-            last_owner: None,
-        }
+    pub fn new(client: usize) -> Self {
+        Self { client, ..Self::default() }
     }
 
     pub fn is_done(&self) -> bool {
         self.state == State::Done
     }
-
-    /// What its acquire does next; `None` if it is not acquiring.
-    pub fn step(&self) -> Option<Step> {
-        self.acquisition.as_ref().map(Acquisition::step)
-    }
 }
 
 impl World {
-    fn wake_after(&mut self, task: usize, pause: u64) {
+    /// Replaces the task's wake-up with one after this pause, or with none.
+    pub fn wake_after(&mut self, task: usize, pause: impl Into<Option<u64>>) {
         self.tasks[task].alarm += 1;
-        let alarm = self.tasks[task].alarm;
-        self.schedule(self.now + pause, Event::Task { task, alarm });
+        if let Some(pause) = pause.into() {
+            self.schedule(self.now + pause, Event::Task { task, alarm: self.tasks[task].alarm });
+        }
     }
 
     pub fn wake(&mut self, task: usize, alarm: u32) {
@@ -121,15 +73,7 @@ impl World {
         }
         match self.tasks[task].state {
             State::Thinking => self.set_out(task),
-            State::Waiting => {
-                self.tell_acquisition(task, |acquisition, _, now| acquisition.handle_timeout(now));
-                self.advance(task);
-            }
-            State::Acquiring(tenure) => {
-                self.counters.add(Seen::AbandonedMidRound);
-                self.walk_away(tenure);
-            }
-            State::Queued(waiter) => self.walk_out_of_queue(task, waiter),
+            State::Acquiring => self.drop_request(task),
             State::Holding(tenure) => self.act_as_holder(task, tenure),
             State::Releasing(tenure) => {
                 self.counters.add(Seen::ReleaseAbandoned);
@@ -141,7 +85,7 @@ impl World {
 
     /// The task pauses for a while. After the last fault, it ends once it had its lock.
     pub fn think(&mut self, task: usize) {
-        self.tasks[task].acquisition = None;
+        self.drop_others(task);
         if self.healed && self.tasks[task].got_in {
             self.tasks[task].state = State::Done;
             self.all_in_at = self.now;
@@ -152,290 +96,81 @@ impl World {
         self.wake_after(task, pause);
     }
 
-    fn set_out(&mut self, task: usize) {
-        let key = self.draw.below(self.keys.len() as u64) as usize;
-        let client = self.tasks[task].client;
-        let queues = self.clients[client].in_queue;
-        // If the client uses the queue and this acquire does not wait, it tries once, beside the queue.
-        let waits = self.healed || self.draw.chance(if queues { self.plan.waits } else { 700 });
-        let limited = waits && !self.healed && !self.broken.is_some_and(Bug::is_about_moving);
-        let limit = Duration::from_nanos(self.draw.spread(MILLI, self.plan.wait));
-        let now = self.client_now(client);
-        let (wait, deadline) = match (waits, limited && self.draw.chance(800)) {
-            (false, _) => (Wait::No, now),
-            (true, true) => (Wait::AtMost(limit), now.after(limit)),
-            (true, false) => (Wait::Unlimited, Instant::FAR_FUTURE),
-        };
-        let ttl = self.draw.pick(&self.plan.ttls);
-        let least = Duration::from_nanos(4 * self.plan.latency.max(MILLI));
-        let rules = Rules {
-            quorum: self.plan.quorums[client],
-            wait: if waits && self.broken == Some(Bug::WaitsOn) { Wait::Unlimited } else { wait },
-            backoff: Backoff::new(least, self.plan.backoff),
-            queues,
-            contended: self.clients[client].contended_keys.contains(&self.keys[key]),
-        };
-        let acquisition = Acquisition::new(rules, now);
-        if matches!(acquisition.step(), Step::Queue { .. }) {
-            self.counters.add(Seen::HintedIntoQueue);
-        }
-        let acquisition = Some(acquisition);
-        let before = std::mem::replace(&mut self.tasks[task], Task::new(client, ttl));
-        let Task { alarm, got_in, last_owner, .. } = before;
-        let acquiring =
-            Task { key, acquisition, waits, deadline, alarm, got_in, last_owner, ..Task::new(client, ttl) };
-        self.tasks[task] = acquiring;
-        self.advance(task);
-    }
-
-    /// Feeds an event to the acquisition of a task, with a random number and the time.
-    pub fn tell_acquisition(&mut self, task: usize, tell: impl FnOnce(&mut Acquisition, u64, Instant)) {
-        let (random, now) = (self.draw.next(), self.client_now(self.tasks[task].client));
-        if let Some(acquisition) = &mut self.tasks[task].acquisition {
-            tell(acquisition, random, now);
-        }
-    }
-
-    /// Does what the acquisition of a task says.
-    pub fn advance(&mut self, task: usize) {
-        loop {
-            match self.tasks[task].step() {
-                None => return,
-                Some(Step::Attempt(asking)) => return self.attempt(task, asking),
-                Some(Step::Queue { .. }) => return self.enter_queue(task),
-                Some(Step::Sleep(until)) => return self.sleep(task, until),
-                Some(Step::CheckAvailability) => self.check_availability(task),
-                Some(Step::Fail) => return self.fail(task),
-            }
-        }
-    }
-
-    fn sleep(&mut self, task: usize, until: Instant) {
-        self.tasks[task].state = State::Waiting;
-        let at = self.client_when(self.tasks[task].client, until).max(self.now);
-        // Timers end late, never early.
-        let late = self.draw.between(0, self.plan.latency);
-        self.wake_after(task, at + late - self.now);
-    }
-
-    /// What the restart delay means for an acquire, as far as its client knows the nodes.
-    fn check_availability(&mut self, task: usize) {
-        let client = self.tasks[task].client;
-        let now = self.client_now(client);
-        let connected = |node: &usize| self.links[self.link_of(client, *node)].connection.is_some();
-        let nodes = (0..self.nodes.len()).filter(connected);
-        let eligibilities = nodes.map(|node| (NodeId::new(node), self.eligibility(client, node)));
-        let availability = Availability::of(self.plan.quorums[client], eligibilities, now);
-        self.tell_acquisition(task, |acquisition, random, now| {
-            acquisition.handle_availability(availability, random, now);
-        });
-        if availability != Availability::Open && matches!(self.tasks[task].step(), Some(Step::Sleep(_))) {
-            self.counters.add(Seen::GuardSleptOut);
-        }
-    }
-
-    /// An acquire has ended without the lock.
-    fn fail(&mut self, task: usize) {
-        let Some(end) = self.tasks[task].acquisition.take().map(Acquisition::into_end) else { return };
-        note!(self, "task {task} gives up after {:?}: {:?}", end.waited, end.last.failure);
-        let is_final = end.waited.is_none() && end.last.is_final();
-        self.counters.add(match end.waited {
-            Some(_) => Seen::TimedOut,
-            None if is_final => Seen::TokensExhausted,
-            None if self.tasks[task].waits => Seen::GuardOutlastsWait,
-            None => Seen::AskedOnceInVain,
-        });
-        self.see_wait_end(task);
-        if is_final && self.broken == Some(Bug::GoesOnAfterTheEnd) {
-            return self.attempt(task, Asking::Set);
-        }
-        // Waiting is useless here, so the task counts as served.
-        self.tasks[task].got_in |= self.healed && is_final;
-        self.think(task);
-    }
-
-    /// All nodes are about to be asked, by an attempt or by a claim from the queue.
-    pub fn see_attempt(&mut self, task: usize) {
-        self.demand(Invariant::AsksNoMore, invariants::asks_no_more(&self.tasks[task]));
-        self.demand(Invariant::ContentionQueues, invariants::contention_queues(&self.tasks[task]));
-        self.tasks[task].asked += 1;
-    }
-
-    /// The nodes refused, as their real answers show.
-    pub fn see_failure(&mut self, task: usize, tenure: usize) {
-        let Tenure { ref round, client, .. } = self.tenures[tenure];
-        let quorum = self.plan.quorums[client];
-        let (held, spent) = (quorum.is_reached_by(round.held), quorum.is_reached_by(round.spent));
-        let (counted, beside) = (round.uncounted.is_empty(), self.tenures[tenure].waiter.is_none());
-        let queues = self.clients[self.tasks[task].client].in_queue;
-        let now = self.client_now(self.tasks[task].client);
-        let actor = &mut self.tasks[task];
-        actor.spent |= spent && counted;
-        actor.must_queue = beside && held && queues && actor.waits && !actor.refused && now < actor.deadline;
-    }
-
-    /// A wait ends, with the lock or without.
-    fn see_wait_end(&mut self, task: usize) {
-        let Task { client, deadline, raises, .. } = self.tasks[task];
-        if deadline == Instant::FAR_FUTURE {
-            return;
-        }
-        // A claim may have begun just before. Its timer and those of the wait end late. After the last fault the latency is
-        // a quarter of that when they were set.
-        let timers = if self.healed { 16 } else { 4 };
-        // A fencing token may take a second round.
-        let rounds = if raises { 2 } else { 1 };
-        let slack =
-            rounds * self.plan.timeouts().longest() + Duration::from_nanos(timers * self.plan.latency);
-        let ended = self.client_when(client, deadline);
-        // A clock that is put forward may go beyond the end.
-        let resumed = self.clients[client].paused_until.max(self.tasks[task].polled_from);
-        let excused = resumed + slack.as_nanos() as u64 >= ended
-            || self.clients[client].client_clock.paused().is_some();
-        let now = self.client_now(client);
-        self.demand(
-            Invariant::WaitEndsInTime,
-            queue_invariants::wait_ends_in_time(now, deadline, slack, excused),
-        );
-    }
-
-    /// One round under a new owner.
-    fn attempt(&mut self, task: usize, asking: Asking) {
-        self.see_attempt(task);
-        let Task { client, key, ttl, .. } = self.tasks[task];
-        let owner = self.owner_for(task);
-        let terms = self.plan.terms(client, ttl);
-        let subject = self.owners[owner].owner;
-        let now = self.client_now(client);
-        let fenced = self.draw_fence(client);
-        let expected = fenced.expected;
-        let contended = self.clients[client].contended_keys.contains(&self.keys[key]);
-        let queues = self.queues(client, key);
-        let options = Options { queues, contended, ..fenced };
-        let lease = Lease::acquire(terms, self.keys[key].clone(), subject, asking, options, now);
-        let tenure = self.tenures.len();
-        let mut holder = Tenure::new(lease, client, task, owner, ttl.as_millis(), self.now);
-        holder.round.expected = expected.unwrap_or(u64::MAX);
-        self.tenures.push(holder);
-        note!(
-            self,
-            "c{client} task {task} acquires {} as o{owner} for {} ms",
-            self.keys[key],
-            ttl.as_millis()
-        );
-        self.tasks[task].state = State::Acquiring(tenure);
-        if !self.healed && self.draw.chance(self.plan.impatience) {
-            let patience = self.draw.spread(self.plan.latency / 4, 8 * self.plan.latency);
-            self.wake_after(task, patience);
-        } else {
-            self.tasks[task].alarm += 1;
-        }
-        self.drain(tenure);
-    }
-
-    fn owner_for(&mut self, task: usize) -> usize {
-        if let (Some(Bug::OwnerReused), Some(last)) = (self.broken, self.tasks[task].last_owner) {
-            return last;
-        }
-        let Task { client, key, .. } = self.tasks[task];
-        let owner = self.new_owner(client, key, None);
-        self.tasks[task].last_owner = Some(owner);
-        owner
-    }
-
-    /// An owner that was never sent before.
-    pub fn new_owner(&mut self, client: usize, key: usize, waiter: Option<usize>) -> usize {
-        let owner = self.owners.len();
-        let mut bytes = [0; 16];
-        bytes[..8].copy_from_slice(&(owner as u64).to_be_bytes());
-        bytes[8..].copy_from_slice(&self.draw.next().to_be_bytes());
-        self.owners.push(OwnerWitness {
-            owner: Owner::from_bytes(bytes),
-            key,
-            client,
-            waiter,
-            wake_lost: false,
-            undone: false,
-            retired: false,
-            told: NodeSet::EMPTY,
-            longest_ttl: 0,
-            nodes: Default::default(),
-        });
-        owner
+    fn drop_others(&mut self, task: usize) {
+        std::mem::take(&mut self.tasks[task].others).into_iter().for_each(|tenure| self.drop_tenure(tenure));
     }
 
     /// An event of a lease reaches its task.
     pub fn tell_task(&mut self, tenure: usize, event: LeaseEvent) {
         let Some(task) = self.tenures[tenure].task else { return };
-        match event {
-            LeaseEvent::Held(_) => {
-                match self.tenures[tenure].waiter {
-                    Some(waiter) => self.claim_granted(waiter),
-                    None => self.grant_beside_the_queue(self.owners[self.tenures[tenure].owner].key),
-                }
-                self.begin_to_hold(task, tenure)
-            }
-            LeaseEvent::Failed(failure) => match self.tenures[tenure].waiter {
-                Some(waiter) => self.claim_failed(waiter, tenure, failure),
-                None => self.failed(task, tenure, failure),
-            },
-            LeaseEvent::Extended(validity) => {
+        match (self.tasks[task].state, event) {
+            (State::Acquiring, _) => self.tell_request(task, tenure, Some(event)),
+            _ if self.tasks[task].others.contains(&tenure) => {}
+            (_, LeaseEvent::Extended(_)) => {
                 self.counters.add(Seen::Extended);
-                self.keep_on(task, tenure, Some(validity.until()));
+                self.keep_on(task, tenure, event);
             }
-            LeaseEvent::NotExtended(NotExtended::Unconfirmed) => {
+            (_, LeaseEvent::NotExtended(NotExtended::Unconfirmed)) => {
                 self.counters.add(Seen::ExtensionUnconfirmed);
-                self.keep_on(task, tenure, None);
+                self.keep_on(task, tenure, event);
             }
-            LeaseEvent::NotExtended(why) => {
+            (_, LeaseEvent::NotExtended(why)) => {
                 let lost = why == NotExtended::Lost;
                 self.counters.add(if lost { Seen::ExtensionLost } else { Seen::ExtensionTooLate });
-                self.tasks[task].last_owner = None;
-                self.think(task);
+                self.forget_lease(task);
             }
-            LeaseEvent::Released(how) => self.released(task, how),
+            (_, LeaseEvent::Released(how)) => self.released(task, how),
+            (_, LeaseEvent::Held(_) | LeaseEvent::Failed(_)) => {}
         }
     }
 
-    fn begin_to_hold(&mut self, task: usize, tenure: usize) {
+    /// The request has succeeded with these leases.
+    pub fn begin_to_hold(&mut self, task: usize, mut leases: Vec<usize>) {
+        let tenure = leases.pop().expect("a lease");
         self.counters.add(Seen::Granted);
-        self.see_wait_end(task);
-        self.tasks[task].acquisition = None;
         let Tenure { ref round, client, .. } = self.tenures[tenure];
-        if !(self.plan.quorums[client].all() - round.answered).is_empty() {
-            self.counters.add(Seen::HeldWithSilentNode);
-        }
-        self.tasks[task].state = State::Holding(tenure);
-        let keeps = self.draw.chance(300);
-        let most = if keeps { 8 } else { 2 };
-        let extends = keeps || self.draw.chance(250);
-        let extensions = if extends && !self.healed { self.draw.between(1, most) } else { 0 };
-        let random = self.random();
-        let lease = &self.tenures[tenure].lease;
-        let ttl = lease.longest();
-        self.tasks[task].keep = keeps.then(|| Schedule::new(ttl, lease.round().started(), random));
-        self.tasks[task].extensions_left = extensions;
+        let readers =
+            self.holders.iter().filter(|holder| self.owners[self.tenures[**holder].owner].is_reader);
+        let seen = [
+            (Seen::HeldWithSilentNode, !(self.plan.quorums[client].all() - round.answered).is_empty()),
+            (Seen::SeveralKeysHeld, !leases.is_empty()),
+            (Seen::TwoReaders, readers.count() > 1),
+        ];
+        seen.into_iter().filter(|(_, happened)| *happened).for_each(|(seen, _)| self.counters.add(seen));
+        // The other leases are not extended, and a lock that expires disturbs the order.
+        let may_extend = !self.healed && (leases.is_empty() || !self.plan.calm);
+        let renews = self.draw.chance(300) && (may_extend || self.healed);
+        let extends = may_extend && (renews || self.draw.chance(250));
+        let extensions = if extends { self.draw.between(1, if renews { 8 } else { 2 }) } else { 0 };
+        let (random, lease) = (self.draw.next() as u32, &self.tenures[tenure].lease);
+        let actor = &mut self.tasks[task];
+        actor.renewal = renews.then(|| Renewal::new(lease, lease.longest(), random));
+        (actor.state, actor.others, actor.extensions_left) = (State::Holding(tenure), leases, extensions);
         let hold = self.hold_time(task, tenure);
         self.wake_after(task, hold);
     }
 
-    fn random(&mut self) -> u32 {
-        (self.draw.next() >> 32) as u32
-    }
-
-    /// After the verdict on an extension of a kept lock: plans the next one, unless the holder is about to release.
-    fn keep_on(&mut self, task: usize, tenure: usize, until: Option<Instant>) {
-        let (random, now) = (self.random(), self.client_now(self.tasks[task].client));
-        let started = self.tenures[tenure].lease.round().started();
-        let Some(keep) = &mut self.tasks[task].keep else { return };
-        match until {
-            Some(until) => keep.extended(started, until, random),
-            None => keep.unconfirmed(now, random),
-        }
-        if self.tasks[task].extensions_left > 0 {
+    /// After the verdict on an extension of a renewed lock: plans the next one, unless the holder is about to release.
+    fn keep_on(&mut self, task: usize, tenure: usize, event: LeaseEvent) {
+        let (random, now) = (self.draw.next() as u32, self.client_now(self.tasks[task].client));
+        let Tenure { lease, term, .. } = &self.tenures[tenure];
+        let Some(renewal) = &mut self.tasks[task].renewal else { return };
+        renewal.handle_event(event, lease, random, now);
+        if term.is_outlived_by(lease, now) {
+            self.counters.add(Seen::ExtendedAfterLoss);
+            self.abandon(tenure);
+        } else if self.tasks[task].extensions_left > 0 {
             let pause = self.hold_time(task, tenure);
             self.wake_after(task, pause);
         }
+    }
+
+    /// The holder is told of the loss of a lock that ends within a round trip.
+    pub fn report_loss(&mut self, tenure: usize) {
+        let soon = std::time::Duration::from_nanos(2 * self.plan.latency);
+        let deadline = self.client_now(self.tenures[tenure].client).after(soon);
+        let holder = &mut self.tenures[tenure];
+        holder.loss_reported |= holder.term.expire_by(deadline).is_some();
     }
 
     /// The time until the holder does something again. It is mostly short, and at times up to the end of validity or beyond.
@@ -444,9 +179,15 @@ impl World {
         let until = holder.valid_until.map_or(self.now, |until| self.client_when(holder.client, until));
         let left = until.saturating_sub(self.now);
         let round_trip = 2 * self.plan.latency;
-        if let (Some(keep), false) = (self.tasks[task].keep, self.healed) {
-            let due = self.client_when(holder.client, keep.due());
-            return due.saturating_sub(self.now).min(left);
+        if let (Some(renewal), false) = (self.tasks[task].renewal, self.healed)
+            && let Due::Extension(due) = renewal.due(&holder.lease)
+        {
+            // At times the renewal is so late that it races with the report of the loss.
+            if !self.plan.calm && self.draw.chance(100) {
+                self.schedule(self.now + left.saturating_sub(round_trip), Event::LossAlarm(tenure));
+                return left.saturating_sub(round_trip + self.draw.below(round_trip));
+            }
+            return self.client_when(holder.client, due).saturating_sub(self.now).min(left);
         }
         match self.draw.below(100) {
             _ if self.healed => self.draw.below(round_trip),
@@ -471,6 +212,9 @@ impl World {
             return self.extend(task, tenure);
         }
         if self.draw.chance(250) && !self.healed {
+            if valid && !self.plan.calm && self.draw.chance(200) {
+                self.hold_at_least(tenure);
+            }
             return self.walk_away(tenure);
         }
         note!(self, "task {task} releases o{}", self.tenures[tenure].owner);
@@ -478,24 +222,32 @@ impl World {
         self.note_queues(tenure);
         let now = self.lease_now(tenure);
         self.tenures[tenure].lease.release(now);
-        self.tasks[task].alarm += 1;
-        if self.draw.chance(self.plan.impatience) && !self.healed {
-            let patience = self.draw.below(4 * self.plan.latency);
-            self.wake_after(task, patience);
-        }
+        self.grow_impatient(task, 4 * self.plan.latency);
         self.drain(tenure);
+        self.drop_others(task);
+    }
+
+    /// Gives a lock a minimum hold that outlasts its client's interest in it.
+    fn hold_at_least(&mut self, tenure: usize) {
+        self.counters.add(Seen::MinimumHold);
+        let holder = &mut self.tenures[tenure];
+        holder.min_hold = holder.valid_until;
+        if self.broken != Some(Bug::CloseReleasesMinimumHold) {
+            holder.lease.hold_until(holder.valid_until.unwrap_or_default());
+        }
+        self.owners[holder.owner].nodes.iter_mut().for_each(|node| node.left_to_ttl = true);
     }
 
     fn extend(&mut self, task: usize, tenure: usize) {
         let ttl = self.draw.pick(&self.plan.ttls);
-        let ttl = self.tasks[task].keep.map_or(ttl, |keep| keep.ttl());
+        let ttl = self.tasks[task].renewal.map_or(ttl, |_| self.tenures[tenure].lease.longest());
         note!(self, "task {task} extends o{} by {} ms", self.tenures[tenure].owner, ttl.as_millis());
         if self.tenures[tenure].round.kind == RoundKind::Extend && !self.tenures[tenure].round.decided {
             self.counters.add(Seen::ExtensionReplaced);
         }
         let record = &mut self.owners[self.tenures[tenure].owner];
         record.longest_ttl = record.longest_ttl.max(ttl.as_millis());
-        if self.tasks[task].keep.is_none() {
+        if self.tasks[task].renewal.is_none() {
             let again = self.hold_time(task, tenure);
             self.wake_after(task, again);
         } else if self.tasks[task].extensions_left == 0 {
@@ -507,72 +259,12 @@ impl World {
             self.tasks[task].alarm += 1;
         }
         let now = self.lease_now(tenure);
-        self.tenures[tenure].lease.extend(ttl, now);
+        let lease = &mut self.tenures[tenure].lease;
+        match &mut self.tasks[task].renewal {
+            Some(renewal) => renewal.extend(lease, now),
+            None => lease.extend(ttl, now),
+        }
         self.drain(tenure);
-    }
-
-    fn failed(&mut self, task: usize, tenure: usize, failure: Failure) {
-        let round = self.tenures[tenure].lease.round().clone();
-        let majority = round.majority_holder();
-        if matches!(majority, Some(HolderValue::Foreign(_))) {
-            self.counters.add(Seen::ForeignHolder);
-        }
-        self.counters.add(match failure {
-            Failure::Contended if majority.is_none() => Seen::SplitVote,
-            Failure::Contended => Seen::Contended,
-            Failure::Unavailable => Seen::Unavailable,
-            Failure::TooYoung { .. } => Seen::FailedByRestartDelay,
-            Failure::Exhausted { .. } => Seen::Exhausted,
-        });
-        self.tenures[tenure].dropped = self.draw.chance(300);
-        self.see_failure(task, tenure);
-        self.tell_acquisition(task, |acquisition, random, at| {
-            acquisition.handle_failure(Failed { failure, round, at }, random, at);
-        });
-        self.advance(task);
-    }
-
-    /// Waits in the queue, for as long as the acquisition says.
-    fn enter_queue(&mut self, task: usize) {
-        self.tasks[task].must_queue = false;
-        let waiter = self.stand_in_queue(task);
-        self.tasks[task].state = State::Queued(waiter);
-        if !self.healed && self.draw.chance(self.plan.impatience) {
-            let patience = self.draw.spread(self.plan.latency / 4, 1_500 * MILLI);
-            self.wake_after(task, patience);
-        } else {
-            self.tasks[task].alarm += 1;
-        }
-        self.drive(waiter);
-    }
-
-    /// The future of an acquire is dropped while it waits in the queue, or claims from there.
-    fn walk_out_of_queue(&mut self, task: usize, waiter: usize) {
-        note!(self, "task {task} drops w{waiter}");
-        let voted = self.has_vote(waiter);
-        match self.waiters[waiter].claim {
-            Some(tenure) => {
-                self.counters.add(Seen::DroppedWhileClaiming);
-                self.abandon(tenure);
-                self.drain(tenure);
-                self.tenures[tenure].dropped = true;
-            }
-            None => {
-                self.counters.add(if voted { Seen::DroppedAtHandOver } else { Seen::DroppedInQueue });
-                self.leave_queue(waiter);
-                self.think(task);
-            }
-        }
-    }
-
-    /// A waiter may be dropped just when it is given the vote.
-    pub fn strike_at_hand_over(&mut self, owner: usize) {
-        let Some(waiter) = self.owners[owner].waiter else { return };
-        let Queued { task, over, .. } = self.waiters[waiter];
-        if !self.healed && !over && self.draw.chance(self.plan.bad_timing) {
-            let soon = self.draw.below(8 * self.plan.latency);
-            self.wake_after(task, soon);
-        }
     }
 
     fn released(&mut self, task: usize, how: Released) {
@@ -583,8 +275,13 @@ impl World {
             Released::Unconfirmed => Seen::ReleaseUnconfirmed,
         });
         self.tasks[task].got_in |= self.healed;
-        self.tasks[task].last_owner = None;
-        self.think(task);
+        self.forget_lease(task);
+    }
+
+    /// Drops a lease without a word to its task.
+    pub fn drop_tenure(&mut self, tenure: usize) {
+        self.tenures[tenure].task = None;
+        self.walk_away(tenure);
     }
 
     fn walk_away(&mut self, tenure: usize) {

@@ -50,7 +50,7 @@ impl World {
         note!(self, "w{number} is not polled for {} ms", pause / MILLI);
         self.counters.add(Seen::Unpolled);
         self.waiters[number].unpolled.until = self.now + pause;
-        self.schedule(self.now + pause, Event::Signal(number));
+        self.schedule(self.now + pause, Event::RequestTimer(self.waiters[number].task));
     }
 
     /// The future is never polled again, and not dropped either: its client goes on, and counts as somebody who waits.
@@ -60,8 +60,13 @@ impl World {
         self.waiters[number].over = true;
         let task = self.waiters[number].task;
         self.tasks[task].state = State::Done;
-        for place in 0..self.waiters[number].owners.len() {
-            let owner = self.waiters[number].owners[place];
+        let mut owners = self.waiters[number].owners.clone();
+        for tenure in self.tasks[task].acquiring.leases.iter().flatten() {
+            let holder = &mut self.tenures[*tenure];
+            (holder.task, holder.dropped) = (None, true);
+            owners.push(holder.owner);
+        }
+        for owner in owners {
             self.owners[owner].nodes.iter_mut().for_each(|node| node.left_to_ttl = true);
         }
     }
@@ -97,7 +102,7 @@ impl World {
         for number in 0..self.waiters.len() {
             if self.is_unpolled(number) {
                 self.waiters[number].unpolled.until = self.now;
-                self.schedule(self.now, Event::Signal(number));
+                self.schedule(self.now, Event::RequestTimer(self.waiters[number].task));
             }
         }
     }

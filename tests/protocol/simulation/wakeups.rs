@@ -6,7 +6,7 @@ use redquorum::node::store::WakeUp;
 use redquorum::protocol::message::{ClientId, Operation, Owner, Reply};
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::signal::{Signal, Signals};
+use redquorum::protocol::wait_queue::signal::Signal;
 
 use super::bugs::Bug;
 use super::clock::{MILLI, TrueTime};
@@ -84,7 +84,7 @@ impl World {
     /// A wake-up may come just when the wait of its waiter ends.
     fn aimed_at_the_end(&mut self, owner: usize) -> Option<TrueTime> {
         let waiter = &self.waiters[self.owners[owner].waiter?];
-        let deadline = self.tasks[waiter.task].deadline;
+        let deadline = self.tasks[waiter.task].acquiring.deadline;
         if self.healed || self.plan.calm || waiter.over || deadline == Instant::FAR_FUTURE {
             return None;
         }
@@ -109,8 +109,9 @@ impl World {
             return;
         }
         let waiter = &self.waiters[self.draw.pick(&standing)];
-        let (client, node) = (waiter.client, waiter.waiter.node().index());
-        let (owner, key) = (waiter.owner, waiter.key);
+        let (client, node) = (waiter.client, waiter.node);
+        // The first key is the gate, or a slot of the semaphore.
+        let (owner, key) = (waiter.owner, if waiter.takes_turns { 0 } else { waiter.key });
         let link = self.link_of(client, node);
         if let (Some(owner), Some(connection)) = (owner, self.links[link].connection) {
             self.counters.add(Seen::WokenFalsely);
@@ -164,12 +165,16 @@ impl World {
     }
 
     /// Puts signals into the waiters' mailboxes. Signals for an earlier owner of a waiter are lost. `urged` says whether the
-    /// last leader had a reason to look before its turn. The new leader takes that reason over, like the turn.
-    pub fn deliver_signals(&mut self, client: usize, urged: bool) {
+    /// last leader had a reason to look before its turn. The new leader takes that reason over, like the turn. Returns whether there
+    /// were any.
+    pub fn deliver_signals(&mut self, client: usize, urged: bool) -> bool {
+        let mut any = false;
         while let Some((owner, signal)) = self.clients[client].groups.poll_signal() {
             self.deliver_signal(owner, signal, urged);
+            any = true;
         }
         self.set_groups_timer(client);
+        any
     }
 
     fn deliver_signal(&mut self, owner: Owner, signal: Signal, urged: bool) {
@@ -182,7 +187,7 @@ impl World {
             return;
         }
         let waiter = &mut self.waiters[number];
-        let node = waiter.waiter.node();
+        let node = NodeId::new(waiter.node);
         match signal {
             Signal::Leads(Some(_)) => {
                 self.counters.add(Seen::LeadPassedOn);
@@ -191,7 +196,7 @@ impl World {
             Signal::Nudged => waiter.urges = true,
             Signal::Usable(usable) => waiter.urges |= usable == node,
             Signal::Enter(_) => waiter.urges = true,
-            Signal::Woken | Signal::Leads(None) | Signal::Useless(_) => {}
+            Signal::Woken | Signal::Offered(_) | Signal::Leads(None) | Signal::Useless(_) => {}
         }
         let quiet = waiter.signals.is_empty();
         waiter.signals.add(signal);
@@ -223,46 +228,9 @@ impl World {
         self.set_groups_timer(client);
     }
 
-    /// A waiter leaves its client's groups, or goes on at another node.
-    pub fn leave_group(&mut self, number: usize, to: Option<NodeId>) {
-        let waiter = &self.waiters[number];
-        let Some(owner) = waiter.owner.map(|owner| self.owners[owner].owner) else { return };
-        // The first waiter has its turn when the holder's key ends.
-        let urged = waiter.urged || waiter.place.is_some_and(|(.., before)| before <= 1);
-        let client = waiter.client;
-        let now = self.client_now(client);
-        let groups = &mut self.clients[client].groups;
-        match to {
-            Some(to) => groups.move_on(owner, to, now),
-            None => groups.leave(owner, now),
-        }
-        self.deliver_signals(client, urged);
-    }
-
     /// A node takes requests again.
     pub fn tell_usable(&mut self, client: usize, node: usize) {
         self.clients[client].groups.handle_usable(NodeId::new(node));
         self.deliver_signals(client, false);
-    }
-
-    /// Takes the signals that are in the waiter's mailbox.
-    pub fn take_signals(&mut self, number: usize) {
-        self.refresh_waiter(number);
-        let now = self.client_now(self.waiters[number].client);
-        let waiter = &mut self.waiters[number];
-        let signals = std::mem::take(&mut waiter.signals);
-        waiter.urged |= std::mem::take(&mut waiter.urges);
-        let stands = waiter.waiter.node();
-        waiter.waiter.handle_signals(&signals, now);
-        if waiter.waiter.wants_owner() && waiter.waiter.node() != stands {
-            self.counters.add(Seen::MovedToBetterNode);
-        }
-    }
-
-    /// The mailbox of an earlier owner is gone, with its signals.
-    pub fn renew_mailbox(&mut self, number: usize) {
-        let waiter = &mut self.waiters[number];
-        waiter.generation += 1;
-        (waiter.signals, waiter.urges) = (Signals::default(), false);
     }
 }

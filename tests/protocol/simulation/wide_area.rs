@@ -10,7 +10,7 @@ use redquorum::protocol::answer::Answer;
 use redquorum::protocol::lease::{Asking, Event, Failure, Lease, NotExtended, Options, Terms};
 use redquorum::protocol::message::{ConnectionId, Key, NotSent, Operation, Owner};
 use redquorum::protocol::quorum::Quorum;
-use redquorum::protocol::renewal::Schedule;
+use redquorum::protocol::renewal::{Due, Renewal};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::{RoundTrip, Timeouts};
@@ -156,19 +156,19 @@ fn hold_a_lock(seed: u64, timeouts: fn(Duration) -> Timeouts) -> Result<(), &'st
         network.occupy(network.nodes.len() - 1)
     }
     let (Event::Held(_), mut lease) = network.acquire() else { return Err("refused") };
-    let mut schedule = Schedule::new(network.terms.ttl, lease.round().started(), 0);
+    let mut renewal = Renewal::new(&lease, network.terms.ttl, 0);
     for _ in 0..40 {
         if network.draw.chance(200) {
             network.reroute();
         }
-        network.now = network.now.max(schedule.due());
-        lease.extend(schedule.ttl(), network.now);
-        let random = network.draw.below(1 << 32) as u32;
-        match network.run(&mut lease) {
-            Event::Extended(validity) => schedule.extended(lease.round().started(), validity.until(), random),
-            Event::NotExtended(NotExtended::Unconfirmed) => schedule.unconfirmed(network.now, random),
-            _ => return Err("lost"),
+        let Due::Extension(due) = renewal.due(&lease) else { return Err("lost") };
+        network.now = network.now.max(due);
+        renewal.extend(&mut lease, network.now);
+        let (random, event) = (network.draw.below(1 << 32) as u32, network.run(&mut lease));
+        if !matches!(event, Event::Extended(_) | Event::NotExtended(NotExtended::Unconfirmed)) {
+            return Err("lost");
         }
+        renewal.handle_event(event, &lease, random, network.now);
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 
 use redquorum::protocol::in_doubt::{Cleanup, MARGIN};
 use redquorum::protocol::lease::End;
-use redquorum::protocol::message::{CallId, ConnectionId, Operation, Owner, Reply};
+use redquorum::protocol::message::{CallId, ConnectionId, Operation, Owner, Reply, Unknown};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::time::Instant;
 
@@ -13,6 +13,7 @@ use super::clock::TrueTime;
 use super::counters::Seen;
 use super::invariants::{self, Invariant};
 use super::network::{Call, Purpose, connection_id};
+use super::primitives::exclusive_form;
 use super::world::World;
 
 /// The round of a lease's acquire. Later ones are extensions and the release.
@@ -27,6 +28,7 @@ pub struct OwnerWitness {
     pub owner: Owner,
     pub key: usize,
     pub client: usize,
+    pub is_reader: bool,
     /// The waiter whose owner it is or was.
     pub waiter: Option<usize>,
     /// A wake-up of it never came.
@@ -105,6 +107,8 @@ pub struct RoundWitness {
     pub held: NodeSet,
     pub spent: NodeSet,
     pub uncounted: NodeSet,
+    /// The nodes that had no usable connection, or lost it. In this round or in earlier ones.
+    pub cut_off: NodeSet,
     /// The number of each node's fencing counter when the node last executed a command of this round and had the owner.
     pub stands: [u64; MOST_NODES],
     /// The numbers that nodes told in this round, and the highest number that clocks can explain.
@@ -137,6 +141,25 @@ pub struct CleanupWitness {
     pub named: bool,
 }
 
+impl OwnerWitness {
+    /// An owner that has not been used. Its key is set when it is.
+    pub fn new(owner: Owner, client: usize) -> Self {
+        Self {
+            owner,
+            key: 0,
+            client,
+            is_reader: false,
+            waiter: None,
+            wake_lost: false,
+            undone: false,
+            retired: false,
+            told: NodeSet::EMPTY,
+            longest_ttl: 0,
+            nodes: Default::default(),
+        }
+    }
+}
+
 impl NodeWitness {
     /// The last moment from which a key may live, as far as the client knows.
     pub fn last_effect(&self) -> Instant {
@@ -162,6 +185,7 @@ impl RoundWitness {
             held: NodeSet::EMPTY,
             spent: NodeSet::EMPTY,
             uncounted: NodeSet::EMPTY,
+            cut_off: NodeSet::EMPTY,
             stands: [0; MOST_NODES],
             numbers: [0; MOST_NODES],
             expected: u64::MAX,
@@ -196,6 +220,7 @@ impl World {
         let local = self.client_now(client);
         let record = &mut self.owners[owner];
         let on_node = &mut record.nodes[node];
+        let operation = &*exclusive_form(operation);
         match operation {
             Operation::Release { .. }
             | Operation::HandOver { .. }
@@ -245,7 +270,7 @@ impl World {
         };
         if round.call != call {
             // The undo of a failed round begins before the task learns of the failure.
-            let RoundWitness { granted: claimed, held, spent, uncounted, expected, .. } = *round;
+            let RoundWitness { granted: claimed, held, spent, uncounted, cut_off, expected, .. } = *round;
             *round = RoundWitness {
                 call,
                 kind,
@@ -255,6 +280,7 @@ impl World {
                 held,
                 spent,
                 uncounted,
+                cut_off,
                 expected,
                 ..RoundWitness::unstarted()
             };
@@ -340,7 +366,7 @@ impl World {
         let Tenure { round, owner, patient, .. } = &mut self.tenures[tenure];
         let votes = match round.kind {
             RoundKind::Acquire => answered.operation.creates(),
-            RoundKind::Extend => matches!(answered.operation, Operation::Extend { .. }),
+            RoundKind::Extend => answered.operation.extends(),
             RoundKind::Raise => matches!(answered.operation, Operation::Raise { .. }),
             RoundKind::Release => false,
         };
@@ -382,6 +408,7 @@ impl World {
             round.numbers[node] = told;
             match reply {
                 Reply::Held(_) => round.held.insert(NodeId::new(node)),
+                Reply::Unknown(Unknown::ConnectionLost(_)) => round.cut_off.insert(NodeId::new(node)),
                 Reply::CounterExhausted => round.spent.insert(NodeId::new(node)),
                 Reply::Uncounted(_) => round.uncounted.insert(NodeId::new(node)),
                 _ => {}

@@ -15,6 +15,7 @@ use super::clock::{Clock, MILLI, TrueTime, draw_clock};
 use super::counters::{Counters, Seen};
 use super::draw::Draw;
 use super::fencing::Fencing;
+use super::host::Queued;
 use super::invariants::{self, Finding, Invariant, Violation};
 use super::network::{Call, Connection, Link};
 use super::node::Node;
@@ -25,7 +26,6 @@ use super::queue_witness::QueueWitness;
 use super::steps;
 use super::task::Task;
 use super::trace::{Trace, note};
-use super::waiter::Queued;
 use super::wakeups::Publication;
 use super::witness::OwnerWitness;
 
@@ -83,7 +83,10 @@ pub enum Event {
     Groups(usize),
     /// A waiter looks into its mailbox.
     Signal(usize),
-    WaiterTimer(usize),
+    RequestTimer(usize),
+    SlotsProbed(usize),
+    /// A holder is told that its lock is about to end.
+    LossAlarm(usize),
     Task {
         task: usize,
         alarm: u32,
@@ -140,6 +143,8 @@ pub struct World {
     /// Leases whose holder may act, or believes that it may.
     pub holders: Vec<usize>,
     pub owners: Vec<OwnerWitness>,
+    /// Since when a permit has been free while a task waits, and the number of grants until then.
+    pub permit_idle_since: Option<(TrueTime, u64)>,
     pub healed: bool,
     pub healed_at: TrueTime,
     /// When the last task got what it waited for.
@@ -157,7 +162,7 @@ impl World {
     /// The world that `seed` draws, with an injected bug or none.
     pub fn new(seed: u64, broken: Option<Bug>, trace: Trace) -> Self {
         let mut draw = Draw::new(seed);
-        let mut plan = Plan::draw(&mut draw);
+        let mut plan = Plan::draw(&mut draw, broken);
         plan.evictions &= broken.is_none();
         if broken == Some(Bug::HeadsNeverGiveWay) {
             plan.other_markers = 500;
@@ -184,9 +189,8 @@ impl World {
             Client::new(draw_clock(&mut draw), number, in_queue, deaf, plan.quorums[number])
         };
         let clients = (0..plan.clients).map(client).collect();
-        let (tasks, longest) = (plan.tasks.iter().enumerate(), plan.longest_ttl());
-        let tasks =
-            tasks.flat_map(|(client, count)| (0..*count).map(move |_| Task::new(client, longest))).collect();
+        let tasks = plan.tasks.iter().enumerate();
+        let tasks = tasks.flat_map(|(client, count)| (0..*count).map(move |_| Task::new(client))).collect();
         let link = |draw: &mut Draw| Link {
             connection: None,
             suspect: false,
@@ -203,7 +207,7 @@ impl World {
             now: 0,
             queue: BinaryHeap::with_capacity(256),
             scheduled: 0,
-            keys: (0..plan.keys).map(|key| Key::new(format!("k{key}").into_bytes())).collect(),
+            keys: plan.keys.clone(),
             nodes,
             clients,
             tasks,
@@ -213,10 +217,11 @@ impl World {
             tenures: Vec::with_capacity(128),
             waiters: Vec::with_capacity(64),
             publications: Vec::new(),
-            queue_records: vec![QueueWitness::default(); plan.keys * plan.nodes],
+            queue_records: vec![QueueWitness::default(); plan.keys.len() * plan.nodes],
             idle_polls: BTreeMap::new(),
             holders: Vec::new(),
             owners: Vec::with_capacity(128),
+            permit_idle_since: None,
             healed: false,
             healed_at: 0,
             all_in_at: 0,
@@ -290,6 +295,7 @@ impl World {
                 break;
             }
             self.happen(event);
+            self.see_free_permits();
             if self.violation.is_some() {
                 return self.violation.take();
             }
@@ -340,8 +346,10 @@ impl World {
             Event::Drain(tenure) => self.drain(tenure),
             Event::WakeUp(publication) => self.hear(publication),
             Event::Groups(client) => self.groups_timer(client),
-            Event::Signal(waiter) => self.drive(waiter),
-            Event::WaiterTimer(waiter) => self.waiter_timer(waiter),
+            Event::Signal(waiter) => self.drive(self.waiters[waiter].task, |_, _| {}),
+            Event::RequestTimer(task) => self.request_timer(task),
+            Event::SlotsProbed(task) => self.slots_probed(task),
+            Event::LossAlarm(tenure) => self.report_loss(tenure),
             Event::Task { task, alarm } => self.wake(task, alarm),
             Event::FlushAll => self.flush_all(),
             Event::SecondCommand(call) => self.second_command(call),
@@ -364,11 +372,15 @@ impl World {
             Event::Connect(link) | Event::Probe(link) | Event::ProbeAgain(link) => {
                 Some(link / self.nodes.len())
             }
-            Event::LeaseTimer(tenure) | Event::Drain(tenure) => Some(self.tenures[tenure].client),
+            Event::LeaseTimer(tenure) | Event::Drain(tenure) | Event::LossAlarm(tenure) => {
+                Some(self.tenures[tenure].client)
+            }
             Event::CleanupTimer(client) | Event::Groups(client) => Some(client),
             Event::WakeUp(number) => Some(self.connections[self.publications[number].connection].client),
-            Event::Signal(waiter) | Event::WaiterTimer(waiter) => Some(self.waiters[waiter].client),
-            Event::Task { task, .. } => Some(self.tasks[task].client),
+            Event::Signal(waiter) => Some(self.waiters[waiter].client),
+            Event::Task { task, .. } | Event::RequestTimer(task) | Event::SlotsProbed(task) => {
+                Some(self.tasks[task].client)
+            }
             _ => None,
         }
     }

@@ -10,8 +10,9 @@ use crate::node::redis::sanitize::shown;
 use crate::node::redis::server_error::ServerError;
 use crate::protocol::fencing::{END, FencingToken, Retention};
 use crate::protocol::message::{
-    Extension, Found, Holder, HolderValue, Operation, Place, ReaderAction, Reply, Unknown,
+    Extension, Found, Holder, HolderValue, Operation, Owner, Place, ReaderAction, Reply, Unknown,
 };
+use crate::protocol::primitives::slots::Semaphore;
 
 /// The meaning of an answer to an operation in this form.
 pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply {
@@ -58,6 +59,37 @@ pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
     }
 }
 
+/// The reply of `queue.lua`, or of `slot_queue.lua` for a semaphore.
+fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
+    use Value::{BulkString, Int};
+    let parts = match (value, semaphore) {
+        (Int(1), None) => return Some(Reply::Voted),
+        (Int(2), _) => return Some(Reply::QueueFull),
+        (Int(3), Some(_)) => return Some(Reply::SlotQueuesInUse),
+        (Value::Array(parts), _) => parts.as_slice(),
+        _ => return None,
+    };
+    match parts {
+        [Int(slot)] => {
+            let slots = semaphore?.slots();
+            u8::try_from(*slot).ok().filter(|slot| slots.contains(slot)).map(Reply::Offered)
+        }
+        [Int(before), BulkString(score), Int(entered), Int(time), BulkString(behind), rest @ ..] => {
+            let unfinished = matches!(rest, [Int(1)]);
+            Some(Reply::Queued(Place {
+                before: u32::try_from(*before).ok()?,
+                behind: Owner::from_hex(behind),
+                score: std::str::from_utf8(score).ok()?.parse().ok()?,
+                entered: *entered == 1,
+                time: u64::try_from(*time).ok()?,
+                holder: if unfinished { None } else { holder(rest)? },
+                unfinished,
+            }))
+        }
+        _ => None,
+    }
+}
+
 fn decode_script(operation: &Operation, value: &Value) -> Reply {
     match (operation, value) {
         (Operation::Auxiliary { request, .. }, _) => {
@@ -80,29 +112,8 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
             Reply::Each(answers.iter().zip(each).map(read).collect())
         }
         (Operation::ExtendAll { .. }, _) => garbled(value),
-        (Operation::Queue { .. }, Value::Int(1)) => Reply::Voted,
-        (Operation::Queue { .. }, Value::Int(2)) => Reply::QueueFull,
-        (Operation::Queue { .. }, Value::Array(parts)) => {
-            let place = |before: &i64, score: &[u8], entered: &i64, time: &i64, rest: &[Value]| {
-                let score = std::str::from_utf8(score).ok()?.parse().ok()?;
-                let (before, time) = (u32::try_from(*before).ok()?, u64::try_from(*time).ok()?);
-                let (unfinished, rest) = match rest {
-                    [Value::Int(1)] => (true, &[][..]),
-                    _ => (false, rest),
-                };
-                Some(Place { before, score, entered: *entered == 1, time, holder: holder(rest)?, unfinished })
-            };
-            let place = match parts.as_slice() {
-                [
-                    Value::Int(before),
-                    Value::BulkString(score),
-                    Value::Int(entered),
-                    Value::Int(time),
-                    rest @ ..,
-                ] => place(before, score, entered, time, rest),
-                _ => None,
-            };
-            place.map_or_else(|| garbled(value), Reply::Queued)
+        (Operation::Queue { key, owner, .. }, _) => {
+            decode_poll(Semaphore::of_waiter(key, *owner).as_ref(), value).unwrap_or_else(|| garbled(value))
         }
         (Operation::Inspect { .. }, Value::Array(parts)) => match parts.as_slice() {
             [Value::Int(waiting), rest @ ..] => match (u32::try_from(*waiting), holder(rest)) {
@@ -111,7 +122,7 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
             },
             _ => garbled(value),
         },
-        (Operation::Queue { .. } | Operation::Inspect { .. }, _) => garbled(value),
+        (Operation::Inspect { .. }, _) => garbled(value),
         (Operation::Release { asks: true, .. }, Value::Int(2)) => Reply::Awaited,
         (Operation::HandOver { .. }, Value::Int(2)) => Reply::HandedOver,
         (Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. }, Value::Int(0)) => {

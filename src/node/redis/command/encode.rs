@@ -9,6 +9,7 @@ use super::scripts::{CLAIM, EXTEND, FENCED_CLAIM, HAND_OVER, INSPECT, QUEUE, RAI
 use crate::node::redis::names;
 use crate::protocol::fencing::{Carry, Fence};
 use crate::protocol::message::{Extension, Operation, Owner, OwnerHex};
+use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::wait_queue::rank::{MOST_PASSED, MOST_QUEUED};
 
 /// Commands on keys up to this length need no second allocation.
@@ -165,16 +166,21 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             }
         }
         Operation::HandOver { key, client, hand_over, .. } => {
-            names::with_queue(key.as_bytes(), prefix, |line, lives| {
-                cmd.arg(3).arg(key.as_bytes()).arg(line).arg(lives);
-            });
+            let (semaphore, slot) = Semaphore::of_slot(key).unzip();
+            cmd.arg(if semaphore.is_some() { 5 } else { 3 }).arg(key.as_bytes());
+            for key in [key].into_iter().chain(&semaphore) {
+                names::with_queue(key, prefix, |line, lives| _ = cmd.arg(line).arg(lives));
+            }
             cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(hand_over.as_millis());
-            cmd.arg(&names::channels(prefix)[..]).arg(MOST_PASSED);
+            cmd.arg(&names::channels(prefix)[..]).arg(MOST_PASSED).arg(slot.map(u32::from));
         }
-        Operation::Queue { key, client, polls, rename_from, score, hand_over, .. } => {
-            names::with_queue(key.as_bytes(), prefix, |line, lives| {
-                cmd.arg(3).arg(key.as_bytes()).arg(line).arg(lives);
-            });
+        Operation::Queue { key, owner: waiter, client, polls, rename_from, score, hand_over } => {
+            match Semaphore::of_waiter(key, *waiter) {
+                Some(semaphore) => primitives::semaphore_keys(cmd, &semaphore, prefix),
+                None => names::with_queue(key.as_bytes(), prefix, |line, lives| {
+                    cmd.arg(3).arg(key.as_bytes()).arg(line).arg(lives);
+                }),
+            }
             cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(u8::from(*polls));
             match rename_from {
                 Some(earlier) => cmd.arg(&earlier.to_hex()[..]),
@@ -214,8 +220,8 @@ fn source(operation: &Operation) -> Option<&'static Source> {
         Operation::Raise { .. } => &RAISE,
         Operation::Extend { .. } | Operation::ExtendAll { .. } => &EXTEND,
         Operation::Release { .. } => &RELEASE,
-        Operation::HandOver { .. } => &HAND_OVER,
-        Operation::Queue { .. } => &QUEUE,
+        Operation::HandOver { .. } => primitives::queue_source(operation).unwrap_or(&HAND_OVER),
+        Operation::Queue { .. } => primitives::queue_source(operation).unwrap_or(&QUEUE),
         Operation::Inspect { .. } => &INSPECT,
         Operation::Reader { .. } => &primitives::READER,
         Operation::Auxiliary { request, .. } => return primitives::source(request),

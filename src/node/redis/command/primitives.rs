@@ -8,12 +8,20 @@ use redis::{Cmd, Value};
 
 use super::scripts::{RELEASE, Source, script};
 use super::values::{holder, remaining};
+use crate::node::redis::names;
 use crate::protocol::message::{
-    Auxiliary, Data, Found, Key, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, Operation, OwnerHex, POLLS_SUFFIX,
-    READERS_SUFFIX, ReaderAction, Reply, Scanned, TOMBSTONE, auxiliary_key,
+    Auxiliary, Data, Found, GATE_SUFFIX, Key, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, Operation, OwnerHex,
+    POLLS_SUFFIX, READERS_SUFFIX, ReaderAction, Reply, Scanned, TOMBSTONE, auxiliary_key,
 };
+use crate::protocol::primitives::slots::Semaphore;
 
 pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "primitives/reader");
+static SLOT_QUEUE: LazyLock<Source> =
+    script!("found", "leave", "primitives/offer", "primitives/slot_queue", "enter", "primitives/slot_turn");
+static SLOT_HAND_OVER: LazyLock<Source> =
+    script!("found", "leave", "primitives/offer", "primitives/slot_hand_over", "nobody_waits", "hand_over");
+static GATE_HAND_OVER: LazyLock<Source> =
+    script!("found", "leave", "primitives/wake_readers", "nobody_waits", "hand_over");
 static REVOKE: LazyLock<Source> = script!("found", "primitives/revoke");
 static RAISE_COUNT: LazyLock<Source> = script!("primitives/raise_count");
 static PROBE: LazyLock<Source> = script!("primitives/probe");
@@ -30,6 +38,30 @@ pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
         Auxiliary::ClearTombstone(_) => Some(&RELEASE),
         Auxiliary::Probe(_) => Some(&PROBE),
         Auxiliary::Scan { .. } => Some(&SCAN),
+    }
+}
+
+/// The script that polls a semaphore's queue, or hands over a slot or a gate. `None` for any other operation.
+pub(super) fn queue_source(operation: &Operation) -> Option<&'static Source> {
+    match operation {
+        Operation::Queue { key, owner, .. } => Semaphore::of_waiter(key, *owner).map(|_| &*SLOT_QUEUE),
+        Operation::HandOver { key, .. } if key.ends_with(GATE_SUFFIX) => Some(&GATE_HAND_OVER),
+        Operation::HandOver { key, .. } => Semaphore::of_slot(key).map(|_| &*SLOT_HAND_OVER),
+        _ => None,
+    }
+}
+
+/// Adds the keys of `slot_queue.lua`.
+pub(super) fn semaphore_keys(cmd: &mut Cmd, semaphore: &Semaphore, prefix: &[u8]) {
+    let slots: Vec<_> = semaphore.slots().map(|slot| semaphore.slot(slot)).collect();
+    names::with_queue(semaphore.queue(), prefix, |queue, polls| {
+        cmd.arg(2 + 2 * slots.len()).arg(queue).arg(polls);
+    });
+    for slot in &slots {
+        cmd.arg(slot.as_bytes());
+    }
+    for slot in &slots {
+        names::with_queue(slot, prefix, |queue, _| _ = cmd.arg(queue));
     }
 }
 

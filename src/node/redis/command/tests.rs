@@ -117,7 +117,7 @@ fn looks_are_answered_by_a_place() {
     let [_, _, extend, _] = operations();
     let place = |rest: &[Value]| {
         let score = Value::BulkString(b"17".to_vec());
-        let place = [Value::Int(3), score, Value::Int(1), Value::Int(1_000)];
+        let place = [Value::Int(3), score, Value::Int(1), Value::Int(1_000), Value::BulkString(Vec::new())];
         decode(&look(), Form::Digest, &Value::Array([&place, rest].concat()))
     };
     let unfinished = |reply| match reply {

@@ -26,13 +26,20 @@ end
 if action == 'count' then return call('ZCARD', readers) - #expired(ARGV[4]) end
 
 local is_member = held and tonumber(call('ZSCORE', readers, owner) or -1) >= now
-if action ~= 'claim' and not is_member then return 0 end
+if action == 'extend' and not is_member then return 0 end
 
 if action == 'release' then
+    -- Without the set, nothing shows that the other readers have left.
+    if not is_member and call('ZCARD', readers) == 0 then return 0 end
     call('ZREM', readers, owner)
-    local latest = call('ZREVRANGE', readers, '0', '0', 'WITHSCORES')[2]
-    if latest and tonumber(latest) >= now then return 1 end
+    local latest = tonumber(call('ZREVRANGE', readers, '0', '0', 'WITHSCORES')[2] or -1)
+    if latest >= now then
+        -- The key may have been lengthened for a reader that has left. It ends with the last one that remains.
+        if is_member then redis.pcall('PEXPIRE', key, string.format('%.0f', math.max(latest - now - 1, 1))) end
+        return is_member and 1 or 0
+    end
     call('DEL', key, readers)
+    if not is_member then return 0 end
     return KEYS[3] and redis.pcall('EXISTS', KEYS[3]) == 1 and 2 or 1
 end
 

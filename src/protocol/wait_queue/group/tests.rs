@@ -41,6 +41,7 @@ fn answer(waiter: &mut Waiter, score: u64, now: Instant) {
         if let Operation::Queue { .. } = send.operation {
             let place = QueuePlace {
                 before: 5,
+                behind: None,
                 score,
                 entered: true,
                 time: 0,
@@ -74,7 +75,7 @@ fn at_the_second(number: u8, score: u64, now: Instant) -> Waiter {
 }
 
 fn stand(score: u64) -> Stand {
-    Stand { score, dropped: false, time: 0, usable: NodeSet::EMPTY }
+    Stand { predecessor: None, score, dropped: false, time: 0, usable: NodeSet::EMPTY }
 }
 
 fn groups() -> Groups {

@@ -78,7 +78,7 @@ impl Waiter {
         if claim_failure.best && !claim_failure.refused {
             self.leave();
         } else {
-            let (key, owner) = (self.key.clone(), self.own.owner);
+            let (key, owner) = (self.offered_key(), self.own.owner);
             // The cleanup goes with the release that follows. This command removes no entry from the queue.
             self.push(Operation::Release { key, owner, asks: false }, None);
             self.leaves = true;

@@ -15,6 +15,7 @@ impl Waiter {
             | State::Entering
             | State::KeepAlive { .. }
             | State::Wanting(Want::Rename) => self.leave(),
+            State::Claiming if self.waits_for_turns => self.leave(),
             State::Aside { .. } => self.leave_at_last(),
             State::Claiming | State::Wanting(Want::Enter(_)) | State::Out => {}
         }
@@ -59,7 +60,7 @@ impl Waiter {
 
     fn cleanup(&self, Entry { owner, doubt }: Entry) -> Cleanup {
         let WaiterSettings { client, hand_over, drift, .. } = self.settings;
-        let cleanup = Cleanup::new(self.node_now(), self.key.clone(), owner, doubt, hand_over, drift);
+        let cleanup = Cleanup::new(self.node_now(), self.offered_key(), owner, doubt, hand_over, drift);
         cleanup.in_queue(client, hand_over)
     }
 }

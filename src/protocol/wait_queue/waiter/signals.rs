@@ -11,6 +11,12 @@ impl Waiter {
         if signals.woken {
             self.handle_wake();
         }
+        if let Some(slot) = signals.offered
+            && self.awaits_wake_up()
+            && self.accept_offer(slot)
+        {
+            self.claim(true);
+        }
         match signals.leads {
             // A poll that is due is made at once. It is the heartbeat of the whole client, and with quick hand-overs no leader
             // stays long enough for a later one.
@@ -34,9 +40,13 @@ impl Waiter {
 
     /// The present owner was woken, so it probably has the node's vote.
     pub(super) fn handle_wake(&mut self) {
-        if matches!(self.state, State::Queued { .. } | State::Asking { renaming: None, .. }) {
+        if self.awaits_wake_up() {
             self.claim(true);
         }
+    }
+
+    fn awaits_wake_up(&self) -> bool {
+        matches!(self.state, State::Queued { .. } | State::Asking { renaming: None, .. })
     }
 
     /// Something makes a look worthwhile: the connection came back, or the node had dropped this client's entries.

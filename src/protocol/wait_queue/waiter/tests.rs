@@ -108,6 +108,7 @@ fn a_new_leader_sends_a_due_poll_at_once() {
             C1,
             Reply::Queued(Place {
                 before: 3,
+                behind: None,
                 score: 7,
                 entered: true,
                 time: 0,
@@ -189,7 +190,8 @@ fn silent_node_is_left_for_the_next() {
 fn giving_up_releases_once() {
     let mut waiter = asking();
     let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-    let place = Place { before: 3, score: 77, entered: true, time: 0, holder: None, unfinished: false };
+    let place =
+        Place { before: 3, behind: None, score: 77, entered: true, time: 0, holder: None, unfinished: false };
     waiter.handle_reply(call, C1, Reply::Queued(place), at(1));
     waiter.give_up();
     assert_eq!(drain(&mut waiter, C1, at(2)).len(), 1);
@@ -238,7 +240,7 @@ fn head_that_claims_in_vain_gives_way() {
 }
 
 fn place(before: u32, holder: Option<Holder>) -> Place {
-    Place { before, score: 7, entered: false, time: 0, holder, unfinished: false }
+    Place { before, behind: None, score: 7, entered: false, time: 0, holder, unfinished: false }
 }
 
 fn held_for(millis: u64, value: HolderValue) -> Option<Holder> {
@@ -485,8 +487,15 @@ fn any_answer_to_a_poll_is_survived() {
                     for _ in 0..3 {
                         let before = before as u32;
                         let unfinished = holder.is_none() && entered;
-                        let place =
-                            Place { before, score, entered, time: score, holder: holder.clone(), unfinished };
+                        let place = Place {
+                            before,
+                            behind: None,
+                            score,
+                            entered,
+                            time: score,
+                            holder: holder.clone(),
+                            unfinished,
+                        };
                         let (call, _) = drain(&mut waiter, C1, now).remove(0);
                         waiter.handle_reply(call, C1, Reply::Queued(place.clone()), now);
                         assert!(matches!(waiter.poll_event(), Some(Event::Queued { .. })), "{place:?}");

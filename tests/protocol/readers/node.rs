@@ -3,13 +3,12 @@
 use redquorum::node::store::Store;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::lease::ToSend;
-use redquorum::protocol::message::{
-    Auxiliary, ConnectionId, Data, Holder, HolderValue, Key, Operation, Owner, ReaderAction, Reply,
-};
+use redquorum::protocol::message::{ConnectionId, Holder, HolderValue, Key, Operation, Owner};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 
 use super::{Bug, MAX_TTL};
+use crate::simulation::inject::share_falsely;
 
 #[derive(Clone, Debug, Default)]
 pub struct Node {
@@ -54,43 +53,12 @@ impl Node {
         now: Instant,
     ) -> Answer {
         let ToSend { node, call, ref operation, .. } = *send;
-        let (key, mut eligibility) = (operation.key(), Eligibility::CountsFrom(self.votes_from));
-        let mut reply = self.store.execute(operation, now);
-        match (bug, operation, &reply) {
-            (
-                Some(Bug::ReaderShortensKey),
-                Operation::Reader { action: ReaderAction::Claim { ttl, .. }, .. },
-                Reply::Granted,
-            ) => {
-                self.store.set_ttl(key, ttl.duration(), now);
-            }
-            (
-                Some(Bug::ReaderDeletesSharedKey),
-                Operation::Reader { action: ReaderAction::Release { .. }, .. },
-                Reply::Granted,
-            )
-            | (
-                Some(Bug::RevocationDeletesKey),
-                Operation::Auxiliary { request: Auxiliary::Revoke(_), .. },
-                Reply::Data(Data::Revoked(_)),
-            ) => {
-                self.store.remove(key);
-            }
-            (
-                Some(Bug::ReaderExtendsWithoutMembership),
-                Operation::Reader { action: ReaderAction::Extend { ttl }, .. },
-                Reply::Absent,
-            ) => {
-                if let Some(left) = self.store.holder(key, now).and_then(|holder| holder.remaining) {
-                    self.store.set_ttl(key, left.max(ttl.duration()), now);
-                    reply = Reply::Granted;
-                }
-            }
-            (Some(Bug::ReaderCountsRestartedNode), Operation::Reader { .. }, _) => {
-                eligibility = Eligibility::COUNTS
-            }
-            _ => {}
+        let mut eligibility = Eligibility::CountsFrom(self.votes_from);
+        if bug == Some(Bug::ReaderCountsRestartedNode) && matches!(operation, Operation::Reader { .. }) {
+            eligibility = Eligibility::COUNTS;
         }
+        let reply = share_falsely(bug, &mut self.store, operation, now);
+        let reply = reply.unwrap_or_else(|| self.store.execute(operation, now));
         Answer { node, call, connection, creates: operation.creates(), reply, eligibility, read: now }
     }
 }

@@ -3,19 +3,29 @@
 //! A request may be delayed without limit, which also stands for its loss; its reply arrives as it is executed. States
 //! are merged if they differ only in the order of the nodes, or in parts of a lease that decide nothing about exclusion.
 
+mod node;
+
 use std::collections::{HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::time::Duration;
 
-use redquorum::protocol::lease::{Asking, Lease, Options, ToSend};
+use redquorum::protocol::lease::{Asking, Lease, Options, Terms, ToSend};
 use redquorum::protocol::message::{Auxiliary, CallId, ConnectionId, Key, Operation, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, Quorum};
 use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Ttl;
+use redquorum::protocol::timeout::Timeouts;
+use redquorum::protocol::validity::{Drift, Ttl};
 
-use super::node::{Claim, Node};
-use super::{Bug, MAX_TTL, ms, terms};
+use self::node::{Claim, Node};
+use crate::simulation::bugs::Bug;
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// The longest TTL, which is also the restart delay.
+const MAX_TTL: Duration = ms(200);
 
 const NODES: usize = 3;
 const WRITER: usize = 2;
@@ -77,11 +87,10 @@ fn hash(value: impl Hash) -> u64 {
 
 impl Client {
     fn new(id: usize) -> Rc<Self> {
-        let (terms, owner, now) = (
-            terms(Quorum::of(NODES).unwrap(), TTLS[id]),
-            Owner::from_bytes([id as u8; 16]),
-            Instant::default(),
-        );
+        let (quorum, ttl, timeouts) =
+            (Quorum::of(NODES).unwrap(), Ttl::unchecked(TTLS[id]), Timeouts::fixed(ms(20)));
+        let terms = Terms { quorum, ttl, drift: Drift::default(), min_validity: ms(5), timeouts };
+        let (owner, now) = (Owner::from_bytes([id as u8; 16]), Instant::default());
         let mut lease = Lease::acquire(terms, Key::new(*b"k"), owner, Asking::Set, Options::default(), now);
         if id != WRITER {
             lease.share(None);

@@ -1,0 +1,234 @@
+//! Queues that give turns instead of keys: a semaphore's offers of its slots, and the readers that are woken together.
+
+use std::time::Duration;
+
+use super::{Ask, Member, WaitQueue, WakeUp};
+use crate::node::store::{Store, millis};
+use crate::protocol::message::{ClientId, Holder, HolderValue, Key, Owner, Place, Reply};
+use crate::protocol::primitives::owner::OwnerKind;
+use crate::protocol::primitives::slots::Semaphore;
+use crate::protocol::time::Instant;
+use crate::protocol::validity::Ttl;
+use crate::protocol::wait_queue::rank::QUEUE_LIFE;
+
+/// The limits in `slot_queue.lua`, `offer.lua`, `slot_turn.lua` and `wake_readers.lua`.
+const MAX_ENTRIES_EXAMINED: usize = 16;
+const MAX_TTLS_READ: usize = 32;
+const MAX_READERS_WOKEN: usize = 257;
+
+/// The shortest pause of a slot after a failed claim, in milliseconds.
+const MIN_PAUSE: u64 = 10;
+
+/// The offer of a slot, as in `offer.lua`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Offer {
+    owner: Owner,
+    /// `None` for a pause.
+    client: Option<ClientId>,
+    /// Its first and last millisecond.
+    began: u64,
+    ends: u64,
+}
+
+impl Offer {
+    fn as_holder(self, now: u64) -> Holder {
+        Holder {
+            value: HolderValue::Owner(self.owner),
+            remaining: Some(Duration::from_millis(self.ends - now)),
+        }
+    }
+}
+
+impl WaitQueue {
+    /// The offer of a slot, unless it has lapsed. Its client is unresponsive then.
+    fn offered(&mut self, slot: u8, now: u64) -> Option<Offer> {
+        let offer = *self.offers.get(&slot)?;
+        if offer.ends < now {
+            self.offers.remove(&slot);
+            self.suspend(offer.client?, 0);
+        }
+        (offer.ends >= now).then_some(offer)
+    }
+}
+
+impl Store {
+    /// As `slot_queue.lua`.
+    pub(in crate::node::store) fn semaphore_queue(
+        &mut self,
+        semaphore: &Semaphore,
+        ask: &Ask,
+        now: Instant,
+    ) -> Reply {
+        let is_foreign = |owner: &Owner| !matches!(OwnerKind::of(*owner), OwnerKind::QueuedForPermit { .. });
+        for slot in semaphore.slots() {
+            if self.in_queue(&semaphore.slot(slot), now).iter().take(MAX_ENTRIES_EXAMINED).any(is_foreign) {
+                return Reply::SlotQueuesInUse;
+            }
+        }
+        let mut queue = self.queues.remove(semaphore.queue()).unwrap_or_default();
+        queue.expire(millis(now));
+        let reply = self.poll_slots(&mut queue, semaphore, ask, now);
+        self.keep(semaphore.queue(), queue);
+        reply
+    }
+
+    fn poll_slots(&mut self, queue: &mut WaitQueue, semaphore: &Semaphore, ask: &Ask, now: Instant) -> Reply {
+        let (at, member, permits) = (millis(now), (ask.owner, ask.client), semaphore.slots().len());
+        queue.lives_expire = millis(now.after(QUEUE_LIFE));
+        for offer in queue.offers.values_mut().filter(|offer| Some(offer.owner) == ask.earlier) {
+            let pause = at.saturating_sub(offer.began).max(MIN_PAUSE).min(ask.hand_over.as_millis());
+            *offer = Offer { client: None, began: at, ends: at + pause, ..*offer };
+        }
+
+        let (mut free, mut holders) = (Vec::new(), Vec::new());
+        for step in 0..permits {
+            let slot = ((usize::from(ask.owner.to_bytes()[15]) + step) % permits) as u8;
+            if self
+                .holder(&semaphore.slot(slot), now)
+                .is_some_and(|holder| holder.value != HolderValue::NotALock)
+            {
+                continue;
+            }
+            match queue.offered(slot, at) {
+                Some(offer) if (offer.owner, offer.client) == (ask.owner, Some(ask.client)) => {
+                    queue
+                        .lives
+                        .entry(ask.client)
+                        .and_modify(|poll| (poll.at, poll.polls) = (Some(at), ask.polls));
+                    return Reply::Offered(slot);
+                }
+                Some(offer) => holders.push(offer.as_holder(at)),
+                None => free.extend(self.holder(&semaphore.slot(slot), now).is_none().then_some(slot)),
+            }
+        }
+
+        let Some(entered) = queue.enter(ask, self.most_queued, now) else { return Reply::QueueFull };
+        let mut budget = self.most_passed;
+        for slot in free {
+            match self.offer(
+                queue,
+                (&semaphore.slot(slot), slot),
+                ask.hand_over,
+                &mut budget,
+                Some(member),
+                now,
+            ) {
+                Some(waiter) if waiter == member => return Reply::Offered(slot),
+                Some(_) if holders.is_empty() => {
+                    holders.extend(queue.offered(slot, at).map(|offer| offer.as_holder(at)))
+                }
+                _ => {}
+            }
+        }
+        let mut place = Place { behind: None, unfinished: budget == 0, ..queue.place(member, entered, now) };
+        if !place.unfinished {
+            let taken = semaphore.slots().filter_map(|slot| self.holder(&semaphore.slot(slot), now));
+            holders.extend(taken.take(if place.before == 0 { MAX_TTLS_READ } else { 1 }));
+            place.holder = holders.into_iter().min_by_key(|holder| holder.remaining.unwrap_or(Duration::MAX));
+        }
+        Reply::Queued(place)
+    }
+
+    /// As `offer.lua`.
+    fn offer(
+        &mut self,
+        queue: &mut WaitQueue,
+        (key, slot): (&Key, u8),
+        length: Ttl,
+        budget: &mut u64,
+        asking: Option<Member>,
+        now: Instant,
+    ) -> Option<Member> {
+        while *budget > 0 {
+            let has_slot = |(_, (owner, _)): &&(u64, Member)| owner.to_bytes()[2] >= slot;
+            let (_, member @ (owner, client)) =
+                *queue.order.iter().take(MAX_ENTRIES_EXAMINED).find(has_slot)?;
+            let needs_wake_up =
+                queue.live(client, millis(now)).map(|poll| !poll.polls && Some(member) != asking);
+            if needs_wake_up == Some(true) && !self.may_publish {
+                return None;
+            }
+            queue.remove(member);
+            if needs_wake_up.is_some_and(|needed| !needed || self.subscribers.contains_key(&client)) {
+                if needs_wake_up == Some(true) {
+                    self.wake_ups.push(WakeUp { client, owner, key: key.clone() });
+                }
+                let (began, ends) = (millis(now), millis(now) + length.as_millis());
+                queue.offers.insert(slot, Offer { owner, client: Some(client), began, ends });
+                queue.leave(client, 1);
+                return Some(member);
+            }
+            queue.suspend(client, 1);
+            *budget -= 1;
+        }
+        None
+    }
+
+    /// As `slot_hand_over.lua`. Returns the reply if nothing is left for the ordinary hand-over to do.
+    pub(super) fn hand_over_slot(
+        &mut self,
+        key: &Key,
+        member: Member,
+        length: Ttl,
+        now: Instant,
+    ) -> Option<Reply> {
+        let (name, slot) = Semaphore::of_slot(key)?;
+        let mut queue = self.queues.remove(&name)?;
+        queue.expire(millis(now));
+        let was_queued = queue.remove(member).is_some();
+        queue.leave(member.1, was_queued.into());
+        let own: Vec<_> =
+            queue.offers.iter().filter(|(_, offer)| offer.owner == member.0).map(|(slot, _)| *slot).collect();
+        if own.contains(&slot) {
+            queue.offers.remove(&slot);
+        } else if let (false, Some(semaphore)) = (was_queued, Semaphore::of_waiter(&name, member.0)) {
+            for other in own {
+                queue.offers.remove(&other);
+                self.offer(
+                    &mut queue,
+                    (&semaphore.slot(other), other),
+                    length,
+                    &mut { self.most_passed },
+                    None,
+                    now,
+                );
+            }
+        }
+        let held = self.holder(key, now).map(|holder| holder.value == HolderValue::Owner(member.0));
+        let mut is_offered = false;
+        if held != Some(false) && self.waiting(key, now) == 0 {
+            is_offered = queue.offered(slot, millis(now)).is_some_and(|offer| offer.client.is_some());
+            if !is_offered {
+                queue.offers.remove(&slot);
+                is_offered = self
+                    .offer(&mut queue, (key, slot), length, &mut { self.most_passed }, None, now)
+                    .is_some();
+            }
+        }
+        self.keep(&name, queue);
+        (is_offered && held.is_some() && self.remove(key)).then_some(Reply::HandedOver)
+    }
+
+    /// As `wake_readers.lua`.
+    pub(super) fn wake_readers(&mut self, gate: &Key, own: Member, now: Instant) {
+        if self.holder(gate, now).is_some_and(|holder| holder.value != HolderValue::Owner(own.0)) {
+            return;
+        }
+        let Some(queue) = self.queues.get_mut(gate).filter(|_| self.may_publish) else { return };
+        queue.expire(millis(now));
+        let entries = queue.order.iter().take(MAX_READERS_WOKEN).map(|(_, member)| *member);
+        let readers: Vec<_> = entries
+            .filter(|member| *member != own)
+            .take_while(|(owner, _)| OwnerKind::of(*owner) == OwnerKind::QueuedReader)
+            .filter(|(_, client)| queue.live(*client, millis(now)).is_some_and(|poll| !poll.polls))
+            .skip(1)
+            .collect();
+        for member @ (owner, client) in readers {
+            if self.subscribers.contains_key(&client) {
+                self.wake_ups.push(WakeUp { client, owner, key: gate.clone() });
+                queue.remove(member);
+                queue.leave(client, 1);
+            }
+        }
+    }
+}

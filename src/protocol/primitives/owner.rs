@@ -1,0 +1,57 @@
+//! The marks in an owner's leading bits. They tell the scripts what a queue entry waits for, in a form that earlier
+//! releases store and pass on unchanged.
+//!
+//! Marks affect only the order of waiters. A random owner may bear one by chance, which is harmless.
+
+use crate::protocol::message::Owner;
+
+/// `wake_readers.lua` tests this prefix. Its first bit is clear, so it is no writer's.
+const READER_MARK: [u8; 2] = [0x7e, 0xad];
+
+/// `slot_queue.lua` tests this prefix, and `offer.lua` the byte after it.
+const PERMIT_MARK: [u8; 2] = [0x51, 0x07];
+
+/// `reader.lua` tests this bit of a gate's owner.
+const WRITER_BIT: u8 = 0x80;
+
+/// What an owner is used for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OwnerKind {
+    /// Anything else. All 128 bits are random.
+    Plain,
+    /// A writer at the gate of a read-write lock. Half of all plain owners look like this, so it has a meaning only there.
+    Writer,
+    /// A reader in the queue of the gate.
+    QueuedReader,
+    /// A waiter for a permit.
+    QueuedForPermit {
+        /// The highest slot that it accepts. Clients may disagree on the number of permits.
+        last_slot: u8,
+    },
+}
+
+impl OwnerKind {
+    /// An owner of this kind.
+    pub fn owner(self, mut random: [u8; 16]) -> Owner {
+        match self {
+            Self::Plain => {}
+            Self::Writer => random[0] |= WRITER_BIT,
+            Self::QueuedReader => random[..2].copy_from_slice(&READER_MARK),
+            Self::QueuedForPermit { last_slot } => {
+                random[..3].copy_from_slice(&[PERMIT_MARK[0], PERMIT_MARK[1], last_slot]);
+            }
+        }
+        Owner::from_bytes(random)
+    }
+
+    /// The kind that an owner's leading bits indicate.
+    pub fn of(owner: Owner) -> Self {
+        let [first, second, last_slot, ..] = owner.to_bytes();
+        match [first, second] {
+            READER_MARK => Self::QueuedReader,
+            PERMIT_MARK => Self::QueuedForPermit { last_slot },
+            _ if first & WRITER_BIT != 0 => Self::Writer,
+            _ => Self::Plain,
+        }
+    }
+}

@@ -1,0 +1,333 @@
+//! Acquiring one lease of a request: carries out the steps of its [`Acquisition`] with attempts and stays in the queue.
+
+use super::queued::Queued;
+use super::spec::{Role, Spec};
+use super::{Host, Observation, Retries, Retry};
+use crate::protocol::acquire::{Acquisition, Availability, End, Failed, Rules, Step, Wait};
+use crate::protocol::answer::Answer;
+use crate::protocol::lease::{Asking, Event, Failure, Lease};
+use crate::protocol::message::Reply;
+use crate::protocol::primitives::owner::OwnerKind;
+use crate::protocol::primitives::slots::Semaphore;
+use crate::protocol::time::Instant;
+use crate::protocol::wait_queue::contended_keys::CROWD;
+use crate::protocol::wait_queue::signal::Signals;
+use crate::protocol::wait_queue::waiter::{Event as WaiterEvent, Waiter};
+
+/// The contest for one lease.
+#[derive(Clone, Debug)]
+pub(super) struct Contender {
+    index: usize,
+    acquisition: Acquisition,
+    activity: Activity,
+    retries: Retries,
+    /// Boxed, because most requests never queue.
+    queued: Option<Box<Queued>>,
+    /// The slots that a probe found free and that are still to be tried, the most promising last. `None` before the probe.
+    candidates: Option<Vec<u8>>,
+}
+
+#[derive(Clone, Debug)]
+enum Activity {
+    /// The acquisition's step says what it waits for.
+    Idle,
+    Attempting,
+    /// The attempt lacked connections, which may come back.
+    AwaitingNodes {
+        failed: Box<Failed>,
+        check_at: Instant,
+    },
+    /// The attempt found its slot taken, and the nodes are being asked for the others.
+    Probing(Box<Failed>),
+    Claiming,
+    Held,
+    /// The host had no owner.
+    Stopped,
+}
+
+impl Contender {
+    /// Starts the contest. `refused` says that an attempt has just met another holder.
+    pub(super) fn start(
+        index: usize,
+        wait: Wait,
+        refused: bool,
+        started: Instant,
+        spec: &Spec,
+        host: &mut impl Host,
+    ) -> Self {
+        let role = spec.target.role(index);
+        // Many readers at once are no contention, and they queue only behind a writer.
+        let contended = !matches!(role, Role::Reader { .. })
+            && (refused || spec.is_contended(role, host) || host.attempts_in_flight(role.queue()) >= CROWD);
+        let rules =
+            Rules { quorum: spec.terms.quorum, wait, backoff: spec.backoff, queues: spec.queues, contended };
+        let mut contender = Self {
+            index,
+            acquisition: Acquisition::new(rules, started),
+            activity: Activity::Idle,
+            retries: Retries::default(),
+            queued: None,
+            candidates: None,
+        };
+        contender.advance(spec, host);
+        contender
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        matches!(self.activity, Activity::Held)
+    }
+
+    pub(super) fn is_attempting(&self) -> bool {
+        matches!(self.activity, Activity::Attempting)
+    }
+
+    pub(super) fn is_claiming(&self) -> bool {
+        matches!(self.activity, Activity::Claiming)
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.acquisition.step() == Step::Fail
+    }
+
+    pub(super) fn waiter(&self) -> Option<&Waiter> {
+        self.queued.as_ref().map(|queued| &queued.waiter)
+    }
+
+    /// Why it failed.
+    pub(super) fn end(&self) -> End {
+        self.acquisition.clone().into_end()
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        match (&self.activity, self.acquisition.step()) {
+            (Activity::AwaitingNodes { check_at, .. }, _) => Some(*check_at),
+            (Activity::Idle, Step::Sleep(until)) => Some(until),
+            (Activity::Idle, Step::Queue { until }) => Some(
+                self.queued
+                    .as_ref()
+                    .and_then(|queued| queued.poll_timeout())
+                    .map_or(until, |at| at.min(until)),
+            ),
+            _ => None,
+        }
+    }
+
+    pub(super) fn handle_timeout(&mut self, spec: &Spec, host: &mut impl Host) {
+        let (role, now) = (spec.target.role(self.index), host.now());
+        if self.poll_timeout().is_none_or(|due| now < due) {
+            return;
+        }
+        if let Activity::AwaitingNodes { failed, .. } = std::mem::replace(&mut self.activity, Activity::Idle)
+        {
+            self.handle_failed_attempt(*failed, spec, host);
+        } else {
+            self.acquisition.handle_timeout(now);
+            if let (Some(queued), Step::Queue { .. }) = (&mut self.queued, self.acquisition.step()) {
+                if queued.is_over(now) {
+                    let score = self.leave_queue(host);
+                    self.queued = Queued::new(spec, role, score, host).map(Box::new);
+                } else {
+                    queued.handle_timeout(spec, role, host);
+                }
+            }
+        }
+        self.advance(spec, host);
+    }
+
+    pub(super) fn handle_event(&mut self, event: Event, spec: &Spec, host: &mut impl Host) {
+        match event {
+            Event::Held(_) => {
+                self.activity = Activity::Held;
+                self.leave_queue(host);
+            }
+            Event::Failed(failure) => {
+                let Some(lease) = host.lease(self.index) else { return };
+                let failed = Failed { failure, round: lease.round().clone(), at: host.now() };
+                self.activity = Activity::Idle;
+                if let Some(queued) = &mut self.queued {
+                    queued.handle_failed_claim(
+                        self.index,
+                        &failed.round,
+                        spec,
+                        spec.target.role(self.index),
+                        host,
+                    );
+                    self.acquisition.handle_claim_failed(failed, host.now());
+                } else {
+                    self.handle_failed_attempt(failed, spec, host);
+                }
+                self.advance(spec, host);
+            }
+            // A lease that is being acquired has no other events.
+            Event::Extended(_) | Event::NotExtended(_) | Event::Released(_) => {}
+        }
+    }
+
+    /// Replies and signals that arrive during a claim are dropped: the claim's result supersedes them.
+    pub(super) fn handle_queue(
+        &mut self,
+        replies: impl IntoIterator<Item = Answer>,
+        signals: Option<&Signals>,
+        spec: &Spec,
+        host: &mut impl Host,
+    ) {
+        let (Some(queued), Activity::Idle) = (&mut self.queued, &self.activity) else { return };
+        let role = spec.target.role(self.index);
+        replies.into_iter().for_each(|reply| queued.handle_reply(reply, spec, role, host));
+        if let Some(signals) = signals {
+            queued.handle_signals(signals, spec, role, host);
+        }
+        self.advance(spec, host);
+    }
+
+    pub(super) fn handle_probe(&mut self, replies: &[Reply], spec: &Spec, host: &mut impl Host) {
+        let (Activity::Probing(failed), Role::Permit(semaphore)) =
+            (&self.activity, spec.target.role(self.index))
+        else {
+            return;
+        };
+        let candidates = semaphore.candidates(spec.terms.quorum, replies, host.random() as u32);
+        if candidates.is_empty() {
+            self.acquisition.handle_failure(Failed::clone(failed), host.random(), host.now());
+        } else {
+            self.candidates = Some(candidates);
+        }
+        self.activity = Activity::Idle;
+        self.advance(spec, host);
+    }
+
+    /// Leaves the queue, if it is in one. Returns the waiter's position.
+    pub(super) fn leave_queue(&mut self, host: &mut impl Host) -> Option<u64> {
+        self.queued.take()?.leave(host)
+    }
+
+    /// Carries out the acquisition's steps until one of them has to wait.
+    fn advance(&mut self, spec: &Spec, host: &mut impl Host) {
+        while matches!(self.activity, Activity::Idle) {
+            let step = self.acquisition.step();
+            // A reservation is a key, so a request that fails waits for its release as for an undo.
+            let is_releasing =
+                step == Step::Fail && self.queued.as_mut().is_some_and(|queued| queued.give_up(host));
+            if !is_releasing && !matches!(step, Step::Queue { .. }) {
+                self.leave_queue(host);
+            }
+            match step {
+                Step::Attempt(asking) => self.attempt(asking, spec, host),
+                Step::Queue { .. } => {
+                    host.drop_lease(self.index);
+                    if !self.advance_queue(spec, host) {
+                        return;
+                    }
+                }
+                Step::Sleep(_) => return host.drop_lease(self.index),
+                Step::CheckAvailability => {
+                    let (quorum, now) = (spec.terms.quorum, host.now());
+                    let connected = quorum.all().filter_map(|node| Some((node, host.eligibility(node)?)));
+                    let availability = Availability::of(quorum, connected, now);
+                    host.observe(Observation::Availability(availability));
+                    self.acquisition.handle_availability(availability, host.random(), now);
+                }
+                // The failed lease stays, so that the request can wait for its undo.
+                Step::Fail => return,
+            }
+        }
+    }
+
+    /// Starts one round under a new owner (rule 2).
+    fn attempt(&mut self, asking: Asking, spec: &Spec, host: &mut impl Host) {
+        let role = spec.target.role(self.index);
+        let (key, kind) = match role {
+            Role::Lock(key) | Role::Reader { key, .. } => (key.clone(), OwnerKind::Plain),
+            Role::Gate(key) => (key.clone(), OwnerKind::Writer),
+            Role::Permit(semaphore) => {
+                let slot = self.candidates.as_mut().and_then(Vec::pop);
+                (
+                    semaphore.slot(slot.unwrap_or_else(|| semaphore.random_slot(host.random()))),
+                    OwnerKind::Plain,
+                )
+            }
+        };
+        let Some(owner) = host.new_owner(kind) else { return self.activity = Activity::Stopped };
+        let (terms, options) = (spec.terms(role, host), spec.options(role, host));
+        // The clock is read last, so that the preparation does not shorten the validity.
+        let mut lease = Lease::acquire(terms, key, owner, asking, options, host.now());
+        if let Role::Reader { gate, .. } = role {
+            lease.share(Some(gate.clone()));
+        }
+        self.activity = Activity::Attempting;
+        host.start_lease(self.index, lease, Some(role.queue()));
+    }
+
+    /// Repeats the attempt if it lacked connections or another slot may be free. Otherwise the acquisition decides.
+    fn handle_failed_attempt(&mut self, failed: Failed, spec: &Spec, host: &mut impl Host) {
+        let now = host.now();
+        match self.retries.after(&failed.round, spec.terms.quorum, spec.terms.timeouts, host, now) {
+            Retry::Now => return,
+            Retry::CheckAt(check_at) => {
+                return self.activity = Activity::AwaitingNodes { failed: Box::new(failed), check_at };
+            }
+            Retry::No => {}
+        }
+        if let (Role::Permit(semaphore), Failure::Contended) = (spec.target.role(self.index), failed.failure)
+        {
+            match &self.candidates {
+                None if self.probes(semaphore, now) => {
+                    host.probe(semaphore.slots().map(|slot| semaphore.slot(slot)).collect());
+                    return self.activity = Activity::Probing(Box::new(failed));
+                }
+                Some(candidates) if !candidates.is_empty() && !self.acquisition.is_overdue(now) => return,
+                _ => {}
+            }
+        }
+        self.candidates = None;
+        self.acquisition.handle_failure(failed, host.random(), now);
+    }
+
+    /// Whether to look for another slot. The queue does that if it can be used. The first attempt is always followed up, so that
+    /// a very short wait finds a free permit as a request without a wait does.
+    fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
+        let acquisition = &self.acquisition;
+        semaphore.slots().len() > 1
+            && !acquisition.would_queue(now)
+            && (acquisition.is_first_attempt() || !acquisition.is_overdue(now))
+    }
+
+    /// Enters the queue if necessary, and takes the waiter's next event. Returns whether there was one.
+    fn advance_queue(&mut self, spec: &Spec, host: &mut impl Host) -> bool {
+        let role = spec.target.role(self.index);
+        if self.queued.is_none() {
+            self.queued = Queued::new(spec, role, None, host).map(Box::new);
+        }
+        let Some(queued) = &mut self.queued else {
+            self.acquisition.handle_unable(&Reply::QueueFull, host.random(), host.now());
+            return true;
+        };
+        if !queued.flush(role, host) {
+            self.activity = Activity::Stopped;
+            return false;
+        }
+        match (queued.poll_event(), role) {
+            (None, _) => return false,
+            (Some(WaiterEvent::Claim(vote)), _) => match queued.claim(vote, spec, role, host) {
+                Some(lease) => {
+                    self.activity = Activity::Claiming;
+                    host.start_lease(self.index, lease, None);
+                }
+                None => self.activity = Activity::Stopped,
+            },
+            (Some(WaiterEvent::Queued { place, dropped }), _) => {
+                queued.join_group(&place, dropped, host);
+                self.acquisition.handle_queued(queued.waiter.node(), place.holder);
+            }
+            (Some(WaiterEvent::Unable(Reply::SlotQueuesInUse)), Role::Permit(semaphore)) => {
+                let (score, slot) = (self.leave_queue(host), semaphore.random_slot(host.random()));
+                self.queued = Queued::for_slot(spec, role, &semaphore.slot(slot), score, host).map(Box::new);
+            }
+            (Some(WaiterEvent::Unable(reply)), _) => {
+                host.observe(Observation::QueueUnavailable(role.queue(), &reply));
+                self.acquisition.handle_unable(&reply, host.random(), host.now());
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,125 @@
+//! What a request needs from the client that runs it.
+
+use std::time::Duration;
+
+use crate::protocol::acquire::Availability;
+use crate::protocol::lease::{Lease, Options};
+use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
+use crate::protocol::primitives::owner::OwnerKind;
+use crate::protocol::quorum::NodeId;
+use crate::protocol::restart::Eligibility;
+use crate::protocol::time::Instant;
+use crate::protocol::timeout::RoundTrip;
+use crate::protocol::wait_queue::group::Groups;
+use crate::protocol::wait_queue::rank::Ranks;
+use crate::protocol::wait_queue::waiter::{ToSend, Waiter};
+
+/// What a client knows about its nodes.
+pub trait NodeStates {
+    /// Whether the node takes calls.
+    fn is_usable(&self, node: NodeId) -> bool;
+
+    /// Whether the node is connected but has stopped replying.
+    fn is_suspect(&self, node: NodeId) -> bool;
+}
+
+/// The client around a [`Request`](super::Request). The runtime, the simulation and the model checker implement it.
+///
+/// A host reports facts and carries out commands. No method waits, and none calls back into the request: results arrive later
+/// through the request's `handle_*` methods.
+///
+/// The host keeps the leases and carries their messages, because they outlive the request. It keeps one for each `index`, which
+/// numbers the request's keys from zero.
+pub trait Host: NodeStates {
+    /// The client's clock.
+    fn now(&self) -> Instant;
+
+    /// A uniform random number.
+    fn random(&mut self) -> u64;
+
+    /// An owner that was never sent before (rule 2). After `None` the request stops, and the host reports why.
+    fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner>;
+
+    /// The client's name in the queues.
+    fn client(&self) -> ClientId;
+
+    /// Whether the node's wake-ups reach the client.
+    fn hears_wake_ups(&self, node: NodeId) -> bool;
+
+    /// Whether the node votes; `None` if it is not connected.
+    fn eligibility(&self, node: NodeId) -> Option<Eligibility>;
+
+    /// The round-trip estimate of the slowest usable node.
+    fn slowest(&self) -> RoundTrip;
+
+    /// The longest recent time of a queue poll, as reported by [`Observation::PollReplied`].
+    fn slowest_poll(&self) -> Duration;
+
+    /// The nodes that may keep the key's queue; `None` if the client uses no queues.
+    fn ranks(&self, key: &Key) -> Option<Ranks>;
+
+    /// Whether the client has recently seen waiters for the key.
+    fn is_contended(&self, key: &Key) -> bool;
+
+    /// The number of the client's undecided attempts that were started with this `queue`.
+    fn attempts_in_flight(&self, queue: &Key) -> u32;
+
+    /// The fencing options for a lease that starts now.
+    fn fencing(&mut self) -> Options;
+
+    /// Starts a lease in place of any earlier one. An attempt names the `queue` that it bypasses. A lease of the owner that the
+    /// host listens for takes the listening over until its release is sent.
+    fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>);
+
+    /// A lease that was started and not dropped.
+    fn lease(&self, index: usize) -> Option<&Lease>;
+
+    /// Changes a lease, and sends its commands.
+    fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T>;
+
+    /// Abandons and forgets a lease, if there is one. None of its events is reported any more.
+    fn drop_lease(&mut self, index: usize);
+
+    /// Routes the replies and signals for this owner, which waits for `key` at `node`, to the request. Those for an earlier owner are
+    /// discarded from now on.
+    fn listen(&mut self, owner: Owner, key: &Key, node: NodeId);
+
+    /// Ends [`Host::listen`], so that a later wake-up is passed on to the next waiter.
+    fn stop_listening(&mut self);
+
+    /// Hands a waiter's command to its node.
+    fn send(&mut self, send: ToSend) -> Result<ConnectionId, NotSent>;
+
+    /// Changes the client's groups of waiters, and delivers the signals that result.
+    fn groups<T>(&mut self, change: impl FnOnce(&mut Groups) -> T) -> T;
+
+    /// Asks all nodes which of these keys exist. [`Request::handle_probe`](super::Request::handle_probe) follows.
+    fn probe(&mut self, keys: Vec<Key>);
+
+    /// Something happened that logs, metrics or hints may record.
+    fn observe(&mut self, observation: Observation<'_>);
+}
+
+/// An event of a request that needs no reaction.
+#[derive(Clone, Copy, Debug)]
+pub enum Observation<'a> {
+    /// A waiter is about to enter a queue.
+    QueueEntered(&'a Waiter),
+    /// The queue node reported the waiter's position.
+    Queued {
+        /// The waiter.
+        waiter: &'a Waiter,
+        /// Its position.
+        place: &'a Place,
+        /// Whether the node had dropped its entry.
+        dropped: bool,
+    },
+    /// A queue poll took this long.
+    PollReplied(Duration),
+    /// The key's queue cannot be used, because of this reply.
+    QueueUnavailable(&'a Key, &'a Reply),
+    /// The waiter has left its queue or got the lock.
+    QueueLeft,
+    /// The request checked when the restart delay lets a quorum vote.
+    Availability(Availability),
+}

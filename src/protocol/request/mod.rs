@@ -1,0 +1,427 @@
+//! One request, from its first attempt to its leases or its error, for a plain lock and for each primitive.
+//!
+//! A request acquires its keys in an order that all clients share. While it waits for a key, it holds only the keys before that
+//! one, so waiting requests cannot form a cycle. A plain lock is the case of one key.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | this one | The order of the keys, renewal of the held ones, and the end of the request |
+//! | `contender` | One key: attempts, immediate retries and the search for a free slot |
+//! | `queued` | One stay in a queue |
+//! | `spec` | What each primitive asks for |
+//! | `host` | What the client around the request provides |
+
+mod contender;
+mod host;
+mod queued;
+mod retries;
+mod spec;
+
+use self::contender::Contender;
+pub use self::host::{Host, NodeStates, Observation};
+pub use self::retries::{Retries, Retry};
+use self::spec::Role;
+pub use self::spec::{MAX_KEYS, Spec, Target};
+use crate::protocol::acquire::{End, Failed, Wait};
+use crate::protocol::answer::Answer;
+use crate::protocol::lease::{Event, Failure, Lease};
+use crate::protocol::message::Reply;
+use crate::protocol::renewal::{Due, Renewal};
+use crate::protocol::time::Instant;
+use crate::protocol::validity::Validity;
+use crate::protocol::wait_queue::signal::Signals;
+use crate::protocol::wait_queue::waiter::Waiter;
+
+/// A key is extended before the request succeeds if its validity ends this share of the TTL before that of the last key. So the
+/// caller gets nearly a whole TTL.
+const MAX_LAG_DIVISOR: u32 = 10;
+
+/// Each key of a request allows this many attempts that run ahead of the held keys, and as many again once it is held. This
+/// keeps the work linear in the number of keys, in whatever order they become free.
+const ATTEMPTS_PER_KEY: usize = 2;
+
+/// One request.
+///
+/// # Contract
+///
+/// After [`Request::start`] and each `handle_*` call, take [`Request::poll_outcome`]. If there is none, wait for a reply, a
+/// signal or [`Request::poll_timeout`]. To give up, call [`Request::abandon`].
+#[derive(Clone, Debug)]
+pub struct Request {
+    spec: Spec,
+    started: Instant,
+    /// One for each key that has been asked for, in order.
+    parts: Vec<Part>,
+    /// The number of leading parts that are held.
+    held: usize,
+    /// How many more keys may be tried at once.
+    budget: usize,
+    phase: Phase,
+}
+
+/// How a request ended.
+#[derive(Clone, Debug)]
+pub enum Outcome {
+    /// The host's leases are all held.
+    Acquired,
+    /// The nodes that were known to have a key have deleted it, or did not reply in time.
+    Failed {
+        /// The lease that could not be acquired.
+        index: usize,
+        /// Why.
+        end: End,
+    },
+}
+
+#[derive(Clone, Debug)]
+enum Part {
+    /// One attempt, made at the same time as those for other keys.
+    Trying(Contender),
+    /// The first key that is not held, with the request's wait.
+    Waiting(Contender),
+    Held {
+        renewal: Renewal,
+        extending: bool,
+    },
+}
+
+#[derive(Clone, Debug)]
+enum Phase {
+    Acquiring,
+    /// All keys are held, and the early ones are being extended.
+    Refreshing,
+    /// The caller may exit on an error, so the request waits until its keys are deleted.
+    Undoing {
+        until: Instant,
+        outcome: Box<Outcome>,
+    },
+    Over(Option<Box<Outcome>>),
+    Acquired,
+}
+
+impl Request {
+    /// Starts a request whose wait began at `started`.
+    pub fn start(spec: Spec, started: Instant, host: &mut impl Host) -> Self {
+        let keys = spec.target.leases();
+        let (parts, budget) = (Vec::with_capacity(keys), ATTEMPTS_PER_KEY * keys);
+        let mut request = Self { spec, started, parts, held: 0, budget, phase: Phase::Acquiring };
+        request.advance(host);
+        request
+    }
+
+    /// What it asks for.
+    pub fn spec(&self) -> &Spec {
+        &self.spec
+    }
+
+    /// The result, once.
+    pub fn poll_outcome(&mut self) -> Option<Outcome> {
+        match &mut self.phase {
+            Phase::Acquired => {
+                self.phase = Phase::Over(None);
+                Some(Outcome::Acquired)
+            }
+            Phase::Over(outcome) => outcome.take().map(|outcome| *outcome),
+            _ => None,
+        }
+    }
+
+    /// When to call [`Request::handle_timeout`]. The leases have timeouts of their own.
+    pub fn poll_timeout(&self, host: &impl Host) -> Option<Instant> {
+        match self.phase {
+            Phase::Acquiring => (0..self.parts.len()).filter_map(|index| self.due(index, host)).min(),
+            Phase::Undoing { until, .. } => Some(until),
+            Phase::Refreshing | Phase::Over(_) | Phase::Acquired => None,
+        }
+    }
+
+    /// Whether it waits for something other than its own attempts, so that a closing client has to interrupt it.
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.phase, Phase::Acquiring) && self.head().is_some_and(|head| !head.is_attempting())
+    }
+
+    /// Its waiter, while it is in a queue or claims from there.
+    pub fn waiter(&self) -> Option<&Waiter> {
+        self.head()?.waiter()
+    }
+
+    /// A lease has received replies or timed out, and had this event, if any.
+    pub fn handle_lease(&mut self, index: usize, event: Option<Event>, host: &mut impl Host) {
+        if let (Some(event), Phase::Acquiring | Phase::Refreshing) = (event, &self.phase) {
+            self.handle_event(index, event, host);
+        }
+        self.advance(host);
+    }
+
+    /// Replies and signals for the owner that the host listens for.
+    pub fn handle_queue(
+        &mut self,
+        replies: impl IntoIterator<Item = Answer>,
+        signals: Option<&Signals>,
+        host: &mut impl Host,
+    ) {
+        if let Some(Part::Waiting(head)) = self.parts.get_mut(self.held) {
+            head.handle_queue(replies, signals, &self.spec, host);
+            self.advance(host);
+        }
+    }
+
+    /// Each node's reply to [`Host::probe`].
+    pub fn handle_probe(&mut self, replies: &[Reply], host: &mut impl Host) {
+        if let Some(Part::Waiting(head)) = self.parts.get_mut(self.held) {
+            head.handle_probe(replies, &self.spec, host);
+            self.advance(host);
+        }
+    }
+
+    /// The time of [`Request::poll_timeout`] has come.
+    pub fn handle_timeout(&mut self, host: &mut impl Host) {
+        let now = host.now();
+        for index in 0..self.parts.len() {
+            if matches!(self.phase, Phase::Acquiring) && self.due(index, host).is_some_and(|due| due <= now) {
+                match &mut self.parts[index] {
+                    Part::Trying(contender) | Part::Waiting(contender) => {
+                        contender.handle_timeout(&self.spec, host);
+                    }
+                    Part::Held { .. } => self.extend(index, host),
+                }
+            }
+        }
+        self.advance(host);
+    }
+
+    /// Drops all leases that the host still has, and leaves the queue.
+    pub fn abandon(&mut self, host: &mut impl Host) {
+        self.truncate(0, host);
+        self.phase = Phase::Over(None);
+    }
+
+    fn head(&self) -> Option<&Contender> {
+        match self.parts.get(self.held)? {
+            Part::Waiting(head) => Some(head),
+            Part::Trying(_) | Part::Held { .. } => None,
+        }
+    }
+
+    fn deadline(&self) -> Instant {
+        self.spec.wait.deadline(self.started)
+    }
+
+    /// When a part has something to do. Held keys are renewed by the request itself, so one that is no longer driven keeps
+    /// nothing beyond a TTL.
+    fn due(&self, index: usize, host: &impl Host) -> Option<Instant> {
+        match &self.parts[index] {
+            Part::Trying(contender) | Part::Waiting(contender) => contender.poll_timeout(),
+            Part::Held { extending: true, .. } => None,
+            Part::Held { renewal, .. } => match renewal.due(host.lease(index)?) {
+                Due::Extension(at) | Due::Verdict(at) => Some(at),
+                // A late reply has shown the loss. Extending reports it.
+                Due::Nothing => Some(self.started),
+            },
+        }
+    }
+
+    fn extend(&mut self, index: usize, host: &mut impl Host) {
+        if let Part::Held { renewal, extending } = &mut self.parts[index] {
+            let now = host.now();
+            *extending = true;
+            host.update_lease(index, |lease| renewal.extend(lease, now));
+        }
+    }
+
+    fn handle_event(&mut self, index: usize, event: Event, host: &mut impl Host) {
+        let Some(part) = self.parts.get_mut(index) else { return };
+        match part {
+            Part::Trying(contender) | Part::Waiting(contender) => {
+                contender.handle_event(event, &self.spec, host);
+                if !contender.is_held() {
+                    return;
+                }
+                if self.spec.target.leases() == 1 {
+                    return self.phase = Phase::Acquired;
+                }
+                let random = host.random() as u32;
+                if let Some(lease) = host.lease(index) {
+                    let renewal = Renewal::new(lease, lease.longest(), random);
+                    *part = Part::Held { renewal, extending: false };
+                }
+            }
+            Part::Held { renewal, extending } => {
+                let (random, now) = (host.random() as u32, host.now());
+                let Some(lease) = host.lease(index) else { return };
+                *extending = false;
+                renewal.handle_event(event, lease, random, now);
+                if lease.end().is_some() {
+                    self.handle_loss(index, host);
+                }
+            }
+        }
+    }
+
+    fn advance(&mut self, host: &mut impl Host) {
+        loop {
+            let progressed = match &self.phase {
+                Phase::Acquiring => self.acquire(host),
+                Phase::Refreshing => self.finish(host),
+                Phase::Undoing { until, outcome } => {
+                    let is_undone = |index| host.lease(index).is_none_or(Lease::is_undone);
+                    if host.now() >= *until
+                        || (self.waiter().is_none() && (0..self.parts.len()).all(is_undone))
+                    {
+                        self.phase = Phase::Over(Some(outcome.clone()));
+                    }
+                    false
+                }
+                Phase::Over(_) | Phase::Acquired => false,
+            };
+            if !progressed {
+                return;
+            }
+        }
+    }
+
+    /// Takes the next step towards the first key that is not held. Returns whether another step may follow at once.
+    fn acquire(&mut self, host: &mut impl Host) -> bool {
+        let (index, keys) = (self.held, self.spec.target.leases());
+        match self.parts.get(index) {
+            Some(Part::Held { .. }) => {
+                self.held += 1;
+                self.budget += ATTEMPTS_PER_KEY;
+            }
+            None if index == keys => self.refresh(host),
+            None => {
+                if keys == 1 || !self.try_next(self.budget.max(1), host) {
+                    self.wait_for_next(false, host);
+                }
+            }
+            Some(Part::Trying(attempt)) if attempt.has_failed() => {
+                let end = attempt.end();
+                if host.now() < self.deadline() && !end.last.is_final() {
+                    self.truncate(index, host);
+                    self.wait_for_next(end.last.failure == Failure::Contended, host);
+                } else if self
+                    .parts
+                    .iter()
+                    .any(|part| matches!(part, Part::Trying(other) if other.is_attempting()))
+                {
+                    // Only their replies show which nodes the undo has to wait for.
+                    return false;
+                } else {
+                    self.fail(index, end, host);
+                }
+            }
+            Some(Part::Trying(_)) => return false,
+            Some(Part::Waiting(head)) if head.has_failed() => self.fail(index, head.end(), host),
+            Some(Part::Waiting(head)) => {
+                if !head.is_claiming() {
+                    self.truncate(index + 1, host);
+                } else if self.parts.len() == index + 1 {
+                    // The last holder has probably released the following keys too. Trying them now saves a round trip.
+                    self.try_next(self.budget, host);
+                }
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Tries up to `limit` further keys at once. It stops before a key that is known to have waiters, so that their order is
+    /// kept. Returns whether it tried any.
+    fn try_next(&mut self, limit: usize, host: &mut impl Host) -> bool {
+        let (first, now) = (self.parts.len(), host.now());
+        for index in (first..self.spec.target.leases()).take(limit) {
+            if now < self.deadline() && self.spec.is_contended(self.spec.target.role(index), host) {
+                break;
+            }
+            self.budget = self.budget.saturating_sub(1);
+            self.parts.push(Part::Trying(Contender::start(index, Wait::No, false, now, &self.spec, host)));
+        }
+        self.parts.len() > first
+    }
+
+    fn wait_for_next(&mut self, refused: bool, host: &mut impl Host) {
+        let head = Contender::start(self.held, self.spec.wait, refused, self.started, &self.spec, host);
+        self.parts.push(Part::Waiting(head));
+    }
+
+    /// Gives up the keys from `index` on.
+    fn truncate(&mut self, index: usize, host: &mut impl Host) {
+        while self.parts.len() > index {
+            host.drop_lease(self.parts.len() - 1);
+            if let Some(Part::Waiting(mut head)) = self.parts.pop() {
+                head.leave_queue(host);
+            }
+        }
+        self.held = self.held.min(index);
+    }
+
+    /// The keys that the caller depends on. A gate only orders.
+    fn guarded(&self) -> std::ops::Range<usize> {
+        usize::from(matches!(self.spec.target.role(0), Role::Gate(_)))..self.parts.len()
+    }
+
+    /// Extends the keys that were acquired much earlier than the last.
+    fn refresh(&mut self, host: &mut impl Host) {
+        self.phase = Phase::Refreshing;
+        let latest = valid_until(self.held - 1, host);
+        for index in self.guarded() {
+            let lags =
+                latest.since(valid_until(index, host)) > self.spec.terms.ttl.duration() / MAX_LAG_DIVISOR;
+            if lags && matches!(self.parts[index], Part::Held { extending: false, .. }) {
+                self.extend(index, host);
+            }
+        }
+    }
+
+    /// Succeeds once no extension is pending, if every key has enough validity left. Returns whether the phase changed.
+    fn finish(&mut self, host: &mut impl Host) -> bool {
+        if self.parts.iter().any(|part| matches!(part, Part::Held { extending: true, .. })) {
+            return false;
+        }
+        // The last key has passed this check in its own lease.
+        let now = host.now();
+        let needed = now.after(self.spec.terms.min_validity).min(valid_until(self.held - 1, host));
+        match self
+            .guarded()
+            .find(|index| valid_until(*index, host) < needed || valid_until(*index, host) <= now)
+        {
+            Some(index) => self.handle_loss(index, host),
+            None => self.phase = Phase::Acquired,
+        }
+        true
+    }
+
+    /// A held key was lost, or has too little validity left. The request starts again if there is time.
+    fn handle_loss(&mut self, index: usize, host: &mut impl Host) {
+        let now = host.now();
+        if now < self.deadline() {
+            self.truncate(0, host);
+            (self.phase, self.budget) = (Phase::Acquiring, ATTEMPTS_PER_KEY * self.spec.target.leases());
+        } else if let Some(lease) = host.lease(index) {
+            let failure = Failure::Exhausted { remaining: valid_until(index, host).since(now) };
+            let last = Box::new(Failed { failure, round: lease.round().clone(), at: now });
+            self.fail(index, End { last, waited: None, holder: None }, host);
+        }
+    }
+
+    fn fail(&mut self, index: usize, mut end: End, host: &mut impl Host) {
+        let now = host.now();
+        if self.spec.wait != Wait::No && now >= self.deadline() && !end.last.is_final() {
+            end.waited = end.waited.or(Some(now.since(self.started)));
+        }
+        for (index, part) in self.parts.iter_mut().enumerate() {
+            host.update_lease(index, |lease| lease.abandon(now));
+            if let Part::Waiting(head) = part
+                && !head.has_failed()
+            {
+                head.leave_queue(host);
+            }
+        }
+        let until = now.after(self.spec.terms.timeouts.adapted(host.slowest()).reply);
+        self.phase = Phase::Undoing { until, outcome: Box::new(Outcome::Failed { index, end }) };
+    }
+}
+
+fn valid_until(index: usize, host: &impl Host) -> Instant {
+    host.lease(index).and_then(Lease::validity).map(Validity::until).unwrap_or_default()
+}

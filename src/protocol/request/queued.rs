@@ -1,0 +1,230 @@
+//! A request's stay in a wait queue: connects its [`Waiter`] with the client's groups, owners and nodes.
+
+use std::time::Duration;
+
+use super::spec::{Role, Spec};
+use super::{Host, Observation};
+use crate::protocol::answer::Answer;
+use crate::protocol::lease::{Asking, Lease};
+use crate::protocol::message::{Key, Operation, Place};
+use crate::protocol::primitives::owner::OwnerKind;
+use crate::protocol::round::Round;
+use crate::protocol::time::Instant;
+use crate::protocol::wait_queue::group::Stand;
+use crate::protocol::wait_queue::rank::{self, Ranks};
+use crate::protocol::wait_queue::signal::Signals;
+use crate::protocol::wait_queue::waiter::{Event, QueueVote, Waiter, WaiterSettings};
+
+/// How long a waiter for a permit stays in one slot's own queue before it asks the semaphore's queue again.
+const SLOT_QUEUE_STAY: Duration = Duration::from_secs(2);
+
+/// One stay in one queue.
+#[derive(Clone, Debug)]
+pub(super) struct Queued {
+    pub(super) waiter: Waiter,
+    /// When a stay in a slot's own queue ends. `None` in any other queue.
+    slot_queue_until: Option<Instant>,
+    /// The release of a reservation was sent, and its reply is outstanding.
+    is_releasing: bool,
+}
+
+impl Queued {
+    /// A stay in the queue of `role`. A `score` keeps the position from an earlier queue.
+    pub(super) fn new(spec: &Spec, role: Role<'_>, score: Option<u64>, host: &mut impl Host) -> Option<Self> {
+        let mut waiter = waiter(spec, role, role.queue(), role.ranks(host)?, score, host);
+        if let Role::Reader { .. } | Role::Permit(_) = role {
+            waiter.wait_for_turns();
+        }
+        host.observe(Observation::QueueEntered(&waiter));
+        Some(Self { waiter, slot_queue_until: None, is_releasing: false })
+    }
+
+    /// A stay in the queue of one slot. Plain locks and earlier releases wait there, and serve only those who do so too.
+    pub(super) fn for_slot(
+        spec: &Spec,
+        role: Role<'_>,
+        slot: &Key,
+        score: Option<u64>,
+        host: &mut impl Host,
+    ) -> Option<Self> {
+        let waiter = waiter(spec, role, slot, host.ranks(slot)?, score, host);
+        host.observe(Observation::QueueEntered(&waiter));
+        Some(Self { waiter, slot_queue_until: Some(host.now().after(SLOT_QUEUE_STAY)), is_releasing: false })
+    }
+
+    /// Whether a stay in a slot's own queue is over.
+    pub(super) fn is_over(&self, now: Instant) -> bool {
+        self.slot_queue_until.is_some_and(|until| until <= now)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.waiter.poll_timeout().into_iter().chain(self.slot_queue_until).min()
+    }
+
+    /// Sends the waiter's commands and supplies its owners. Returns whether the host had enough of them.
+    pub(super) fn flush(&mut self, role: Role<'_>, host: &mut impl Host) -> bool {
+        self.send(host);
+        if let Some((node, waited)) = self.waiter.poll_missed() {
+            host.groups(|groups| groups.took(node, waited));
+        }
+        while self.waiter.wants_owner() {
+            let Some(owner) = host.new_owner(role.waiter_kind()) else { return false };
+            let (earlier, node, now) = (self.waiter.owner(), self.waiter.node(), host.now());
+            host.groups(|groups| groups.move_on(earlier, node, now));
+            host.listen(owner, self.waiter.key(), node);
+            let at_once = !self.waiter.wants_turn() || host.groups(|groups| groups.enter(owner, node, now));
+            self.waiter.supply(owner, !host.hears_wake_ups(node), at_once, now);
+            self.send(host);
+        }
+        true
+    }
+
+    /// Returns whether the node took the waiter's release, if there was one.
+    fn send(&mut self, host: &mut impl Host) -> bool {
+        let mut has_left = false;
+        while let Some(send) = self.waiter.poll_send() {
+            let (call, leaves, now) = (send.call, send.leaves, host.now());
+            if let Operation::Queue { .. } = send.operation {
+                host.groups(|groups| groups.handle_send(&send.operation, now));
+            }
+            let admitted = host.send(send);
+            if leaves {
+                has_left = admitted.is_ok();
+                host.stop_listening();
+            }
+            self.waiter.handle_sent(call, admitted, now);
+        }
+        has_left
+    }
+
+    pub(super) fn poll_event(&mut self) -> Option<Event> {
+        self.waiter.poll_event()
+    }
+
+    /// Tells the waiter what may have changed during a long wait.
+    fn refresh(&mut self, spec: &Spec, role: Role<'_>, host: &impl Host) {
+        let ranks =
+            if self.slot_queue_until.is_some() { host.ranks(self.waiter.key()) } else { role.ranks(host) };
+        if let Some(ranks) = ranks {
+            self.waiter.rank_anew(ranks);
+        }
+        self.waiter.set_reply_timeout(spec.terms.timeouts.adapted(host.slowest()).reply);
+        self.waiter.set_polls(!host.hears_wake_ups(self.waiter.node()));
+    }
+
+    pub(super) fn handle_reply(&mut self, answer: Answer, spec: &Spec, role: Role<'_>, host: &mut impl Host) {
+        self.is_releasing &= answer.creates;
+        self.refresh(spec, role, host);
+        if let Some(took) = self.waiter.handle_reply(answer.call, answer.connection, answer.reply, host.now())
+        {
+            host.observe(Observation::PollReplied(took));
+            host.groups(|groups| groups.took(answer.node, took));
+        }
+    }
+
+    pub(super) fn handle_signals(
+        &mut self,
+        signals: &Signals,
+        spec: &Spec,
+        role: Role<'_>,
+        host: &impl Host,
+    ) {
+        self.refresh(spec, role, host);
+        self.waiter.handle_signals(signals, host.now());
+    }
+
+    pub(super) fn handle_timeout(&mut self, spec: &Spec, role: Role<'_>, host: &impl Host) {
+        self.refresh(spec, role, host);
+        self.waiter.handle_timeout(host.now());
+    }
+
+    /// Takes the waiter's place among the other waiters of its client.
+    pub(super) fn join_group(&mut self, place: &Place, dropped: bool, host: &mut impl Host) {
+        host.observe(Observation::Queued { waiter: &self.waiter, place, dropped });
+        let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();
+        let (stand, now) = (Stand::of(place, dropped, usable), host.now());
+        host.groups(|groups| groups.stand(&mut self.waiter, stand, now));
+    }
+
+    /// The lease with which the waiter claims its key.
+    pub(super) fn claim(
+        &mut self,
+        vote: QueueVote,
+        spec: &Spec,
+        role: Role<'_>,
+        host: &mut impl Host,
+    ) -> Option<Lease> {
+        let (owner, now) = (self.waiter.owner(), host.now());
+        host.groups(|groups| groups.leave(owner, now));
+        let (terms, mut options) = (spec.terms(role, host), spec.options(role, host));
+        if !self.waiter.waits_for_turns() {
+            options.vote = Some(vote);
+            let key = self.waiter.key().clone();
+            return Some(Lease::acquire(terms, key, owner, Asking::Claim, options, host.now()));
+        }
+        // A turn reserves nothing under the lock's key, so the claim is an attempt with an owner of its own.
+        let owner = host.new_owner(OwnerKind::Plain)?;
+        let key = if let Role::Reader { key, .. } = role { key.clone() } else { self.waiter.offered_key() };
+        let mut lease = Lease::acquire(terms, key, owner, Asking::Claim, options, host.now());
+        if let Role::Reader { .. } = role {
+            // It is this reader's turn, so it does not yield to a writer at the gate.
+            lease.share(None);
+        }
+        if vote.patient {
+            lease.retry_refusals();
+        }
+        Some(lease)
+    }
+
+    /// The claim of lease `index` failed in this round.
+    pub(super) fn handle_failed_claim(
+        &mut self,
+        index: usize,
+        round: &Round,
+        spec: &Spec,
+        role: Role<'_>,
+        host: &mut impl Host,
+    ) {
+        self.refresh(spec, role, host);
+        let failure = self.waiter.claim_failure(round);
+        let doubt = host.update_lease(index, Lease::surrender).flatten().unwrap_or(self.waiter.doubt());
+        self.waiter.claim_failed(doubt, failure, host.now());
+    }
+
+    /// Sends what takes the waiter out of the queue. Returns whether that releases a reservation and has had no reply yet.
+    pub(super) fn give_up(&mut self, host: &mut impl Host) -> bool {
+        let had_reservation = self.waiter.keeps_reservation();
+        self.waiter.give_up();
+        self.is_releasing |= self.send(host) && had_reservation;
+        let (owner, now) = (self.waiter.owner(), host.now());
+        host.groups(|groups| groups.leave(owner, now));
+        self.is_releasing
+    }
+
+    /// Leaves the queue. Returns the waiter's position.
+    pub(super) fn leave(mut self, host: &mut impl Host) -> Option<u64> {
+        self.give_up(host);
+        host.stop_listening();
+        host.observe(Observation::QueueLeft);
+        self.waiter.score()
+    }
+}
+
+fn waiter(
+    spec: &Spec,
+    role: Role<'_>,
+    key: &Key,
+    ranks: Ranks,
+    score: Option<u64>,
+    host: &mut impl Host,
+) -> Waiter {
+    let slowest = host.slowest();
+    let round_trip = host.slowest_poll().max(slowest.smoothed().unwrap_or_default());
+    let settings = WaiterSettings {
+        client: host.client(),
+        hand_over: rank::hand_over(round_trip, spec.terms(role, host).ttl),
+        reply_timeout: spec.terms.timeouts.adapted(slowest).reply,
+        drift: spec.terms.drift,
+    };
+    Waiter::new(key.clone(), ranks, settings, host.random()).with_score(score)
+}

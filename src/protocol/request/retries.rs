@@ -1,0 +1,58 @@
+//! Repeating a round at once if it failed only because connections ended or stalled under it.
+
+use std::time::Duration;
+
+use super::NodeStates;
+use crate::protocol::quorum::{NodeSet, Quorum};
+use crate::protocol::round::Round;
+use crate::protocol::time::Instant;
+use crate::protocol::timeout::Timeouts;
+
+/// Two, because a round can end before the client has noticed all its broken connections.
+const MAX_RETRIES: u8 = 2;
+
+/// The bounds of the pause between two checks of a suspect node. Within them it is an eighth of the time waited.
+const MIN_RECHECK: Duration = Duration::from_millis(1);
+const MAX_RECHECK: Duration = Duration::from_millis(50);
+
+/// What follows a failed round.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Retry {
+    /// Another round. An acquire uses a new owner for it, so no write with an unknown outcome is repeated.
+    Now,
+    /// Ask again at this time: suspect nodes may only be slow.
+    CheckAt(Instant),
+    /// The failure stands.
+    No,
+}
+
+/// The immediate retries that one request or extension has used.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Retries(u8);
+
+impl Retries {
+    /// Decides about a failed round. Only adaptive `timeouts` wait for suspect nodes, up to their limit.
+    pub fn after(
+        &mut self,
+        round: &Round,
+        quorum: Quorum,
+        timeouts: Timeouts,
+        nodes: &impl NodeStates,
+        now: Instant,
+    ) -> Retry {
+        let Some(cut) = round.cut_off().filter(|_| self.0 < MAX_RETRIES) else { return Retry::No };
+        let usable = round.granted() | round.pending() | cut.filter(|node| nodes.is_usable(*node)).collect();
+        if quorum.is_reached_by(usable) {
+            self.0 += 1;
+            return Retry::Now;
+        }
+        let suspect: NodeSet = cut.filter(|node| nodes.is_suspect(*node)).collect();
+        let deadline = round.started().after(timeouts.limit.unwrap_or_default());
+        if now < deadline && quorum.is_reached_by(usable | suspect) {
+            let pause = (now.since(round.started()) / 8).clamp(MIN_RECHECK, MAX_RECHECK);
+            return Retry::CheckAt(now.after(pause).min(deadline));
+        }
+        self.0 += 1;
+        Retry::No
+    }
+}

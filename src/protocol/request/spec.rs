@@ -1,0 +1,179 @@
+//! What a request asks for, and the role that each of its keys plays.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Host;
+use crate::protocol::acquire::Wait;
+use crate::protocol::backoff::Backoff;
+use crate::protocol::lease::{Options, Terms};
+use crate::protocol::message::Key;
+use crate::protocol::primitives::owner::OwnerKind;
+use crate::protocol::primitives::slots::Semaphore;
+use crate::protocol::validity::Ttl;
+use crate::protocol::wait_queue::rank::{QueueNodes, Ranks, SILENT_AFTER};
+
+/// The most keys of one request. Their commands take an eighth of what a node admits.
+pub const MAX_KEYS: usize = 256;
+
+/// On slow links a waiting writer's gate lasts this many round-trip timeouts, so that there is time to renew it.
+const GATE_ROUND_TRIPS: u32 = 6;
+
+/// A validated request.
+#[derive(Clone, Debug)]
+pub struct Spec {
+    /// What to acquire.
+    pub target: Target,
+    /// The terms of each lease.
+    pub terms: Terms,
+    /// How long the request may wait.
+    pub wait: Wait,
+    /// Whether it may wait in a queue.
+    pub queues: bool,
+    /// The pauses between attempts outside the queue.
+    pub backoff: Backoff,
+    /// Whether each lease gets a fencing token.
+    pub fenced: bool,
+    /// The longest time for which each lease may be held.
+    pub max_hold: Option<Duration>,
+    /// Others usually wait for the key, as in an election.
+    pub contended: bool,
+}
+
+/// The primitive of a request.
+///
+/// A queue lives on one node, which cannot stop readers from winning the others. So a read-write lock has a second ordinary
+/// lock, the *gate*. A writer holds it from before it waits for the key until it has released the key. Nodes on which a writer
+/// has the gate refuse new readers, who then wait in the gate's queue. The gate affects order, never exclusion.
+#[derive(Clone, Debug)]
+pub enum Target {
+    /// One key.
+    Lock(Key),
+    /// All of these keys, which are sorted and distinct. There is at least one.
+    All(Arc<[Key]>),
+    /// Any one slot.
+    Permit(Semaphore),
+    /// The key, shared with other readers.
+    Read {
+        /// The key.
+        key: Key,
+        /// Its gate.
+        gate: Key,
+    },
+    /// The gate and then the key.
+    Write {
+        /// The key.
+        key: Key,
+        /// Its gate.
+        gate: Key,
+    },
+}
+
+/// How one lease of a request is acquired.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Role<'a> {
+    Lock(&'a Key),
+    Gate(&'a Key),
+    Reader { key: &'a Key, gate: &'a Key },
+    Permit(&'a Semaphore),
+}
+
+impl Target {
+    /// The number of leases that the request acquires.
+    pub fn leases(&self) -> usize {
+        match self {
+            Self::All(keys) => keys.len(),
+            Self::Write { .. } => 2,
+            Self::Lock(_) | Self::Permit(_) | Self::Read { .. } => 1,
+        }
+    }
+
+    /// The key that errors and logs name for a lease.
+    pub fn key(&self, index: usize) -> Key {
+        match self {
+            Self::Lock(key) | Self::Read { key, .. } | Self::Write { key, .. } => key.clone(),
+            Self::All(keys) => keys[index].clone(),
+            Self::Permit(semaphore) => semaphore.slot(0),
+        }
+    }
+
+    pub(super) fn role(&self, index: usize) -> Role<'_> {
+        match self {
+            Self::Write { gate, .. } if index == 0 => Role::Gate(gate),
+            Self::Lock(key) | Self::Write { key, .. } => Role::Lock(key),
+            Self::All(keys) => Role::Lock(&keys[index]),
+            Self::Permit(semaphore) => Role::Permit(semaphore),
+            Self::Read { key, gate } => Role::Reader { key, gate },
+        }
+    }
+}
+
+impl<'a> Role<'a> {
+    /// The key in whose queue the request waits.
+    pub(super) fn queue(self) -> &'a Key {
+        match self {
+            Self::Lock(key) | Self::Gate(key) | Self::Reader { gate: key, .. } => key,
+            Self::Permit(semaphore) => semaphore.queue(),
+        }
+    }
+
+    /// The nodes that may keep that queue. A semaphore uses those of its first slot, where it sees the waiters of earlier
+    /// releases.
+    pub(super) fn ranks(self, host: &impl Host) -> Option<Ranks> {
+        match self {
+            Self::Permit(semaphore) => host.ranks(&semaphore.slot(0)),
+            _ => host.ranks(self.queue()),
+        }
+    }
+
+    /// The kind of owner that waits in the queue.
+    pub(super) fn waiter_kind(self) -> OwnerKind {
+        match self {
+            Self::Lock(_) => OwnerKind::Plain,
+            Self::Gate(_) => OwnerKind::Writer,
+            Self::Reader { .. } => OwnerKind::QueuedReader,
+            Self::Permit(semaphore) => semaphore.waiter_kind(),
+        }
+    }
+}
+
+impl Spec {
+    /// Whether others are known or expected to wait.
+    pub(super) fn is_contended(&self, role: Role<'_>, host: &impl Host) -> bool {
+        self.contended || host.is_contended(role.queue())
+    }
+
+    /// The terms of a lease that starts now.
+    pub(super) fn terms(&self, role: Role<'_>, host: &impl Host) -> Terms {
+        let (mut terms, slowest) = (self.terms, host.slowest());
+        if let Role::Gate(_) = role {
+            // A writer that dies while it waits must not block the others for longer than any silent waiter does.
+            let ttl = SILENT_AFTER.max(slowest.timeout().saturating_mul(GATE_ROUND_TRIPS));
+            if ttl < terms.ttl.duration() {
+                terms.ttl = Ttl::unchecked(ttl);
+                terms.min_validity = terms.min_validity.min(ttl / 10);
+            }
+        }
+        terms.adapted(slowest)
+    }
+
+    /// The options of a lease that starts now.
+    pub(super) fn options(&self, role: Role<'_>, host: &mut impl Host) -> Options {
+        let queues = match role {
+            Role::Reader { key, .. } => host.ranks(key),
+            _ => role.ranks(host),
+        };
+        let queues = queues.map(|ranks| ranks.queues(host.client(), self.terms.quorum));
+        let (queues, contended) = match role {
+            // Only the hand-over script sees both the semaphore's queue and the slot's own, which may be on any node.
+            Role::Permit(_) => {
+                (queues.map(|queues| QueueNodes { nodes: self.terms.quorum.all(), ..queues }), true)
+            }
+            Role::Reader { key, .. } => (queues, host.is_contended(key)),
+            Role::Lock(_) | Role::Gate(_) => (queues, self.is_contended(role, host)),
+        };
+        let is_gate = matches!(role, Role::Gate(_));
+        let fencing = if self.fenced && !is_gate { host.fencing() } else { Options::default() };
+        Options { longest: self.max_hold.filter(|_| !is_gate), queues, contended, ..fencing }
+    }
+}

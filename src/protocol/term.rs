@@ -1,0 +1,145 @@
+//! What the holder of a lock has been told about it (rule 8).
+//!
+//! The holder learns of a loss slightly before the lease's deadline, so the lease may still be extended after that. The holder
+//! has stopped its work by then. A reported loss is therefore final, whatever the lease does later.
+
+use std::fmt;
+
+use crate::protocol::lease::{End, Event, Lease, NotExtended};
+use crate::protocol::time::Instant;
+use crate::protocol::validity::Validity;
+
+/// Why a lock is no longer held. Whatever the reason, the holder must stop working.
+///
+/// ```no_run
+/// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+/// # use std::time::Duration;
+/// use redquorum::Lost;
+///
+/// let guard = redlock.lock("report").max_hold(Duration::from_secs(600)).await?;
+/// match guard.lost().await {
+///     Lost::MaxHoldReached => println!("ten minutes were not enough"),
+///     lost => println!("{lost}"),
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Lost {
+    /// The validity ended without an extension.
+    Expired,
+    /// Too few nodes still have this lock's key, for example after a flush, a restart or an eviction.
+    Forgotten,
+    /// The lock was revoked, or the nodes lost it and another client has taken it.
+    TakenOver,
+    /// The lock reached its `max_hold` limit.
+    MaxHoldReached,
+    /// The client was closed.
+    Closed,
+    /// The guard was released, dropped, or turned into parts for another process.
+    Released,
+}
+
+impl fmt::Display for Lost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Expired => "the lock expired",
+            Self::Forgotten => "too few nodes still hold its key",
+            Self::TakenOver => "the lock was revoked or taken over",
+            Self::MaxHoldReached => "the lock was held for its longest time (max_hold)",
+            Self::Closed => "the client was closed",
+            Self::Released => "the lock was released",
+        })
+    }
+}
+
+impl std::error::Error for Lost {}
+
+/// The holder's view of one lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Term {
+    /// The lease is still being acquired.
+    #[default]
+    NotHeld,
+    /// Valid until the deadline, and then lost for this reason.
+    Until(Validity, Lost),
+    /// Neither this state nor its reason ever changes.
+    Over(Lost),
+}
+
+impl Term {
+    /// Takes over the lease's state. Call it after each change of the lease, before its commands are sent.
+    pub fn follow(&mut self, lease: &Lease) {
+        match (lease.validity(), lease.end()) {
+            _ if matches!(self, Self::Over(_)) => {}
+            (Some(validity), _) => {
+                let is_last = validity.until() >= lease.limit();
+                *self = Self::Until(validity, if is_last { Lost::MaxHoldReached } else { Lost::Expired });
+            }
+            (None, Some(end)) => self.end(match end {
+                End::Released | End::NotAcquired | End::HandedOn => Lost::Released,
+                End::Expired => Lost::Expired,
+                End::Lost => Lost::Forgotten,
+                End::TakenOver => Lost::TakenOver,
+                End::MaxHoldReached => Lost::MaxHoldReached,
+            }),
+            (None, None) => {}
+        }
+    }
+
+    /// Ends the term for this reason, unless it is over already.
+    pub fn end(&mut self, lost: Lost) {
+        if !matches!(self, Self::Over(_)) {
+            *self = Self::Over(lost);
+        }
+    }
+
+    /// Ends the term if its validity does not reach beyond `deadline`, which may be slightly in the future. Returns the loss
+    /// that is to be reported.
+    pub fn expire_by(&mut self, deadline: Instant) -> Option<Lost> {
+        if let Self::Until(validity, lost) = *self
+            && validity.until() <= deadline
+        {
+            *self = Self::Over(lost);
+        }
+        if let Self::Over(lost) = *self { Some(lost) } else { None }
+    }
+
+    /// The validity, unless the term is over.
+    pub fn validity(self) -> Option<Validity> {
+        if let Self::Until(validity, _) = self { Some(validity) } else { None }
+    }
+
+    /// Why the lock is lost at `now`; `None` if it is valid.
+    pub fn lost_by(self, now: Instant) -> Option<Lost> {
+        match self {
+            Self::Until(validity, _) if validity.holds_at(now) => None,
+            Self::Until(_, lost) | Self::Over(lost) => Some(lost),
+            Self::NotHeld => Some(Lost::Released),
+        }
+    }
+
+    /// Whether the lease is still valid although its holder was told that it had run out. It must then be released, or the lock
+    /// would stay held without any work under it.
+    pub fn is_outlived_by(self, lease: &Lease, now: Instant) -> bool {
+        self.has_run_out() && lease.validity().is_some_and(|validity| validity.holds_at(now))
+    }
+
+    /// What the holder is told about an extension that ended with `event`, or that nothing was left to carry out.
+    pub fn extension_result(self, event: Option<Event>, now: Instant) -> Result<(), NotExtended> {
+        match event {
+            Some(Event::NotExtended(NotExtended::Lost)) => Err(NotExtended::Lost),
+            _ if self.has_run_out() => Err(NotExtended::Expired),
+            Some(Event::Extended(_)) => Ok(()),
+            Some(Event::NotExtended(why)) => Err(why),
+            None if self.lost_by(now).is_none() => Err(NotExtended::Unconfirmed),
+            // The lease has been released meanwhile.
+            _ => Err(NotExtended::Expired),
+        }
+    }
+
+    fn has_run_out(self) -> bool {
+        matches!(self, Self::Over(Lost::Expired | Lost::MaxHoldReached))
+    }
+}

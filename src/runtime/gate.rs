@@ -1,0 +1,36 @@
+//! The gate that the writer of a read-write lock holds beside its key.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::runtime::Handle;
+
+use crate::runtime::renewal::RenewalHandle;
+
+/// A writer's hold on the gate. It is renewed until it is dropped or the writer's lock ends, so a writer that hangs
+/// with an expired or revoked guard blocks nobody.
+pub(crate) struct Gate(Arc<Mutex<Option<RenewalHandle>>>);
+
+impl Gate {
+    pub(crate) fn new(
+        handle: RenewalHandle,
+        lock_ended: impl Future + Send + 'static,
+        runtime: &Handle,
+    ) -> Self {
+        let slot = Arc::new(Mutex::new(Some(handle)));
+        let watcher = Self(slot.clone());
+        runtime.spawn(async move {
+            lock_ended.await;
+            drop(watcher);
+        });
+        Self(slot)
+    }
+}
+
+impl Drop for Gate {
+    fn drop(&mut self) {
+        // Under the lock, so that the release has been sent whichever of the two is dropped first.
+        if let Some(handle) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            handle.release_now();
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! The client as a [`Request`] sees it: its leases' drivers, its waiter's mailbox, and the client's shared state.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use rand::TryRng;
+use rand::rngs::SysRng;
+use smallvec::SmallVec;
+
+use super::broadcast::Broadcast;
+use super::driver::Driver;
+use super::shared::{Counted, Shared};
+use super::timer::Timer;
+use crate::metrics;
+use crate::node::{Node, Outgoing, State};
+use crate::protocol::acquire::End;
+use crate::protocol::fencing::Fence;
+use crate::protocol::lease::{Event, Lease, Options};
+use crate::protocol::message::{Auxiliary, ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
+use crate::protocol::primitives::nodes_where;
+use crate::protocol::primitives::owner::OwnerKind;
+use crate::protocol::quorum::NodeId;
+use crate::protocol::request::{Host, NodeStates, Observation, Request, Spec};
+use crate::protocol::restart::Eligibility;
+use crate::protocol::time::Instant;
+use crate::protocol::timeout::RoundTrip;
+use crate::protocol::wait_queue::group::Groups;
+use crate::protocol::wait_queue::rank::Ranks;
+use crate::protocol::wait_queue::waiter::ToSend;
+use crate::registry::{Attempt, Listening, Mailbox};
+
+/// After such a wait for a lock that this client holds itself, the log says so: the waiting task may be the holder.
+const LONG_WAIT_FOR_OWN_LOCK: Duration = Duration::from_secs(10);
+
+/// The held leases of a request, which have no guards yet.
+pub(crate) type Leases = SmallVec<[(Driver, Counted); 1]>;
+
+/// Why a request ended without the lock.
+#[derive(Debug)]
+pub(crate) enum NotAcquired {
+    /// The client is closing, or has other nodes for new locks.
+    Closed,
+    /// The client's tasks have ended with their runtime.
+    RuntimeEnded,
+    /// The operating system gave no random bytes, for this reason.
+    NoRandomness(String),
+    /// This key could not be acquired.
+    Failed(Key, End),
+}
+
+/// The [`Host`] of one request.
+pub(super) struct RequestHost<'a> {
+    shared: &'a Arc<Shared>,
+    metrics_kind: metrics::Kind,
+    leases: SmallVec<[Option<Running<'a>>; 1]>,
+    /// Counts the lease or waiter of the last new owner, until that has started.
+    counted: Option<Counted>,
+    waiting: Option<Box<Waiting>>,
+    probe: Option<BoxFuture<'a, Vec<Reply>>>,
+    stopped: Option<Box<NotAcquired>>,
+}
+
+/// The driver is dropped first, so that its releases are with the nodes before the client counts one lease less.
+struct Running<'a> {
+    driver: Driver,
+    counted: Counted,
+    in_flight: Option<Attempt<'a>>,
+}
+
+/// A stay in a queue.
+struct Waiting {
+    /// One for each owner, so that a released owner's commands are never sent again in another form.
+    mailbox: Arc<Mailbox>,
+    listening: Option<Listening>,
+    /// `None` once the log has said that the client holds the lock itself.
+    since: Option<Instant>,
+    _counted: Option<Counted>,
+    _gauge: metrics::Waiting,
+}
+
+impl<'a> RequestHost<'a> {
+    pub(super) fn new(shared: &'a Arc<Shared>, metrics_kind: metrics::Kind) -> Self {
+        let leases = SmallVec::new();
+        Self { shared, metrics_kind, leases, counted: None, waiting: None, probe: None, stopped: None }
+    }
+
+    /// Fails if the client cannot go on with the request.
+    pub(super) fn check(&mut self) -> Result<(), NotAcquired> {
+        self.stopped.take().map_or(Ok(()), |why| Err(*why))
+    }
+
+    /// Ends the wait, because the client closes or its runtime has ended.
+    pub(super) fn interrupt(&mut self) {
+        self.stop(if self.shared.closing.is_cancelled() {
+            NotAcquired::Closed
+        } else {
+            NotAcquired::RuntimeEnded
+        });
+    }
+
+    fn stop(&mut self, why: NotAcquired) {
+        self.stopped.get_or_insert_with(|| Box::new(why));
+    }
+
+    pub(super) fn take_leases(&mut self) -> Leases {
+        self.leases.drain(..).flatten().map(|running| (running.driver, running.counted)).collect()
+    }
+
+    /// The error of a failed request. The process may exit on it, so undos to silent nodes get time to be written.
+    pub(super) async fn error(&mut self, spec: &Spec, index: usize, end: End) -> NotAcquired {
+        if self.leases.iter().flatten().any(|running| running.driver.lease().has_unwritten_undo()) {
+            self.shared.clock.yield_to_io().await;
+        }
+        NotAcquired::Failed(spec.target.key(index), end)
+    }
+
+    pub(super) fn timer(&self, request: &Request) -> Timer {
+        let leases = || self.leases.iter().flatten().map(|running| running.driver.lease());
+        let of_leases = leases().filter_map(Lease::poll_timeout).min();
+        let due = request.poll_timeout(self).into_iter().chain(of_leases).min();
+        let mut timer = Timer::new(due, leases().any(|lease| lease.reply_deadline() == due));
+        timer.dozes = self.waiting.is_some() && leases().next().is_none();
+        timer
+    }
+
+    pub(super) fn handle_timeouts(&mut self, request: &mut Request) {
+        let now = self.now();
+        for running in self.leases.iter_mut().flatten() {
+            if running.driver.lease().poll_timeout().is_some_and(|due| due <= now) {
+                running.driver.handle_timeout();
+            }
+        }
+        request.handle_timeout(self);
+    }
+
+    /// Feeds the request everything that has arrived; pending if there was nothing.
+    pub(super) fn poll_input(&mut self, request: &mut Request, cx: &mut Context<'_>) -> Poll<()> {
+        let mut progress = Poll::Pending;
+        for index in 0..self.leases.len() {
+            let Some(Some(running)) = self.leases.get_mut(index) else { continue };
+            let Poll::Ready(event) = running.driver.poll(cx) else { continue };
+            if let Some(event) = event {
+                running.in_flight = None;
+                if let Some(why) = self.report(index, event) {
+                    self.stop(why);
+                    return Poll::Ready(());
+                }
+            }
+            request.handle_lease(index, event, self);
+            progress = Poll::Ready(());
+        }
+        if let Some(Poll::Ready(replies)) = self.probe.as_mut().map(|probe| probe.poll_unpin(cx)) {
+            self.probe = None;
+            request.handle_probe(&replies, self);
+            progress = Poll::Ready(());
+        }
+        if let Some(Poll::Ready(news)) = self.waiting.as_ref().map(|waiting| waiting.mailbox.poll_news(cx)) {
+            for answer in &news.answers {
+                tracing::trace!(node = %answer.node, reply = %answer.reply, "queue");
+            }
+            request.handle_queue(news.answers, news.signals.as_deref(), self);
+            progress = Poll::Ready(());
+        }
+        progress
+    }
+
+    /// Logs a lease's verdict. Returns why the request cannot go on, if so.
+    fn report(&self, index: usize, event: Event) -> Option<NotAcquired> {
+        let key = self.lease(index)?.key();
+        match event {
+            // A closing client gets no new lock.
+            _ if self.shared.closes() => return Some(NotAcquired::Closed),
+            Event::Failed(_) if self.shared.has_ended() => return Some(NotAcquired::RuntimeEnded),
+            Event::Failed(failure) => tracing::debug!(%key, %failure, "not acquired"),
+            Event::Held(validity) => {
+                tracing::debug!(%key, remaining = ?validity.remaining(self.now()), "acquired")
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn report_place(&mut self, key: &Key, place: &Place) {
+        let (shared, now) = (self.shared, self.now());
+        shared.note_life(key, place.holder.as_ref());
+        if place.entered {
+            metrics::queue_position(place.before.saturating_add(1));
+        }
+        let is_own = || place.holder.as_ref().is_some_and(|holder| shared.holds(&holder.value));
+        let Some(waiting) = &mut self.waiting else { return };
+        if waiting.since.take_if(|since| now.since(*since) >= LONG_WAIT_FOR_OWN_LOCK && is_own()).is_some() {
+            tracing::info!(
+                %key,
+                "waiting for 10 s for a lock that this client holds itself: if the same task has it, the task waits for itself"
+            );
+        }
+    }
+
+    fn node(&self, node: NodeId) -> Option<&Node> {
+        self.shared.nodes.get(node.index())
+    }
+}
+
+impl NodeStates for RequestHost<'_> {
+    fn is_usable(&self, node: NodeId) -> bool {
+        self.shared.is_usable(node)
+    }
+
+    fn is_suspect(&self, node: NodeId) -> bool {
+        self.shared.is_suspect(node)
+    }
+}
+
+impl Host for RequestHost<'_> {
+    fn now(&self) -> Instant {
+        self.shared.clock.now()
+    }
+
+    fn random(&mut self) -> u64 {
+        rand::random()
+    }
+
+    /// The bits come from the operating system, because `fork` would copy a generator in this process.
+    fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner> {
+        // Counted before the check, so that a closing client sees this owner or this owner sees the closing.
+        self.counted = Some(Counted::new(self.shared.clone()));
+        let mut bytes = [0; 16];
+        match SysRng.try_fill_bytes(&mut bytes) {
+            _ if self.shared.closing.is_cancelled() => self.stop(NotAcquired::Closed),
+            Err(error) => self.stop(NotAcquired::NoRandomness(error.to_string())),
+            Ok(()) => return Some(kind.owner(bytes)),
+        }
+        None
+    }
+
+    fn client(&self) -> ClientId {
+        self.shared.wakeups.client()
+    }
+
+    fn hears_wake_ups(&self, node: NodeId) -> bool {
+        !self.node(node).is_some_and(Node::is_deaf)
+    }
+
+    fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
+        let is_connected = matches!(*self.node(node)?.state().borrow(), State::Up | State::Suspect);
+        is_connected.then(|| self.shared.node_table.last_eligibility(node))
+    }
+
+    fn slowest(&self) -> RoundTrip {
+        self.shared.slowest()
+    }
+
+    fn slowest_poll(&self) -> Duration {
+        self.shared.worst_round_trip.worst()
+    }
+
+    fn ranks(&self, key: &Key) -> Option<Ranks> {
+        self.shared.ranks(key)
+    }
+
+    fn is_contended(&self, key: &Key) -> bool {
+        self.shared.contended_keys.contains(key)
+    }
+
+    fn attempts_in_flight(&self, queue: &Key) -> u32 {
+        self.shared.contended_keys.attempts_in_flight(queue)
+    }
+
+    fn fencing(&mut self) -> Options {
+        let (candidate, retention) = (self.shared.candidate(), self.shared.config.retention());
+        let (near, expected) = (self.shared.is_near(candidate), self.shared.most_expected());
+        Options { fence: Some(Fence::Advance { candidate, retention }), near, expected, ..Options::default() }
+    }
+
+    fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>) {
+        let (shared, owner) = (self.shared, lease.owner());
+        let counted = self.counted.take().unwrap_or_else(|| Counted::new(shared.clone()));
+        let mut driver = Driver::start(lease, shared.clone(), self.metrics_kind);
+        if let Some(waiting) = &mut self.waiting {
+            driver.listen(waiting.listening.take_if(|listening| listening.owner() == owner));
+        }
+        if self.leases.len() <= index {
+            self.leases.resize_with(index + 1, || None);
+        }
+        let in_flight = queue.map(|queue| shared.contended_keys.attempt(queue));
+        self.leases[index] = Some(Running { driver, counted, in_flight });
+    }
+
+    fn lease(&self, index: usize) -> Option<&Lease> {
+        Some(self.leases.get(index)?.as_ref()?.driver.lease())
+    }
+
+    fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T> {
+        let driver = &mut self.leases.get_mut(index)?.as_mut()?.driver;
+        driver.take_answers();
+        Some(driver.mutate(|lease, _| change(lease)))
+    }
+
+    fn drop_lease(&mut self, index: usize) {
+        if let Some(running) = self.leases.get_mut(index) {
+            *running = None;
+        }
+    }
+
+    fn listen(&mut self, owner: Owner, key: &Key, node: NodeId) {
+        let (mailbox, now) = (Mailbox::new(), self.now());
+        let listening = Some(self.shared.wakeups.listen(owner, key.clone(), mailbox.clone()));
+        self.shared.contended_keys.note(key, node);
+        let since = self.waiting.as_ref().map_or(Some(now), |earlier| {
+            earlier.mailbox.end();
+            earlier.since
+        });
+        let (_counted, _gauge) = (self.counted.take(), metrics::Waiting::new());
+        self.waiting = Some(Box::new(Waiting { mailbox, listening, since, _counted, _gauge }));
+    }
+
+    fn stop_listening(&mut self) {
+        if let Some(waiting) = &mut self.waiting {
+            waiting.listening = None;
+        }
+    }
+
+    fn send(
+        &mut self,
+        ToSend { node, call, operation, cleanup, .. }: ToSend,
+    ) -> Result<ConnectionId, NotSent> {
+        let (Some(node), Some(waiting)) = (self.node(node), &self.waiting) else {
+            return Err(NotSent::Closed);
+        };
+        node.send(Outgoing { operation, cleanup, mailbox: waiting.mailbox.clone(), call })
+    }
+
+    fn groups<T>(&mut self, change: impl FnOnce(&mut Groups) -> T) -> T {
+        self.shared.wakeups.change(change)
+    }
+
+    fn probe(&mut self, keys: Vec<Key>) {
+        let (Some(first), quorum) = (keys.first().cloned(), self.shared.quorum) else { return };
+        let probe = Broadcast::send(self.shared, quorum.all(), &first, Auxiliary::Probe(keys.into()));
+        let replied =
+            move |replies: &[Reply]| quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer));
+        self.probe = Some(Box::pin(probe.until(replied)));
+    }
+
+    fn observe(&mut self, observation: Observation<'_>) {
+        match observation {
+            Observation::Queued { waiter, place, .. } => self.report_place(waiter.key(), place),
+            Observation::PollReplied(took) => self.shared.worst_round_trip.note(took),
+            Observation::QueueUnavailable(key, reply) => {
+                tracing::debug!(%key, %reply, "no node keeps a queue, asking again at random moments");
+            }
+            Observation::QueueLeft => self.waiting = None,
+            Observation::Availability(availability) => {
+                self.shared.tell_of_young_nodes(availability, self.now())
+            }
+            Observation::QueueEntered(_) => {}
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Waiting for the next timeout of a request or a lease.
+
+use crate::clock::Clock;
+use crate::protocol::time::Instant;
+
+/// One timeout.
+pub(super) struct Timer {
+    due: Instant,
+    ends_a_round: bool,
+    /// Thousands of requests may be queued, and they need not notice a suspend at once.
+    pub(super) dozes: bool,
+}
+
+impl Timer {
+    /// A timer for `due`, at which missing replies count as timeouts if it `ends_a_round`.
+    pub(super) fn new(due: Option<Instant>, ends_a_round: bool) -> Self {
+        Self { due: due.unwrap_or(Instant::FAR_FUTURE), ends_a_round, dozes: false }
+    }
+
+    pub(super) async fn wait(self, clock: &Clock) {
+        if self.dozes {
+            clock.doze_until(self.due).await
+        } else {
+            clock.sleep_until(self.due).await
+        }
+        if self.ends_a_round {
+            // If this process was paused, replies may be waiting in the sockets.
+            Box::pin(clock.yield_to_io()).await;
+        }
+    }
+}

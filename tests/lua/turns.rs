@@ -1,0 +1,147 @@
+//! The scripts of a semaphore's queue and of a gate reply and publish as `Store` does, in random histories on a real server.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use harness::Server;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use redquorum::node::store::Store;
+use redquorum::protocol::message::{ClientId, Key, Operation, Owner, Place, Reply};
+use redquorum::protocol::primitives::owner::OwnerKind;
+use redquorum::protocol::primitives::slots::Semaphore;
+use redquorum::protocol::time::Instant;
+use redquorum::protocol::validity::Ttl;
+use redquorum::testing::{script_command, script_reply};
+
+use crate::runner::BEFORE;
+
+/// The scripts see a staged time, but keys expire in real time. So every TTL is in hours, and a history is shorter than the TTL of
+/// a queue.
+const HOUR: Duration = Duration::from_secs(3_600);
+const STEPS: usize = 60;
+
+/// The third client has no subscription, and the fourth polls.
+const CLIENTS: [u8; 4] = [1, 2, 3, 4];
+
+fn client(number: u8) -> ClientId {
+    ClientId::from_bytes([number; 16])
+}
+
+fn channel(client: ClientId) -> String {
+    format!("redquorum:wake:{}", String::from_utf8_lossy(&client.to_hex()))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Scene {
+    Semaphore,
+    /// Some waiters stand in the slots' own queues.
+    MixedSemaphore,
+    Gate,
+}
+
+fn draw(scene: Scene, random: &mut StdRng) -> Operation {
+    let number = random.random_range(0..10);
+    let member = CLIENTS[usize::from(number % 4)];
+    let semaphore = Semaphore::new(b"s", if number == 5 { 1 } else { 3 }).unwrap();
+    let slot = semaphore.random_slot(random.random());
+    let (queue, key, kind) = match scene {
+        Scene::Gate => {
+            let gate = Key::new(*b"{k}:redquorum:gate");
+            (gate.clone(), gate, if number < 2 { OwnerKind::Writer } else { OwnerKind::QueuedReader })
+        }
+        Scene::MixedSemaphore if number < 2 => (semaphore.slot(0), semaphore.slot(0), OwnerKind::Plain),
+        _ => (semaphore.queue().clone(), semaphore.slot(slot), semaphore.waiter_kind()),
+    };
+    let (owner, client, holder) =
+        (kind.owner([number; 16]), client(member), Owner::from_bytes([0x20 + slot; 16]));
+    // Offers lapse in the staged time. Reservations must not, since they are keys.
+    let hand_over =
+        Ttl::unchecked(if scene == Scene::Semaphore { Duration::from_millis(1_500) } else { HOUR });
+    match random.random_range(0..10) {
+        0..5 => {
+            let earlier = kind.owner([(number + 4) % 8; 16]);
+            let rename_from = (number < 8 && number != 5 && random.random_ratio(1, 4)).then_some(earlier);
+            Operation::Queue {
+                key: queue,
+                owner,
+                client,
+                polls: member == 4,
+                rename_from,
+                score: None,
+                hand_over,
+            }
+        }
+        5..7 => Operation::Claim {
+            key,
+            owner: holder,
+            ttl: Ttl::unchecked(HOUR * (2 + u32::from(slot))),
+            fence: None,
+        },
+        7 => Operation::HandOver { key, owner: holder, client, hand_over },
+        _ => Operation::HandOver { key, owner, client, hand_over },
+    }
+}
+
+/// Without the TTLs of keys. Among reservations and offers of the same length, either may be reported.
+fn comparable(mut reply: Reply, scene: Scene) -> Reply {
+    if let Reply::Held(holder) | Reply::Queued(Place { holder: Some(holder), .. }) = &mut reply {
+        holder.remaining = holder.remaining.filter(|left| *left < HOUR / 2);
+    }
+    if let (Reply::Queued(Place { holder: Some(holder), .. }), Scene::MixedSemaphore) = (&mut reply, scene) {
+        holder.value = redquorum::protocol::message::HolderValue::Unnamed;
+    }
+    reply
+}
+
+#[test]
+fn queues_for_turns_behave_as_the_store_does() {
+    let server = Server::start();
+    let mut connection = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
+    let mut listener = connection.as_pubsub();
+    listener.subscribe(&[channel(client(1)), channel(client(2)), "end".into()]).unwrap();
+    let mut seen = BTreeSet::new();
+    for seed in 0..150 {
+        let (mut random, mut store) = (StdRng::seed_from_u64(seed), Store::default());
+        let scene = [Scene::Semaphore, Scene::MixedSemaphore, Scene::Gate][seed as usize % 3];
+        let denied = *["", "", "MGET", "EXISTS"]
+            .choose(&mut random)
+            .filter(|_| scene == Scene::Semaphore)
+            .unwrap_or(&"");
+        let mut millis = 1_800_000_000_000;
+        server.command(&["FLUSHALL"]);
+        [1, 2].into_iter().for_each(|number| store.subscribe(client(number)));
+        for step in 0..STEPS {
+            millis += random.random_range(0..900) * u64::from(random.random_ratio(1, 2));
+            let operation = draw(scene, &mut random);
+            let expected =
+                comparable(store.execute(&operation, Instant::from_nanos(millis * 1_000_000)), scene);
+            let mut words = script_command(&operation);
+            words[1] = [BEFORE.as_bytes(), &words[1]].concat();
+            let (seconds, micros) = ((millis / 1_000).to_string(), (millis % 1_000 * 1_000).to_string());
+            words.extend([&seconds, &micros, denied, "", "NOPERM", "", "", "0", "300"].map(Vec::from));
+            let reply = comparable(script_reply(&operation, server.command(&words)), scene);
+            assert_eq!(reply, expected, "seed {seed}, step {step}: {operation:?}");
+
+            server.command(&["PUBLISH", "end", ""]);
+            let messages = std::iter::repeat_with(|| listener.get_message().unwrap());
+            let published: Vec<_> = messages
+                .take_while(|message| message.get_channel_name() != "end")
+                .map(|message| (message.get_channel_name().to_owned(), message.get_payload_bytes().to_vec()))
+                .collect();
+            let woken = store.take_wake_ups().into_iter();
+            let woken: Vec<_> =
+                woken.map(|to| (channel(to.client), [&to.owner.to_hex()[..], &to.key].concat())).collect();
+            assert_eq!(published, woken, "seed {seed}, step {step}: {operation:?}");
+
+            seen.extend(match reply {
+                Reply::Offered(_) => Some("offered"),
+                Reply::SlotQueuesInUse => Some("slot queues"),
+                Reply::HandedOver if scene == Scene::Semaphore => Some("slot handed over"),
+                _ => (scene == Scene::Gate && woken.len() > 1).then_some("readers together"),
+            });
+        }
+    }
+    assert_eq!(seen.len(), 4, "{seen:?}");
+}

@@ -1,0 +1,147 @@
+//! The primitives in a history: its keys, what its tasks ask for, and how readers and revoked locks are observed.
+
+use std::borrow::Cow;
+
+use redquorum::protocol::message::{Auxiliary, GATE_SUFFIX, Key, Operation, ReaderAction, auxiliary_key};
+use redquorum::protocol::primitives::slots::Semaphore;
+use redquorum::protocol::request::Target;
+
+use super::bugs::Bug;
+use super::counters::Seen;
+use super::draw::Draw;
+use super::invariants::{Invariant, require};
+use super::request_invariants;
+use super::task::State;
+use super::world::World;
+
+/// What the tasks of a history mostly ask for. The rest of their requests are plain locks on the same keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Primitive {
+    Lock,
+    /// Two or three keys.
+    Multi,
+    /// This many permits.
+    Semaphore(usize),
+    ReadWrite,
+}
+
+impl Primitive {
+    pub fn draw(draw: &mut Draw, broken: Option<Bug>) -> Self {
+        let semaphore = Self::Semaphore(draw.pick(&[1, 2, 2, 3, 4]));
+        let any = draw.pick(&[Self::Lock, Self::Lock, Self::Lock, Self::Multi, semaphore, Self::ReadWrite]);
+        broken.map_or(any, Bug::primitive)
+    }
+
+    /// The keys of the history, in the order in which requests take them. A semaphore's queue comes last.
+    pub fn keys(self, plain: usize) -> Vec<Key> {
+        let named = |count| (0..count).map(|key| Key::new(format!("k{key}").into_bytes())).collect();
+        match self {
+            Self::Lock => named(plain),
+            Self::Multi => named(3),
+            Self::Semaphore(permits) => {
+                let semaphore = Semaphore::new(b"s", permits).expect("a few permits");
+                semaphore
+                    .slots()
+                    .map(|slot| semaphore.slot(slot))
+                    .chain([semaphore.queue().clone()])
+                    .collect()
+            }
+            Self::ReadWrite => vec![auxiliary_key(&Key::new(*b"k"), b"", GATE_SUFFIX), Key::new(*b"k")],
+        }
+    }
+}
+
+/// A reader's operation as the exclusive one with the same place in a lease's rounds.
+pub fn exclusive_form(operation: &Operation) -> Cow<'_, Operation> {
+    let Operation::Reader { key, owner, action } = operation else { return Cow::Borrowed(operation) };
+    let (key, owner) = (key.clone(), *owner);
+    Cow::Owned(match *action {
+        ReaderAction::Claim { ttl, .. } => Operation::Claim { key, owner, ttl, fence: None },
+        ReaderAction::Extend { ttl } => Operation::Extend { key, owner, ttl, carry: None },
+        ReaderAction::Release { asks } => Operation::Release { key, owner, asks },
+    })
+}
+
+impl World {
+    /// What a task asks for next. Plain locks take no part in a primitive's order, so calm histories have none beside it.
+    pub fn draw_target(&mut self) -> Target {
+        let is_plain = !self.plan.calm && !self.healed && self.draw.chance(150);
+        let key = |number: usize| self.keys[number].clone();
+        match self.plan.primitive {
+            Primitive::Multi if !is_plain => {
+                let left_out = self.draw.below(4) as usize;
+                Target::All((0..3).filter(|number| *number != left_out).map(key).collect())
+            }
+            Primitive::Lock | Primitive::Multi => {
+                Target::Lock(key(self.draw.below(self.keys.len() as u64) as usize))
+            }
+            Primitive::Semaphore(permits) if is_plain => {
+                Target::Lock(key(self.draw.below(permits as u64) as usize))
+            }
+            Primitive::Semaphore(permits) => {
+                Target::Permit(Semaphore::new(b"s", permits).expect("a few permits"))
+            }
+            Primitive::ReadWrite if is_plain => Target::Lock(key(1)),
+            Primitive::ReadWrite if self.draw.chance(650) => Target::Read { key: key(1), gate: key(0) },
+            Primitive::ReadWrite => Target::Write { key: key(1), gate: key(0) },
+        }
+    }
+
+    /// The valid leases of other owners whose keys this node keeps until their deadlines.
+    pub fn protected_by(&mut self, node: usize, subject: Option<usize>) -> Vec<usize> {
+        let mut holders = self.holders.clone();
+        holders.retain(|tenure| {
+            let holder = &self.tenures[*tenure];
+            let (record, now) = (&self.owners[holder.owner], self.now);
+            let end = self.clients[holder.client].clock.when(holder.valid_until.unwrap_or_default());
+            let kept = self.nodes[node].keeps_until(&self.keys[record.key], record.owner, now);
+            Some(holder.owner) != subject && now < end && kept.is_some_and(|kept| kept >= end)
+        });
+        holders
+    }
+
+    /// Neither a reader nor a revocation takes a node's protection from another lease.
+    pub fn see_still_protected(&mut self, node: usize, subject: Option<usize>, before: &[usize]) {
+        let after = self.protected_by(node, subject);
+        let finding = require(before.iter().all(|tenure| after.contains(tenure)), || {
+            format!("n{node} protected the leases {before:?}, and now {after:?}")
+        });
+        self.demand(Invariant::OthersAreUntouched, finding);
+    }
+
+    /// An operator revokes a lock that is held.
+    pub fn revoke(&mut self) {
+        let Some(tenure) = self.holders.first() else { return };
+        let record = &self.owners[self.tenures[*tenure].owner];
+        let key = self.keys[record.key].clone();
+        let revoke = Operation::Auxiliary {
+            key: key.clone(),
+            request: Auxiliary::Revoke(record.owner.to_hex().into()),
+        };
+        self.counters.add(Seen::Revoked);
+        for node in 0..self.nodes.len() {
+            let (before, local) = (self.protected_by(node, None), self.nodes[node].clock.at(self.now));
+            self.nodes[node].store.execute(&revoke, local);
+            if self.broken == Some(Bug::RevocationDeletesKey) {
+                self.nodes[node].store.remove(&key);
+            }
+            self.see_still_protected(node, None, &before);
+        }
+    }
+
+    /// Checks after each event that no permit stays free while a task waits for one.
+    pub fn see_free_permits(&mut self) {
+        let (Primitive::Semaphore(permits), true) = (self.plan.primitive, self.plan.calm) else { return };
+        let waits = self.tasks.iter().any(|task| task.state == State::Acquiring && task.acquiring.waits);
+        let idle_since = self.permit_idle_since.filter(|(_, grants)| *grants == self.grants());
+        if let Some((since, _)) = idle_since {
+            let latency = self.plan.latency * if self.healed { 4 } else { 1 };
+            self.demand(
+                Invariant::FreePermitIsTaken,
+                request_invariants::free_permit_is_taken(self.now - since, latency),
+            );
+        }
+        let is_idle = waits && self.holders.len() < permits;
+        self.permit_idle_since = is_idle.then(|| idle_since.unwrap_or((self.now, self.grants())));
+    }
+}
