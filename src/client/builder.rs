@@ -472,12 +472,12 @@ mod tests {
                 crate::protocol::in_doubt::MAX_CLEANUPS_PER_NODE
             ),
             format!("from 1 to {} are possible", crate::protocol::quorum::MAX_NODES),
-            format!("| {} before the end of validity |", millis(crate::runtime::alarm::EARLY)),
-            format!("| {} at most; one, if", crate::protocol::message::MOST_EXTENSIONS),
-            format!("| {} at most, others wait |", crate::runtime::renewal::work::MOST_UNDER_WAY),
+            format!("| {} before the end of validity |", millis(crate::runtime::alarm::LOSS_LEAD_TIME)),
+            format!("| {} at most; one, if", crate::protocol::message::MAX_BATCH_EXTENSIONS),
+            format!("| {} at most, others wait |", crate::runtime::renewal::work::MAX_EXTENSIONS_IN_FLIGHT),
             "| `keep_alive` | only if a request asks for it |".to_owned(),
             format!("| `fencing_retention` | {} days", DEFAULT_FENCING_RETENTION.as_secs() / 86_400),
-            format!("more than {} ahead", seconds(crate::protocol::fencing::MOST_AHEAD)),
+            format!("more than {} ahead", seconds(crate::protocol::fencing::MAX_CLOCK_LEAD)),
             "| `max_hold` | none: until it is released |".to_owned(),
             format!("again after a {}th of the TTL", renewal::RETRY_DIVISOR),
         ];

@@ -7,7 +7,7 @@ use crate::client::topology;
 use crate::config::LONGEST_CONNECT;
 use crate::node::redis::REJECTED;
 use crate::node::{Node, State};
-use crate::protocol::lists_in_use::{Compatibility, LIVES};
+use crate::protocol::lists_in_use::{Compatibility, ENTRY_LIFETIME};
 use crate::protocol::quorum::NodeId;
 use crate::runtime::shared::Shared;
 
@@ -77,7 +77,7 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
 pub(super) async fn refuse_if_behind(shared: &Shared) -> Result<(), BuildError> {
     let (lists, clock) = (&shared.lists_in_use, &shared.clock);
     let first = lists.records();
-    let until = clock.now().after(LIVES + GRACE_FOR_RECORDS);
+    let until = clock.now().after(ENTRY_LIFETIME + GRACE_FOR_RECORDS);
     let mut is_told = shared.config.allow_other_lists;
     while !shared.config.allow_other_lists && clock.now() < until {
         match lists.compatibility(&first, clock.now()) {

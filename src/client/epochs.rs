@@ -99,7 +99,8 @@ impl Epoch {
         let mut idle = shared.is_idle();
         let mut pauses = Pauses::new();
         // Waiting is pointless once the client's tasks have ended with their runtime.
-        while !idle && !shared.has_ended() && !shared.waits_in_vain() && shared.clock.now() < until {
+        while !idle && !shared.has_ended() && !shared.only_silent_nodes_remain() && shared.clock.now() < until
+        {
             pauses.next(&shared.clock).await;
             idle = shared.is_idle();
         }

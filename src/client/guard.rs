@@ -250,7 +250,7 @@ impl LockGuard {
     pub async fn extend(&mut self, ttl: Duration) -> Result<(), ExtendError> {
         let ttl = self.shared.config.ttl(ttl)?;
         // Checked here because the node tasks may not have noticed the shutdown yet.
-        if self.shared.serves_no_more() && self.lost_now().is_none() {
+        if self.shared.is_shut_down() && self.lost_now().is_none() {
             return Err(ExtendError::Closed { key: self.key.clone(), remaining: self.remaining() });
         }
         let began = self.shared.clock.now();
@@ -347,7 +347,7 @@ impl LockGuard {
         Err(match released {
             Released::TakenOver => ReleaseError::TakenOver { key, report },
             Released::Gone => ReleaseError::Expired { key, report },
-            _ if shared.serves_no_more() => ReleaseError::Closed { key, report },
+            _ if shared.is_shut_down() => ReleaseError::Closed { key, report },
             Released::Confirmed | Released::Unconfirmed => ReleaseError::Unconfirmed { key, report },
         })
     }

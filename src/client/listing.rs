@@ -118,7 +118,7 @@ impl ListRequest {
                 InvalidRequest::PatternTooLong { length: self.pattern.len(), maximum: MAX_PATTERN }.into()
             );
         }
-        if shared.serves_no_more() {
+        if shared.is_shut_down() {
             return Err(ListError::Closed);
         }
         let findings = Mutex::default();

@@ -72,7 +72,7 @@ impl Redlock {
 
     async fn revoke_on(shared: &Shared, name: &[u8], value: &str) -> Result<Revoked, RevokeError> {
         let (key, quorum) = (shared.config.key(name)?, shared.quorum);
-        if shared.serves_no_more() {
+        if shared.is_shut_down() {
             return Err(RevokeError::Closed);
         }
         let failure = |replies: &[Reply]| {

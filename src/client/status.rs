@@ -217,7 +217,7 @@ impl NodeStatus {
 pub(crate) fn has_quorum(shared: &Shared) -> bool {
     let nodes = of(shared).into_iter().enumerate().filter(|(_, node)| node.may_decide());
     let voting = nodes.map(|(index, _)| NodeId::new(index)).collect();
-    !shared.closing.is_cancelled() && !shared.serves_no_more() && shared.quorum.is_reached_by(voting)
+    !shared.closing.is_cancelled() && !shared.is_shut_down() && shared.quorum.is_reached_by(voting)
 }
 
 /// The status of every node, in configured order.

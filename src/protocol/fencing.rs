@@ -14,7 +14,7 @@ use crate::protocol::time::Instant;
 
 /// How far a candidate may exceed the most advanced node clock, which bounds the effect of a client clock that is far
 /// ahead. Synchronized clocks differ by less than a second.
-pub const MOST_AHEAD: Duration = Duration::from_secs(10);
+pub const MAX_CLOCK_LEAD: Duration = Duration::from_secs(10);
 
 /// Extra slack before a counter is implausible: other clients may know other nodes' clocks, and each claim adds at
 /// least one.
@@ -23,7 +23,7 @@ const PLAUSIBILITY_SLACK: Duration = Duration::from_secs(1);
 /// How far a node's clock may lag behind the candidate of a [fenced
 /// set](crate::protocol::message::Operation::SetFenced). Within this bound, the counter's TTL is long enough on every
 /// node.
-pub const NEAR: Duration = Duration::from_secs(1);
+pub const MAX_CLOCK_LAG: Duration = Duration::from_secs(1);
 
 /// The exclusive upper limit of counters. It is just below 2^53, beyond which Lua numbers are inexact, and corresponds
 /// to the year 2255 in microseconds since 1970.
@@ -102,7 +102,7 @@ impl Retention {
 
     /// The TTL, in milliseconds, below which a fenced set must renew the counter.
     pub fn least_millis(self) -> u64 {
-        self.0.saturating_add(u64::try_from(NEAR.as_millis()).unwrap_or(u64::MAX))
+        self.0.saturating_add(u64::try_from(MAX_CLOCK_LAG.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
@@ -165,20 +165,20 @@ impl Counter {
     }
 }
 
-/// The token that a client proposes: its wall clock in microseconds since 1970, capped at [`MOST_AHEAD`] beyond the
+/// The token that a client proposes: its wall clock in microseconds since 1970, capped at [`MAX_CLOCK_LEAD`] beyond the
 /// most advanced node clock that it knows.
 ///
 /// Nodes do not cap the value themselves. Otherwise a quorum of slow clocks, one of which had lost its counter, could
 /// issue a smaller token than the last. The client's cap is too low only if every clock that it knows is behind.
 pub fn candidate(wall: u64, nodes: impl IntoIterator<Item = u64>) -> u64 {
-    let ahead = u64::try_from(MOST_AHEAD.as_micros()).unwrap_or(u64::MAX);
+    let ahead = u64::try_from(MAX_CLOCK_LEAD.as_micros()).unwrap_or(u64::MAX);
     nodes.into_iter().max().map_or(wall, |foremost| wall.min(foremost.saturating_add(ahead)))
 }
 
 /// Whether a fenced set may be used: the candidate is below [`END`], and no known node clock lags it by more than
-/// [`NEAR`].
+/// [`MAX_CLOCK_LAG`].
 pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
-    let near = u64::try_from(NEAR.as_micros()).unwrap_or_default();
+    let near = u64::try_from(MAX_CLOCK_LAG.as_micros()).unwrap_or_default();
     let hindmost = nodes.into_iter().min();
     candidate < END && hindmost.is_some_and(|hindmost| candidate <= hindmost.saturating_add(near))
 }
@@ -196,7 +196,7 @@ pub fn most_expected(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Qu
     }
     let is_small = quorum.lists().any(|list| list.len() < 3);
     let trusted = if is_small { highest } else { highest.min(second.max(Some(wall))) };
-    let beyond = u64::try_from((MOST_AHEAD + PLAUSIBILITY_SLACK).as_micros()).unwrap_or(u64::MAX);
+    let beyond = u64::try_from((MAX_CLOCK_LEAD + PLAUSIBILITY_SLACK).as_micros()).unwrap_or(u64::MAX);
     trusted.map(|time| time.saturating_add(beyond))
 }
 

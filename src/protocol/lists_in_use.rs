@@ -13,7 +13,7 @@ use super::restart::PROBE_INTERVAL;
 use super::wait_queue::rank::NodeName;
 
 /// Only this many of a record's newest entries are read.
-pub const MOST_READ: usize = 16;
+pub const MAX_ENTRIES_READ: usize = 16;
 
 /// The longest entry, in bytes. Lists with longer addresses are not recorded.
 const MAX_ENTRY_BYTES: usize = 4_096;
@@ -22,7 +22,7 @@ const MAX_ENTRY_BYTES: usize = 4_096;
 const RENEWAL_SHARING_MICROS: u64 = 1_000_000;
 
 /// An entry that has not been renewed for this long belongs to no running client.
-pub const LIVES: Duration = PROBE_INTERVAL.saturating_add(Duration::from_secs(3));
+pub const ENTRY_LIFETIME: Duration = PROBE_INTERVAL.saturating_add(Duration::from_secs(3));
 
 /// Entries older than this many microseconds are removed.
 const ENTRY_RETENTION_MICROS: u64 = 60_000_000;
@@ -227,7 +227,7 @@ impl Record {
             let kind = [Kind::Use, Kind::Start].into_iter().find(|kind| kind.word() == word)?;
             Some(Entry { kind, lists: NodeLists::read(lists)?, at })
         };
-        Self { time, entries: entries.into_iter().take(MOST_READ).filter_map(entry).collect() }
+        Self { time, entries: entries.into_iter().take(MAX_ENTRIES_READ).filter_map(entry).collect() }
     }
 
     /// The update that a lock-taking client with the lists `mine` must write. `starts` marks its first write to this
@@ -296,7 +296,7 @@ impl Record {
     /// client: that list conflicts with `mine`, and no client takes locks here any more.
     pub fn gone_on(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let is_recent = |entry: &Entry| {
-            entry.kind == Kind::Use && self.time.abs_diff(entry.at) <= LIVES.as_micros() as u64
+            entry.kind == Kind::Use && self.time.abs_diff(entry.at) <= ENTRY_LIFETIME.as_micros() as u64
         };
         let last = &self.last_start()?.lists;
         let next = NodeLists(vec![last.0.get(1)?.clone()]);
@@ -321,7 +321,7 @@ impl Record {
         let before = first.entries.iter().find(|before| before.is(entry));
         if before.is_none_or(|before| before.at < entry.at) {
             Liveness::Alive
-        } else if self.time.abs_diff(entry.at) <= LIVES.as_micros() as u64 {
+        } else if self.time.abs_diff(entry.at) <= ENTRY_LIFETIME.as_micros() as u64 {
             Liveness::Open
         } else {
             Liveness::Over

@@ -190,7 +190,7 @@ mod tests {
         assert!(keep.due() > at(5_890) && keep.due() < at(5_910), "{:?}", keep.due());
     }
 
-    /// A holder extends by hand again and again, to less than the TTL. The next extension is due as if it had not.
+    /// Repeated explicit extensions to less than the TTL do not postpone the automatic one.
     #[test]
     fn short_extensions_by_hand_postpone_nothing() {
         let mut keep = Schedule::new(ttl(9_000), at(0), 0);
@@ -203,9 +203,9 @@ mod tests {
         assert_eq!(keep.due(), at(2_900 + 3_000));
     }
 
-    /// Leases taken together are not extended together: after ten intervals they are spread over most of one.
+    /// Leases acquired together drift apart: after ten intervals they are spread over most of one.
     #[test]
-    fn leases_taken_together_part() {
+    fn leases_acquired_together_drift_apart() {
         let mut random = 12_345_u32;
         let mut next = || {
             random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -227,7 +227,7 @@ mod tests {
         assert!(busiest.max().unwrap() < 100, "a hundredth of the TTL has its share only");
     }
 
-    /// A failure leaves room for many more attempts within two thirds of the TTL, and they part too.
+    /// After a failure, many jittered retries fit into the remaining two thirds of the TTL.
     #[test]
     fn failures_are_tried_again_soon() {
         let mut keep = Schedule::new(ttl(9_000), at(0), 0);
@@ -237,7 +237,7 @@ mod tests {
         assert_eq!(keep.due(), at(3_650));
     }
 
-    /// One may join others a hundredth of the TTL early, and not before.
+    /// An extension may join a batch up to a hundredth of the TTL early.
     #[test]
     fn joins_others_a_little_early() {
         let keep = Schedule::new(ttl(9_000), at(0), 0);
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(longest.due(), Instant::FAR_FUTURE);
     }
 
-    /// A failure takes 50 ms at least, and never half of what is left of the lock.
+    /// A failed explicit extension takes 50 ms, but at most half of the remaining validity.
     #[test]
     fn a_failed_extension_takes_its_time() {
         let at = |millis: u64| Instant::from_nanos(millis * 1_000_000);

@@ -263,7 +263,7 @@ impl Round {
 
     /// When enough of the delayed nodes will vote to complete a quorum or, if they cannot, when the last of them will.
     /// `None` if no node is delayed.
-    pub fn guarded_until(&self) -> Option<Instant> {
+    pub fn delayed_until(&self) -> Option<Instant> {
         let young = || {
             self.votes().enumerate().filter_map(|(index, vote)| match vote.reply {
                 Some(Reply::Uncounted(Uncounted::TooYoung { until })) => Some((*until, NodeId::new(index))),
@@ -290,7 +290,7 @@ impl Round {
     }
 
     /// Whether a quorum would be possible but for exhausted fencing counters.
-    pub fn is_spent(&self) -> bool {
+    pub fn tokens_exhausted(&self) -> bool {
         let spent = self.nodes_where(|reply| matches!(reply, Reply::CounterExhausted));
         !spent.is_empty() && self.quorum.is_reached_by(self.granted() | spent | self.pending())
     }
@@ -527,8 +527,8 @@ mod tests {
             (&[spent(), down(), down(), down()], false),
             (&[Reply::Granted, Reply::Granted, down(), down()], false),
         ];
-        for (votes, is_spent) in cases {
-            assert_eq!(after(votes).is_spent(), is_spent, "{votes:?}");
+        for (votes, tokens_exhausted) in cases {
+            assert_eq!(after(votes).tokens_exhausted(), tokens_exhausted, "{votes:?}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The contended keys of one client, behind a lock that a client without contention never takes.
+//! A client's contended keys, behind a mutex that is never taken while there are none.
 
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,7 @@ use crate::protocol::wait_queue::contended_keys;
 /// The contended keys of one client.
 #[derive(Debug)]
 pub(crate) struct ContendedKeys {
-    /// How many there are.
+    /// The number of keys, readable without the mutex.
     count: AtomicUsize,
     /// The attempts in flight, by the hash of their key.
     attempts: Box<[AtomicU32]>,
@@ -61,7 +61,7 @@ impl ContendedKeys {
 
     /// As [`contended_keys::ContendedKeys::released`].
     pub(crate) fn released(&self, key: &Key, node: NodeId, reply: &Reply) {
-        // Any other answer adds no key.
+        // No other reply can add a key, so skip the mutex while there are none.
         if matches!(reply, Reply::Awaited | Reply::HandedOver) || self.count.load(Ordering::Relaxed) > 0 {
             self.change(|keys| keys.released(key, node, reply));
         }

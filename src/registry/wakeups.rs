@@ -1,4 +1,4 @@
-//! The waiters of one client behind a lock: delivers to their mailboxes what [`Groups`] gives out.
+//! A client's waiter [`Groups`] behind a mutex, and the delivery of their signals to mailboxes.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -23,9 +23,9 @@ pub(crate) struct Wakeups {
     clock: Clock,
     cleanups: Arc<CleanupChannel>,
     waiters: Mutex<Waiters>,
-    /// A new waiter depends on another one, or waits for its turn.
+    /// Notified when the groups' next timeout moves earlier.
     due: Notify,
-    /// The log has said that wake-ups are dropped.
+    /// Whether the warning about dropped wake-ups has been logged.
     told_dropped: AtomicBool,
 }
 
@@ -35,8 +35,7 @@ struct Waiters {
     mailboxes: HashMap<Owner, Arc<Mailbox>>,
 }
 
-/// An owner that the client listens for, until its last release was handed to the nodes. A wake-up for any other owner
-/// counts as one for a released owner.
+/// Keeps an owner registered for wake-ups. Drop it once the owner's last release has been handed to the nodes.
 #[derive(Debug)]
 pub(crate) struct Listening {
     wakeups: Arc<Wakeups>,
@@ -56,7 +55,7 @@ impl Wakeups {
         })
     }
 
-    /// The client as the queues know it.
+    /// This client's ID in the queues.
     pub(crate) fn client(&self) -> ClientId {
         self.client
     }
@@ -91,12 +90,12 @@ impl Wakeups {
         }
     }
 
-    /// When [`Wakeups::handle_timeout`] is to be called, as far as is known before [`Wakeups::notified`].
+    /// When to call [`Wakeups::handle_timeout`], unless [`Wakeups::notified`] resolves first.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.lock().groups.poll_timeout()
     }
 
-    /// Resolves if that moment may have become an earlier one.
+    /// Resolves when [`Wakeups::poll_timeout`] may have moved earlier.
     pub(crate) async fn notified(&self) {
         self.due.notified().await;
     }
@@ -112,8 +111,8 @@ impl Wakeups {
         self.change(|groups| groups.handle_usable(node));
     }
 
-    /// Changes the groups, and delivers the signals that follow. They are delivered without the lock: a waiter that is woken
-    /// may come back at once.
+    /// Changes the groups and delivers the resulting signals. Delivery happens after unlocking, because a woken waiter
+    /// may call back immediately.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Groups) -> T) -> T {
         let due = |groups: &Groups| groups.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
         let mut waiters = self.lock();

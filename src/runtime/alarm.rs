@@ -13,7 +13,7 @@ use crate::runtime::boot_alarm::BootAlarm;
 
 /// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine takes milliseconds; with
 /// 2 ms, 1 % of them were late.
-pub(crate) const EARLY: Duration = Duration::from_millis(4);
+pub(crate) const LOSS_LEAD_TIME: Duration = Duration::from_millis(4);
 
 /// Wakes tasks that wait for a deadline. It costs nothing before the first wait.
 #[derive(Debug)]
@@ -32,9 +32,9 @@ impl Alarm {
         }
     }
 
-    /// Waits until [`EARLY`] before `deadline`.
+    /// Waits until [`LOSS_LEAD_TIME`] before `deadline`.
     pub(crate) async fn wait(&self, deadline: Instant) {
-        let aim = deadline.before(EARLY);
+        let aim = deadline.before(LOSS_LEAD_TIME);
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if let Some(mut corrections) = self.clock.corrections() {
             loop {

@@ -1,8 +1,8 @@
-//! Carries one lease's messages between the protocol and the nodes.
+//! Carries one lease's calls and replies between the protocol and the nodes. It makes no decisions.
 //!
-//! A driver has one owner at a time, and moves: from the acquire future to the guard, or to the renewal and back. It decides
-//! nothing. Dropping it at any `await` releases everything that was set. That one `Drop` implements cancel safety: the nodes
-//! own every call that they admitted, and the cleanups travel with the releases.
+//! A driver has one owner at a time, and moves from the request to the guard or the renewal task. Dropping it releases
+//! everything that may have been written. That is all cancellation needs, because the nodes own the calls that they
+//! admitted, and cleanups travel with the releases.
 
 mod expiry;
 mod extras;
@@ -15,7 +15,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::task::coop::consume_budget;
 
-use super::alarm::EARLY;
+use super::alarm::LOSS_LEAD_TIME;
 use super::loss::Watched;
 use super::timer::Timer;
 use crate::clock::Clock;
@@ -33,11 +33,11 @@ use crate::runtime::shared::Shared;
 /// A lease and its calls in flight.
 pub(crate) struct Driver {
     lease: Box<Lease>,
-    /// None while the lease has no call under way.
+    /// `None` while no call is in flight, to save memory.
     mailbox: Option<Arc<Mailbox>>,
     watched: Arc<Watched>,
     hold: metrics::Hold,
-    /// If the owner waited in the queue: the client listens for it until its releases have been handed to the nodes.
+    /// Keeps a former waiter's owner registered for wake-ups until its releases have been handed to the nodes.
     listening: Option<Box<Listening>>,
     extras: Option<Box<extras::Extras>>,
     /// `None` until the lease has a guard.
@@ -46,7 +46,7 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Starts what the lease wants started.
+    /// Wraps a new lease, and sends its first round.
     pub(crate) fn start(lease: Lease, shared: Arc<Shared>, kind: metrics::Kind) -> Self {
         let (lease, watched, hold) = (Box::new(lease), Arc::default(), metrics::Hold::new(kind));
         let mut driver = Self {
@@ -67,10 +67,11 @@ impl Driver {
         self.mailbox.get_or_insert_with(Mailbox::new).clone()
     }
 
-    /// Takes in the answers. If no call with this mailbox is left, it gives the mailbox up and returns true. Then no call is
-    /// left either that could be sent in a second form after a release (rule 2).
+    /// Processes pending replies, and frees the mailbox if no call is in flight. Returns whether it is gone. Rule 2
+    /// still holds, since no call remains that could be resent after a release.
     pub(crate) fn rest(&mut self) -> bool {
-        // A call drops the mailbox after it has delivered its answer. Taking an answer in may start more calls.
+        // A call drops its reference after delivering its reply. Processing a reply may start new calls, so check
+        // twice.
         let alone = |mailbox: &Arc<Mailbox>| Arc::strong_count(mailbox) == 1;
         let idle = self.mailbox.as_ref().is_none_or(alone);
         self.take_answers();
@@ -80,12 +81,11 @@ impl Driver {
         self.mailbox.is_none()
     }
 
-    /// The lease, read-only.
     pub(crate) fn lease(&self) -> &Lease {
         &self.lease
     }
 
-    /// The current round with all answers so far, taken in or not.
+    /// The current round, including replies that are still in the mailbox.
     pub(crate) fn round(&self) -> Round {
         let mut round = self.lease.round().clone();
         if let Some(mailbox) = &self.mailbox {
@@ -98,12 +98,12 @@ impl Driver {
         round
     }
 
-    /// The term of the lease, for its watchers.
+    /// The lease's validity, as published to its guard and watchers.
     pub(crate) fn watched(&self) -> &Arc<Watched> {
         &self.watched
     }
 
-    /// Keeps listening for the owner as long as the driver lives.
+    /// Keeps the owner registered for wake-ups while the driver lives.
     pub(crate) fn listen(&mut self, listening: Option<Listening>) {
         self.listening = listening.map(Box::new);
     }
@@ -142,20 +142,20 @@ impl Driver {
     pub(crate) fn extend_in_batch(&mut self, extend: impl FnOnce(&mut Lease), batch: impl FnMut(ToSend)) {
         self.rest();
         extend(&mut self.lease);
-        self.pump_but(Some(batch));
+        self.pump_with_batch(Some(batch));
     }
 
-    /// Whether a node admitted a bundled command.
+    /// Reports whether a node admitted a batched extension.
     pub(crate) fn sent(&mut self, node: NodeId, call: CallId, admitted: Result<ConnectionId, NotSent>) {
         self.mutate(|lease, clock| lease.handle_sent(node, call, admitted, clock.now()));
     }
 
-    /// The answer to a bundled command.
+    /// Reports the reply to a batched extension.
     pub(crate) fn answered(&mut self, answer: Answer) {
         self.mutate(|lease, clock| lease.handle_answer(answer, clock.now()));
     }
 
-    /// What happened, once.
+    /// Takes the lease's pending event.
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
         let event = self.lease.poll_event()?;
         self.hold.happened(event, || self.shared.clock.now());
@@ -171,7 +171,7 @@ impl Driver {
         Some(event)
     }
 
-    /// Takes in replies. Ready with the lease's event, or with `None` after replies that caused none.
+    /// Processes replies. Ready with the lease's event, or with `None` after replies that caused none.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event>> {
         if let Some(event) = self.poll_event() {
             return Poll::Ready(Some(event));
@@ -185,7 +185,7 @@ impl Driver {
         Poll::Ready(self.poll_event())
     }
 
-    /// The time of [`Lease::poll_timeout`] has come.
+    /// Call this once [`Lease::poll_timeout`] has passed.
     pub(crate) fn handle_timeout(&mut self) {
         self.take_answers();
         self.mutate(|lease, clock| lease.handle_timeout(clock.now()));
@@ -195,9 +195,10 @@ impl Driver {
     ///
     /// # Cancellation safety
     ///
-    /// Dropping the future loses nothing: the calls go on, and a later `event` takes up their answers.
+    /// Dropping the future loses nothing: the calls continue, and a later `event` processes their replies.
     pub(crate) async fn event(&mut self) -> Event {
-        // If no node can be asked, the event is there at once. A loop of such calls must let the tasks run that connect again.
+        // If no node is reachable, the event is ready immediately. Yield, so that a retry loop cannot starve the tasks
+        // that reconnect.
         consume_budget().await;
         let clock = self.shared.clock.clone();
         loop {
@@ -232,7 +233,7 @@ impl Driver {
         }
     }
 
-    /// Takes in what has been answered, without waiting.
+    /// Processes the replies that have arrived, without waiting.
     pub(crate) fn take_answers(&mut self) {
         if let Some(mailbox) = &self.mailbox {
             let mut answers = mailbox.take();
@@ -244,7 +245,7 @@ impl Driver {
         if answers.is_empty() {
             return;
         }
-        // The moment of reading, not of arrival: the validity is checked after the last needed reply was read (rule 1).
+        // Use the time of processing, not of arrival: the validity must hold when the caller gets the lock (rule 1).
         let now = self.shared.clock.now();
         for answer in answers.drain(..) {
             let (node, key) = (answer.node, self.lease.key());
@@ -257,21 +258,20 @@ impl Driver {
         self.pump();
     }
 
-    /// Informs the watchers, and then hands the nodes everything that the lease wants sent.
+    /// Publishes the lease's state, and then hands its pending calls to the nodes. The order matters (rule 8).
     fn pump(&mut self) {
-        self.pump_but(None::<fn(ToSend)>);
+        self.pump_with_batch(None::<fn(ToSend)>);
     }
 
-    /// The same, but extensions of the key's life are given to `bundle`, if there is one.
-    fn pump_but(&mut self, mut bundle: Option<impl FnMut(ToSend)>) {
+    /// Like [`Driver::pump`], but passes extensions to `batch` instead of sending them.
+    fn pump_with_batch(&mut self, mut batch: Option<impl FnMut(ToSend)>) {
         self.watched.tell(&self.lease);
-        self.hold.see(&self.lease, EARLY, || self.shared.clock.now());
-        // Reuse one clock reading for commands that go out together. For the last of them it is too early by far less than
-        // the margin of a cleanup.
+        self.hold.see(&self.lease, LOSS_LEAD_TIME, || self.shared.clock.now());
+        // Read the clock once for all calls. The error for the last of them is far below a cleanup's margin.
         let mut now = None;
         while let Some(send) = self.lease.poll_send() {
-            if let Some(bundle) = bundle.as_mut().filter(|_| send.operation.extends()) {
-                bundle(send);
+            if let Some(batch) = batch.as_mut().filter(|_| send.operation.extends()) {
+                batch(send);
                 continue;
             }
             let mailbox = self.mailbox();

@@ -1,4 +1,4 @@
-//! What all clones and guards of one client share. The client ends with the last of them.
+//! The state that a client's clones and guards share during one epoch.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -32,37 +32,38 @@ pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
 /// A lock that a guard holds, or held until its validity ended.
 pub(crate) struct HeldLock {
     watched: Arc<Watched>,
-    /// [`Shared::id`] of its nodes.
+    /// The [`Shared::id`] of the epoch in which it was acquired.
     on: usize,
 }
 
-/// What all clones and guards of one client share, until its nodes change.
+/// The state of one epoch. Dropping the last reference stops its tasks.
 pub(crate) struct Shared {
     pub(crate) nodes: Arc<[Node]>,
     pub(crate) quorum: Quorum,
     pub(crate) config: Config,
     pub(crate) delay: Option<RestartDelay>,
-    /// A lock that lives longer than the delay covers was met, and told of.
+    /// Whether the warning about a lock that outlasts the restart delay has been logged.
     pub(crate) restart_delay_is_short: AtomicBool,
-    /// Acquires wait until nodes are old enough to vote, and the log says so.
+    /// Whether the current wait for the restart delay has been logged.
     pub(crate) waits_for_young_nodes: AtomicBool,
     /// When the next expired guard may be logged, in nanoseconds.
     pub(crate) next_expiry_warning: AtomicU64,
     pub(crate) clock: Clock,
     pub(crate) alarm: Arc<Alarm>,
-    /// No new locks are taken here: the client closes, or has other nodes for them.
+    /// Cancelled when this epoch takes no new locks, because the client is closing or has changed its nodes.
     pub(crate) closing: CancellationToken,
-    /// Waiting for a lock is of no use here: as `closing`, or the client's runtime has ended.
+    /// Cancelled with `closing`, and also when the client's runtime ends.
     pub(crate) no_use: CancellationToken,
-    /// The client has other nodes for new locks.
+    /// Whether a newer epoch has replaced this one.
     pub(crate) replaced: AtomicBool,
-    /// The tasks of this client end.
+    /// Stops the background tasks.
     pub(crate) shutdown: CancellationToken,
     /// Leases that are being acquired or held.
     pub(crate) leases: AtomicUsize,
-    /// The locks that guards of this client hold, on whatever nodes. So a client that waits for itself is told.
+    /// The locks that this client's guards hold, in all epochs, so that an error can say that a client waits for
+    /// itself.
     pub(crate) held: Held,
-    /// Until when locks may be held whose parts are on their way to another process, in nanoseconds.
+    /// The latest deadline, in nanoseconds, of a lock that has outlived its guard: transferred, or in a minimum hold.
     pub(crate) handed_on: AtomicU64,
     pub(crate) cleanups: Arc<CleanupChannel>,
     pub(crate) balance: watch::Receiver<Balance>,
@@ -74,13 +75,13 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Whether the tasks of this client have ended: it was closed, or its runtime is gone.
+    /// Whether the node tasks have ended, after `close` or with their runtime.
     pub(crate) fn has_ended(&self) -> bool {
         self.nodes.iter().all(Node::has_ended)
     }
 
-    /// Whether the client no longer sends anything: it was closed, or its runtime is gone.
-    pub(crate) fn serves_no_more(&self) -> bool {
+    /// Whether the node tasks have ended or been told to.
+    pub(crate) fn is_shut_down(&self) -> bool {
         self.shutdown.is_cancelled() || self.has_ended()
     }
 
@@ -106,12 +107,12 @@ impl Shared {
         })
     }
 
-    /// What a lease has to know of these nodes.
+    /// The queue nodes that a lease's release must notify.
     pub(crate) fn queues(&self, ranks: &Ranks) -> QueueNodes {
         ranks.queues(self.wakeups.client(), self.quorum)
     }
 
-    /// The candidate for a fencing token: the wall clock in microseconds, as far as the nodes' clocks let it be ahead.
+    /// The candidate for a fencing token: the wall clock in microseconds, capped by the nodes' clocks.
     pub(crate) fn candidate(&self) -> u64 {
         let wall = self.wall_micros();
         fencing::candidate(wall, self.node_table.all_times(wall, self.clock.now()))
@@ -126,52 +127,52 @@ impl Shared {
         fencing::is_near(candidate, self.node_table.times(self.clock.now()))
     }
 
-    /// The highest number of a fencing counter that clocks explain.
+    /// The highest plausible fencing counter.
     pub(crate) fn most_expected(&self) -> Option<u64> {
         let wall = self.wall_micros();
         fencing::most_expected(wall, self.node_table.all_times(wall, self.clock.now()), self.quorum)
     }
 
-    /// Whether the client closes. A lock that was just acquired is then undone. If the client only has other nodes for
-    /// new locks, it is held on these.
+    /// Whether the client is closing, so that a lock that was just acquired must be undone. If the epoch was only
+    /// replaced, that lock is kept.
     pub(crate) fn closes(&self) -> bool {
         self.closing.is_cancelled() && !self.replaced.load(Ordering::SeqCst)
     }
 
-    /// From now on the client has other nodes for new locks.
+    /// Marks this epoch as replaced by a newer one.
     pub(crate) fn replace(&self) {
         self.replaced.store(true, Ordering::SeqCst);
         self.nodes.iter().for_each(Node::replace);
         self.closing.cancel();
     }
 
-    /// A lock left its guard without a release. Its holder may act until this moment.
+    /// Records that a lock outlives its guard until this time.
     pub(crate) fn hand_on(&self, until: Instant) {
         self.handed_on.fetch_max(until.as_nanos(), Ordering::SeqCst);
     }
 
-    /// When the last lock ends that is on its way to another process.
+    /// The latest deadline of a lock that has outlived its guard.
     pub(crate) fn handed_on_until(&self) -> Instant {
         Instant::from_nanos(self.handed_on.load(Ordering::SeqCst))
     }
 
-    /// Whether locks on these nodes are held, being acquired, or on their way to another process. A lock that has ended is
-    /// none, even if its guard still exists.
+    /// Whether any lock of this epoch is being acquired, is held, or has outlived its guard. A lost lock does not
+    /// count, even if its guard still exists.
     pub(crate) fn has_locks(&self) -> bool {
         let now = self.clock.now();
         let (leases, over) = {
             let held = self.held();
             let here = held.values().filter(|lock| lock.on == self.id()).map(|lock| &lock.watched);
             let over: Vec<_> = here.filter(|watched| watched.lost_by(now).is_some()).cloned().collect();
-            // Read under the lock: a lease is taken out there before it is no longer counted.
+            // Read while holding the mutex, because a lease leaves the map before the count falls.
             (self.leases.load(Ordering::SeqCst), over)
         };
-        // Not under the lock: this wakes those who watch.
+        // After unlocking, because `has_ended` wakes watchers.
         let ended = over.iter().filter(|watched| watched.has_ended(now)).count();
         leases > ended || now < self.handed_on_until()
     }
 
-    /// Tells these nodes from those before and after a change.
+    /// Identifies this epoch.
     fn id(&self) -> usize {
         std::ptr::from_ref(self).addr()
     }
@@ -185,8 +186,8 @@ impl Shared {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes note of how much longer any client's lock is held. The restart delay has to cover the longest TTL in use.
-    /// No client knows the TTLs of the others, but a lock that it meets may show that the delay is too short.
+    /// Warns once if another holder's remaining TTL exceeds the restart delay. That is the only evidence that a client
+    /// gets of other clients' TTLs.
     pub(crate) fn note_life(&self, key: &Key, holder: Option<&Holder>) {
         let (Some(delay), Some(remaining)) = (self.delay, holder.and_then(|holder| holder.remaining)) else {
             return;
@@ -203,7 +204,7 @@ impl Shared {
         }
     }
 
-    /// Says once that acquires wait for nodes that may not vote yet, and again after a time in which enough of them voted.
+    /// Logs that acquires wait for the restart delay, once per outage.
     pub(crate) fn tell_of_young_nodes(&self, availability: Availability, now: Instant) {
         let waits = availability != Availability::Open;
         if !waits || self.waits_for_young_nodes.swap(waits, Ordering::Relaxed) {
@@ -216,29 +217,27 @@ impl Shared {
         tracing::info!(%remaining, "locks wait until enough nodes may vote: after a restart that takes one restart delay");
     }
 
-    /// Whether no lease, call or cleanup of this client is open, and none was left to its TTL. A lease may leave a call, and a
-    /// call may leave a cleanup. Each is counted by the next before it is no longer counted here, so they are checked in that
-    /// order.
+    /// Whether no lease, call or cleanup is open, and no cleanup was discarded. A lease can leave a call and a call a
+    /// cleanup, each counted before its predecessor ends, so they must be checked in that order.
     pub(crate) fn is_idle(&self) -> bool {
-        self.owes_at_most() && !self.cleanups.were_left() && self.balance.borrow().open == 0
+        self.only_cleanups_remain() && !self.cleanups.were_left() && self.balance.borrow().open == 0
     }
 
-    /// Whether no release or undo is under way or owed. Locks may be held.
+    /// Whether no call or cleanup is outstanding. Locks may still be held.
     pub(crate) fn has_cleaned_up(&self) -> bool {
         self.nodes.iter().all(Node::is_idle)
             && self.cleanups.under_way() == 0
             && self.balance.borrow().open == 0
     }
 
-    /// Whether all that is left are cleanups to nodes that have said nothing for the life of a key. They may never speak
-    /// again.
-    pub(crate) fn waits_in_vain(&self) -> bool {
+    /// Whether only cleanups remain, and their nodes have been silent for a key's whole lifetime.
+    pub(crate) fn only_silent_nodes_remain(&self) -> bool {
         let Balance { open, worth_waiting, .. } = *self.balance.borrow();
-        self.owes_at_most() && open > 0 && worth_waiting <= self.clock.now()
+        self.only_cleanups_remain() && open > 0 && worth_waiting <= self.clock.now()
     }
 
-    /// Whether nothing is under way, but for cleanups that the janitor has.
-    fn owes_at_most(&self) -> bool {
+    /// Whether nothing is outstanding except cleanups in the janitor's queue.
+    fn only_cleanups_remain(&self) -> bool {
         self.leases.load(Ordering::SeqCst) == 0
             && self.nodes.iter().all(Node::is_idle)
             && self.cleanups.under_way() == 0
@@ -261,7 +260,7 @@ impl Drop for Shared {
     }
 }
 
-/// One lease that the client waits for when it closes, from before its first command to after its last.
+/// Counts one lease as open, from before its first command to after its last, so that `close` waits for it.
 pub(crate) struct Counted {
     shared: Arc<Shared>,
     /// The owner, once the lock is held.
@@ -274,7 +273,7 @@ impl Counted {
         Self { shared, owner: None }
     }
 
-    /// Notes that the lock is held, under this owner and for this term.
+    /// Registers the lock as held by this owner.
     pub(crate) fn hold(&mut self, owner: Owner, watched: Arc<Watched>) {
         self.owner = Some(owner);
         self.shared.held().insert(owner, HeldLock { watched, on: self.shared.id() });

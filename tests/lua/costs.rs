@@ -10,7 +10,7 @@ use std::time::Duration;
 use harness::Server;
 use redis::{Cmd, Connection, Pipeline, cmd};
 use redquorum::protocol::fencing::{Carry, Fence, FencingToken, Retention};
-use redquorum::protocol::message::{Extension, Extensions, Key, MOST_EXTENSIONS, Operation};
+use redquorum::protocol::message::{Extension, Extensions, Key, MAX_BATCH_EXTENSIONS, Operation};
 use redquorum::protocol::validity::Ttl;
 use redquorum::testing::script_command;
 
@@ -73,7 +73,7 @@ fn ttl() -> Ttl {
 
 /// The names of those that are extended together.
 fn company(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    (0..MOST_EXTENSIONS).map(move |number| [key, format!(":{number}").as_bytes()].concat())
+    (0..MAX_BATCH_EXTENSIONS).map(move |number| [key, format!(":{number}").as_bytes()].concat())
 }
 
 /// An owner of another client waits.
@@ -138,7 +138,7 @@ fn cases(server: &Server) -> Vec<Case> {
         case("raise", vec![fenced(1)], script(move |key| Operation::Raise { key, owner: owner(1), carry })),
         case("extension", vec![set()], extend(None)),
         case("extension with a token", vec![fenced(1)], extend(Some(carry))),
-        Case { keys: MOST_EXTENSIONS, ..case("extension among 100", vec![set_all], extend_all) },
+        Case { keys: MAX_BATCH_EXTENSIONS, ..case("extension among 100", vec![set_all], extend_all) },
         case("entering the queue", vec![set()], queue()),
         case("a look in the queue", vec![set(), queue()], queue()),
         case("inspection", vec![set()], script(|key| Operation::Inspect { key })),

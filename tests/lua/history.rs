@@ -16,7 +16,7 @@ use redquorum::protocol::message::{
 };
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
-use redquorum::protocol::wait_queue::rank::MOST_QUEUED;
+use redquorum::protocol::wait_queue::rank::MAX_QUEUED_WAITERS;
 use redquorum::testing::script_command;
 
 mod legacy;
@@ -577,7 +577,8 @@ impl Drawing {
         });
         self.history.wake_ups.extend(told);
         let mut words = script_command(&operation);
-        if let Some(most) = words.iter_mut().find(|word| **word == MOST_QUEUED.to_string().as_bytes()) {
+        if let Some(most) = words.iter_mut().find(|word| **word == MAX_QUEUED_WAITERS.to_string().as_bytes())
+        {
             *most = MOST.to_string().into_bytes();
         }
         if let Operation::HandOver { .. } | Operation::Queue { .. } = operation {

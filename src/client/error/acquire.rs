@@ -325,7 +325,7 @@ impl AcquireError {
                 let is_own = failed.round.majority_holder().is_some_and(|holder| shared.holds(holder));
                 Self::Held { key, report: report.of_own_lock(is_own) }
             }
-            Failure::Unavailable if failed.is_spent() => Self::TokensExhausted { key, report },
+            Failure::Unavailable if failed.tokens_exhausted() => Self::TokensExhausted { key, report },
             Failure::Unavailable => Self::NoQuorum { key, report },
             Failure::TooYoung { until } => {
                 let remaining = (until != Instant::FAR_FUTURE).then(|| until.since(failed.at));

@@ -82,7 +82,7 @@ impl Election {
         loop {
             let shared = self.redlock.shared();
             let key = shared.config.key(&self.name)?;
-            if shared.closes() || shared.serves_no_more() {
+            if shared.closes() || shared.is_shut_down() {
                 return Err(LeaderError::Closed);
             }
             let replies = inspect::inspect(&shared, &key).await;

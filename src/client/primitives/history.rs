@@ -88,7 +88,7 @@ impl Redlock {
     pub async fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<JobRun>, HistoryError> {
         let shared = self.shared();
         let key = shared.config.key(key.as_ref())?;
-        if shared.serves_no_more() {
+        if shared.is_shut_down() {
             return Err(HistoryError::Closed);
         }
         let record = history_key(&key, &shared.config.prefix);

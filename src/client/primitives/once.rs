@@ -324,7 +324,7 @@ impl OnceGuard {
     async fn record(&self, result: Result<(), String>) -> bool {
         let (shared, mut job, succeeded) = (self.locks[0].shared(), self.job.clone(), result.is_ok());
         let mut step = job.handle_result(result, context(shared, self.remaining()));
-        while let (Step::Send(batch), false) = (&step, shared.serves_no_more()) {
+        while let (Step::Send(batch), false) = (&step, shared.is_shut_down()) {
             let replies = exchange(shared, batch.clone()).await;
             step = job.handle_replies(&replies, context(shared, self.remaining()));
         }

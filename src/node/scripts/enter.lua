@@ -20,7 +20,7 @@ if not score then
     redis.call('ZADD', queue, score, member)
 end
 if redis.call('EXPIRE', queue, 60) == 0 then
-    -- The queue's life ended just now, and this entry is gone with it.
+    -- The queue has just expired, and this entry is gone with it.
     entered = 1
     redis.call('ZADD', queue, score, member)
     redis.call('EXPIRE', queue, 60)

@@ -1,16 +1,16 @@
 -- Release a key on a node that may keep a queue for it. The first live waiter gets the key. Without one, the key is
 -- deleted. It also takes the owner's own entry out of the queue, so a waiter leaves by this script.
 -- KEYS: key, queue, lives. ARGV: owner, client, length of a hand-over in ms, the prefix of the clients' channels, the
--- most entries to pass over. If all those were dead, the key is free, and the next look in the queue passes over more.
+-- most dead entries to skip. If that limit is reached, the key stays free, and the next poll skips more.
 -- The part before this one, nobody_waits.lua, finds out whether the key is `mine` and whether the queue `exists`.
--- Answers 1 if deleted, 2 if handed over, 0 if the key was absent, or { found value, -1 }.
+-- Returns 1 if deleted, 2 if handed over, 0 if the key was absent, or { found value, -1 }.
 local key, queue, lives = KEYS[1], KEYS[2], KEYS[3]
 local owner = ARGV[1]
 local held, failed = owner, nil
 if not mine then held, failed = found(key) end
 if failed then return failed end
 
--- A user that may not look has no queue here either, and must be able to release all the same.
+-- A user that may not read the queue has no waiters here, and must still be able to release.
 if exists ~= 1 then
     if held == false then
         -- What is left of a hand-over that no client claimed.
@@ -58,11 +58,11 @@ local function hand_over()
                 heard = redis.pcall('PUBLISH', ARGV[4] .. client, next .. key)
             end
             if type(heard) == 'table' then
-                -- This user may not wake clients. The lock is free, and the first waiter that looks gets it.
+                -- This user may not wake clients. The lock is free, and the first waiter that polls gets it.
                 redis.pcall('ZADD', queue, first[2], member)
                 redis.pcall('HSET', lives, client, look)
                 redis.pcall('HDEL', lives, '@')
-                -- If this was the only entry, the queue was gone and is new. It has no end yet.
+                -- If this was the only entry, the queue was gone and is new. It has no TTL yet.
                 redis.pcall('EXPIRE', queue, 60)
                 break
             elseif heard > 0 then

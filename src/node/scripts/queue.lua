@@ -1,4 +1,4 @@
--- Enter the queue for a key, look again, or take over the entry and vote of an earlier owner.
+-- Enter the queue for a key, poll, or take over the entry and reservation of an earlier owner.
 -- KEYS: key, queue, lives.
 -- ARGV:
 -- 1. owner
@@ -9,8 +9,8 @@
 -- 6. length of a hand-over in ms
 -- 7. the most entries in the queue
 -- 8. the prefix of the clients' channels
--- 9. the most entries to pass over
--- Answers 1 if the owner has this node's vote, and 2 if the queue is full. Otherwise it answers a list:
+-- 9. the most dead entries to skip
+-- Returns 1 if the key is reserved for the owner, and 2 if the queue is full. Otherwise it returns a list:
 -- 1. the number of entries before this one
 -- 2. score
 -- 3. 1 if the owner was not in the queue
@@ -19,7 +19,7 @@
 -- 6. the found value
 -- 7. the value's remaining ms
 -- If the key is free, there is no number 7. Number 6 is then 1 if more dead entries may come before, so that the client has
--- to look again, and is otherwise missing.
+-- to poll again, and is otherwise missing.
 local key, queue, lives = KEYS[1], KEYS[2], KEYS[3]
 local owner, client, earlier, hand_over = ARGV[1], ARGV[2], ARGV[4], ARGV[6]
 local member = owner .. client
@@ -30,7 +30,7 @@ local held, failed = found(key)
 if failed then return failed end
 
 if held == false then forget_last(lives) end
--- This is also asked before anything is written. So a user who may not do it leaves no data without an end.
+-- Checked before any write, so that a user without this permission leaves no key without a TTL.
 local ends = redis.call('EXPIRE', lives, 60)
 local looks = (ARGV[3] == '1' and 'p' or 'w') .. string.format('%.0f', now)
 
@@ -48,7 +48,7 @@ if earlier ~= '' and held == earlier then
     return vote()
 end
 if held == owner then
-    -- If the life may not be lengthened, that is no reason to fail: no client relies on a vote before it has claimed the
+    -- It does not matter if the TTL cannot be extended: no client relies on a reservation before it has claimed the
     -- key.
     if lengthen(key, hand_over) ~= 0 then return vote() end
     held = false

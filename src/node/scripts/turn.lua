@@ -1,6 +1,6 @@
 -- The end of queue.lua, after enter.lua.
 -- The lock is free here, and goes to the first live waiter, which may be this owner or another. An owner may have forgotten
--- that it waits here. It then passes the lock on. Otherwise all others would wait for its look without end.
+-- that it waits here. It then passes the lock on. Otherwise all others would wait forever for its poll.
 local passed, refused = 0, nil
 while held == false and not refused and passed < tonumber(ARGV[9]) do
     passed = passed + 1
@@ -20,7 +20,7 @@ while held == false and not refused and passed < tonumber(ARGV[9]) do
         local heard = 1
         if string.sub(look, 1, 1) ~= 'p' then heard = redis.pcall('PUBLISH', ARGV[8] .. other_client, next .. key) end
         if type(heard) == 'table' then
-            -- This user may not wake clients. The lock stays free for the first waiter that looks.
+            -- This user may not wake clients. The lock stays free for the first waiter that polls.
             redis.call('DEL', key)
             redis.call('HDEL', lives, '@')
             redis.call('ZADD', queue, first[2], other)

@@ -20,7 +20,7 @@ use crate::protocol::message::{
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::rank::{MOST_PASSED, MOST_QUEUED};
+use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MOST_PASSED};
 
 pub use self::queue::{QueueRecord, WakeUp};
 
@@ -49,7 +49,7 @@ impl Default for Store {
             records: BTreeMap::new(),
             subscribers: BTreeMap::new(),
             may_publish: true,
-            most_queued: MOST_QUEUED,
+            most_queued: MAX_QUEUED_WAITERS,
             most_passed: MOST_PASSED,
             wake_ups: Vec::new(),
         }

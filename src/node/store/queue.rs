@@ -1,4 +1,4 @@
-//! The queues of one server: who waits for which key, as the scripts keep it in a sorted set and a hash.
+//! The model of a server's wait queues, which the scripts keep in a sorted set and a hash per key.
 
 mod turns;
 
@@ -16,29 +16,28 @@ type Member = (Owner, ClientId);
 /// A wake-up that a hand-over published.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WakeUp {
-    /// Whom it is for.
+    /// The client whose channel it is published on.
     pub client: ClientId,
-    /// The owner that has the node's vote now.
+    /// The owner for which the key is reserved.
     pub owner: Owner,
     /// The key.
     pub key: Key,
 }
 
-/// What a server keeps of the queue for one key, read-only. Moments are whole milliseconds. The end of something is its last
-/// millisecond.
+/// A snapshot of one key's queue. Times are in whole milliseconds, and an expiry is the last millisecond of a lifetime.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QueueRecord {
-    /// The waiters and their places, in order.
+    /// The waiters and their scores, in order.
     pub entries: Vec<(Owner, ClientId, u64)>,
-    /// The end of the entries.
+    /// The expiry of the sorted set.
     pub entries_end: u64,
-    /// When each client that has entries looked last, whether it polls, and how many entries it has.
+    /// For each client with entries: its last poll, whether it gets no wake-ups, and its number of entries.
     pub polls: Vec<(ClientId, u64, bool, u64)>,
     /// The clients that count as unresponsive until they poll again, and how many entries each has.
     pub suspended: Vec<(ClientId, u64)>,
-    /// Who had the last hand-over, as long as it has not released it.
+    /// The recipient of the last hand-over, until it releases.
     pub last: Option<(Owner, ClientId)>,
-    /// The end of the looks and of the last hand-over.
+    /// The expiry of the hash.
     pub polls_end: u64,
 }
 
@@ -50,7 +49,7 @@ pub(super) struct WaitQueue {
     /// The last millisecond of the sorted set.
     expires: u64,
     lives: BTreeMap<ClientId, Poll>,
-    /// Who had the last hand-over, as long as it has not released it.
+    /// The recipient of the last hand-over, until it releases.
     last: Option<Member>,
     /// For a semaphore, by slot.
     offers: BTreeMap<u8, turns::Offer>,
@@ -58,7 +57,7 @@ pub(super) struct WaitQueue {
     lives_expire: u64,
 }
 
-/// The last look of a client that has entries in the queue.
+/// The last poll of a client that has entries in the queue.
 #[derive(Clone, Copy, Debug)]
 struct Poll {
     /// `None` while the client counts as unresponsive.
@@ -67,17 +66,17 @@ struct Poll {
     entries: u64,
 }
 
-/// To whom a free key goes.
+/// Who gets a free key.
 enum Turn {
-    /// To the one who asks.
+    /// The waiter that is polling.
     Asking,
-    /// To the first live waiter, or to none if no waiter may be woken.
+    /// The first live waiter, or nobody if none can be woken.
     Settled,
-    /// To none yet: there are more dead entries than one look may skip.
+    /// Nobody yet, because there are more dead entries than one poll may skip.
     Unfinished,
 }
 
-/// What a [`crate::protocol::message::Operation::Queue`] asks.
+/// The arguments of a [`crate::protocol::message::Operation::Queue`].
 pub(super) struct Ask {
     pub(super) owner: Owner,
     pub(super) client: ClientId,
@@ -111,7 +110,8 @@ impl WaitQueue {
         Some(score)
     }
 
-    /// The member has the vote. The earlier owner may have claimed this node while it waited in the queue here.
+    /// Records that `member` has the reservation. Also removes the entry of its earlier owner, which may have claimed
+    /// the key while still queued.
     fn vote(&mut self, member: Member, earlier: Option<Owner>, at: u64, polls: bool) {
         let (_, client) = member;
         let earlier = earlier.filter(|earlier| *earlier != member.0).map(|earlier| (earlier, client));
@@ -124,7 +124,7 @@ impl WaitQueue {
         self.last = Some(member);
     }
 
-    /// This many entries of a client left. A client without entries has no look.
+    /// Subtracts `count` entries of a client, and forgets the client once it has none.
     fn leave(&mut self, client: ClientId, count: u64) {
         if let Some(poll) = self.lives.get_mut(&client) {
             poll.entries = poll.entries.saturating_sub(count);
@@ -148,7 +148,7 @@ impl WaitQueue {
         Some((member, score))
     }
 
-    /// The last look of a client that is not silent.
+    /// A client's last poll, if it counts as alive.
     fn live(&self, client: ClientId, now: u64) -> Option<Poll> {
         let silent = SILENT_AFTER.as_millis() as u64;
         self.lives
@@ -157,7 +157,8 @@ impl WaitQueue {
             .filter(|poll| poll.at.is_some_and(|at| now.saturating_sub(at) <= silent))
     }
 
-    /// Forgets the last hand-over. If an owner other than `released` had it, that client counts as hung.
+    /// Forgets the last hand-over. If its recipient is not the one that `released`, it let its reservation expire, and
+    /// its client counts as unresponsive.
     fn forget_last(&mut self, released: Option<Owner>) {
         if let Some((owner, client)) = self.last.take()
             && Some(owner) != released
@@ -248,8 +249,7 @@ impl Store {
         Reply::Queued(place)
     }
 
-    /// Gives the free key to the first live waiter, or to none if no waiter may be woken. If it is the turn of `asking`, it
-    /// needs no wake-up, and gets nothing here.
+    /// Reserves the free key for the first live waiter and wakes it. If that is `asking`, the caller does so instead.
     fn give_to_first(
         &mut self,
         key: &Key,
@@ -331,12 +331,12 @@ impl Store {
         if ours && handed { Reply::HandedOver } else { released }
     }
 
-    /// A client listens on its channel, with one more connection.
+    /// Adds a connection that is subscribed to the client's wake-up channel.
     pub fn subscribe(&mut self, client: ClientId) {
         *self.subscribers.entry(client).or_default() += 1;
     }
 
-    /// One connection of a client listens no more.
+    /// Removes one such connection.
     pub fn unsubscribe(&mut self, client: ClientId) {
         if let Some(count) = self.subscribers.get_mut(&client) {
             *count -= 1;
@@ -356,7 +356,7 @@ impl Store {
         std::mem::take(&mut self.wake_ups)
     }
 
-    /// Whether the queue for a key is in use: a client waits there, or the last hand-over is still on the books.
+    /// Whether a key's queue is in use: a client waits, or the last hand-over has not been released.
     pub fn is_awaited(&mut self, key: &Key, now: Instant) -> bool {
         self.queues.get_mut(key).is_some_and(|queue| {
             queue.expire(millis(now));
@@ -364,7 +364,7 @@ impl Store {
         })
     }
 
-    /// How many stand in the queue for a key.
+    /// The number of waiters for a key.
     pub fn waiting(&mut self, key: &Key, now: Instant) -> usize {
         self.queues.get_mut(key).map_or(0, |queue| {
             queue.expire(millis(now));
@@ -372,7 +372,7 @@ impl Store {
         })
     }
 
-    /// Who stands in the queue for a key, the first first.
+    /// The waiters for a key, in order.
     pub fn in_queue(&mut self, key: &Key, now: Instant) -> Vec<Owner> {
         self.queues.get_mut(key).map_or_else(Vec::new, |queue| {
             queue.expire(millis(now));
@@ -380,7 +380,7 @@ impl Store {
         })
     }
 
-    /// All that is kept of the queue for a key.
+    /// A snapshot of a key's queue.
     pub fn queue_record(&mut self, key: &Key, now: Instant) -> QueueRecord {
         let Some(queue) = self.queues.get_mut(key) else { return QueueRecord::default() };
         queue.expire(millis(now));
@@ -403,7 +403,7 @@ impl Store {
         }
     }
 
-    /// The life of the entries for a key is over, and nothing else.
+    /// Expires the queue's sorted set, but not its hash.
     pub fn end_queue(&mut self, key: &Key) {
         if let Some(queue) = self.queues.get_mut(key) {
             queue.scores.clear();
@@ -411,12 +411,12 @@ impl Store {
         }
     }
 
-    /// Sets how many may stand in the queue for one key: [`MOST_QUEUED`](crate::protocol::wait_queue::rank::MOST_QUEUED) unless told.
+    /// Overrides [`MAX_QUEUED_WAITERS`](crate::protocol::wait_queue::rank::MAX_QUEUED_WAITERS), for tests.
     pub fn set_most_queued(&mut self, most: u64) {
         self.most_queued = most;
     }
 
-    /// Sets how many entries are passed over at a time: [`MOST_PASSED`](crate::protocol::wait_queue::rank::MOST_PASSED) unless told.
+    /// Overrides [`MOST_PASSED`](crate::protocol::wait_queue::rank::MOST_PASSED), for tests.
     pub fn set_most_passed(&mut self, most: u64) {
         self.most_passed = most;
     }
@@ -521,7 +521,7 @@ mod tests {
         assert_eq!(holder(&mut store, at(2)), Some(HolderValue::Owner(owner(1))));
     }
 
-    /// An unclaimed hand-over drops the client's other entries. An entry that looks again returns to its old place.
+    /// An unclaimed hand-over drops the client's other entries. A poll restores an entry at its old position.
     #[test]
     fn unclaimed_hand_over_drops_that_client() {
         let mut store = held();
@@ -564,8 +564,8 @@ mod tests {
         assert!(store.take_wake_ups().is_empty());
     }
 
-    /// A release that asks deletes the key, and says that a client waits. The hand-over that follows gives the free key to the
-    /// first waiter, or clears away what is left of a hand-over that no client claimed.
+    /// A release that checks for waiters deletes the key and reports them. The hand-over that follows gives the key to
+    /// the first, or clears an unclaimed earlier hand-over.
     #[test]
     fn a_release_that_asks_is_followed_by_a_hand_over() {
         let mut store = held();
@@ -585,7 +585,7 @@ mod tests {
         assert!(!store.is_awaited(&Key::new(*b"k"), later));
     }
 
-    /// If publishing is forbidden, the key is free after a release, and the first waiter gets it at its next look.
+    /// If publishing is forbidden, a release leaves the key free, and the first waiter gets it at its next poll.
     #[test]
     fn forbidden_publish_leaves_the_key_free() {
         let mut store = held();
@@ -601,7 +601,7 @@ mod tests {
         assert_eq!(queue(&mut store, 1, 1, at(2)), Reply::Voted);
     }
 
-    /// The first waiter keeps its vote under a new owner. The old owner has neither vote nor place.
+    /// A rename moves the reservation and the position to the new owner.
     #[test]
     fn rename_moves_vote_and_place() {
         let mut store = held();
@@ -614,8 +614,7 @@ mod tests {
         assert_eq!(release(&mut store, 2, 1, at(4)), Reply::Granted);
     }
 
-    /// A take-over leaves nothing of the earlier owner, even if that had claimed the key from within the queue. It is never
-    /// handed the key again.
+    /// A rename leaves nothing of the earlier owner, even if that had claimed the key while queued.
     #[test]
     fn take_over_leaves_no_entry_behind() {
         let mut store = held();

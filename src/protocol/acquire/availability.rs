@@ -1,22 +1,22 @@
-//! When a quorum of nodes counts again, as far as is known of their memories.
+//! When a quorum of nodes will be past its restart delay.
 
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
-/// When a quorum of nodes counts.
+/// When a quorum of nodes can vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Availability {
-    /// Now, as far as the restart delay is concerned. Or too few nodes are connected to tell; then an attempt shows it.
+    /// Now; or too few nodes are connected to tell, which an attempt will report.
     Open,
-    /// At this moment: all nodes are connected, and only time is missing.
+    /// At this time. All nodes are connected, so it cannot be sooner.
     Surely(Instant),
-    /// Later, at a moment that depends on nodes that are away.
+    /// Later, at a time that depends on disconnected or unconfirmed nodes.
     Perhaps,
 }
 
 impl Availability {
-    /// The availability at `now`, from what the grants of each connected node are worth.
+    /// Computes the availability from the vote eligibility of the connected nodes.
     pub fn of(quorum: Quorum, connected: impl Iterator<Item = (NodeId, Eligibility)>, now: Instant) -> Self {
         let from = connected.filter_map(|(node, eligibility)| Some((eligibility.counts_from()?, node)));
         let from: Vec<_> = from.collect();

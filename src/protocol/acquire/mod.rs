@@ -1,8 +1,7 @@
-//! One acquisition: attempts, or a stay in the wait queue, until the lock is held or waiting does not help.
+//! The waiting strategy for one key: when to attempt, queue, back off or give up.
 //!
-//! Knows in which form to ask, when to wait in the queue and how long to pause. Knows what the restart delay means for the
-//! wait, and which failure to report at the end. It knows no node, no owner, no connection and no clock: time and random
-//! numbers are arguments. Each attempt is a [`Lease`](crate::protocol::lease) of its own, and each stay a
+//! It also decides how to wait out a restart delay, and which failure to report. Time and random numbers are arguments.
+//! Each attempt is a [`Lease`](crate::protocol::lease) of its own, and each stay in the queue a
 //! [`Waiter`](crate::protocol::wait_queue::waiter).
 
 mod availability;
@@ -20,15 +19,16 @@ use crate::protocol::time::Instant;
 
 pub use availability::Availability;
 
-/// The least pause, so that other tasks of the same thread get a turn.
-const LEAST_PAUSE: Duration = Duration::from_millis(1);
+/// The shortest pause, which lets other tasks on the thread run.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
 
 /// Interval between checks while too many nodes are too young. A node that returns or is promoted may change the availability
 /// before the delay ends.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// After this time a refused queue is tried again: rights may have been granted, and a full queue may be shorter.
-const QUEUE_AGAIN: Duration = Duration::from_secs(10);
+/// A queue that refused permanently is retried after this long, since permissions may change and a full queue may
+/// drain.
+const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long an acquisition may wait for the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,10 +52,10 @@ impl Wait {
     }
 }
 
-/// The rules of an acquisition.
+/// The settings of an acquisition.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// The nodes, and which of them decide.
+    /// The configured nodes and their quorum.
     pub quorum: Quorum,
     /// How long it may wait.
     pub wait: Wait,
@@ -63,49 +63,48 @@ pub struct Rules {
     pub backoff: Backoff,
     /// Whether it may use the wait queue.
     pub queues: bool,
-    /// Whether the key was contended of late. Then it enters the queue at once.
+    /// Whether the key was recently contended, so that the first attempt is skipped in favour of the queue.
     pub contended: bool,
 }
 
 /// What an acquisition does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Asks all nodes once, in this form and under an owner that was never sent before. If the attempt fails,
-    /// [`Acquisition::handle_failure`] follows.
+    /// Make one attempt with a new owner, and report a failure to [`Acquisition::handle_failure`].
     Attempt(Asking),
-    /// Waits in the queue. [`Acquisition::handle_queued`], [`Acquisition::handle_claim_failed`] and
-    /// [`Acquisition::handle_unable`] tell what happens there, and [`Acquisition::handle_timeout`] that its end has come.
+    /// Wait in the queue. Report to [`Acquisition::handle_queued`], [`Acquisition::handle_claim_failed`],
+    /// [`Acquisition::handle_unable`] and, at the deadline, [`Acquisition::handle_timeout`].
     Queue {
         /// When the wait ends.
         until: Instant,
     },
-    /// Sleeps until this moment; then [`Acquisition::handle_timeout`].
+    /// Sleep until this time, then call [`Acquisition::handle_timeout`].
     Sleep(Instant),
-    /// Looks at what the grants of the nodes are worth; then [`Acquisition::handle_availability`].
+    /// Pass the nodes' current [`Availability`] to [`Acquisition::handle_availability`].
     CheckAvailability,
-    /// Gives up. [`Acquisition::into_end`] says why.
+    /// Give up. [`Acquisition::into_end`] has the reason.
     Fail,
 }
 
-/// An attempt that failed, or a claim from the wait queue.
+/// A failed attempt or claim.
 #[derive(Clone, Debug)]
 pub struct Failed {
-    /// The obstacle.
+    /// The cause.
     pub failure: Failure,
-    /// What each node answered.
+    /// Each node's reply.
     pub round: Round,
-    /// When that was known.
+    /// When it failed.
     pub at: Instant,
 }
 
-/// How an acquisition ended that did not acquire.
+/// Why an acquisition gave up.
 #[derive(Clone, Debug)]
 pub struct End {
-    /// The last failure. If the acquisition only waited in the queue, it is contention, with a round without answers.
+    /// The last failure. If it only ever waited in the queue, this is contention with an empty round.
     pub last: Box<Failed>,
-    /// How long was waited, if the wait is what ended it.
+    /// The time waited, if the wait limit ended it.
     pub waited: Option<Duration>,
-    /// The holder, as the queue's node told it. That node was asked after the last failure.
+    /// The holder, as the queue node last reported it.
     pub holder: Option<(NodeId, Holder)>,
 }
 
@@ -116,7 +115,7 @@ enum State {
     Pausing {
         until: Instant,
     },
-    /// The last attempt, or claim from the queue, failed by the restart delay. `again` after a first look.
+    /// The restart delay caused the last failure. `again` marks a recheck, and `queued` a failure in the queue.
     CheckingAvailability {
         again: bool,
         queued: bool,
@@ -130,13 +129,12 @@ enum State {
     },
 }
 
-/// One acquisition. See the module.
+/// The waiting strategy for one key.
 ///
 /// # Contract
 ///
-/// Mutate once, then drain: after [`Acquisition::new`] and after each `handle_*`, do what [`Acquisition::step`] says, and
-/// tell how that went. An event that does not belong to the step changes nothing. When an attempt or a claim succeeds, drop
-/// the acquisition.
+/// After [`Acquisition::new`] and each `handle_*`, perform [`Acquisition::step`] and report the result. Events that do
+/// not belong to the current step are ignored. Drop the acquisition once an attempt or claim succeeds.
 #[derive(Clone, Debug)]
 pub struct Acquisition {
     quorum: Quorum,
@@ -145,7 +143,7 @@ pub struct Acquisition {
     deadline: Instant,
     backoff: Backoff,
     asking: Asking,
-    /// From when on it may use the queue.
+    /// From when it may use the queue; `None` if never.
     queues_from: Option<Instant>,
     state: State,
     last: Option<Box<Failed>>,
@@ -153,17 +151,17 @@ pub struct Acquisition {
 }
 
 impl Failed {
-    /// Whether waiting does not help: too many nodes have no fencing token left, or forbid the commands.
+    /// Whether retrying is pointless, because too many nodes have exhausted fencing counters or forbid the commands.
     pub fn is_final(&self) -> bool {
-        self.is_spent() || self.failure == Failure::Unavailable && self.round.is_forbidden()
+        self.tokens_exhausted() || self.failure == Failure::Unavailable && self.round.is_forbidden()
     }
 
-    /// Whether too few nodes have a fencing token left.
-    pub fn is_spent(&self) -> bool {
-        self.failure == Failure::Unavailable && self.round.is_spent()
+    /// Whether exhausted fencing counters prevented the quorum.
+    pub fn tokens_exhausted(&self) -> bool {
+        self.failure == Failure::Unavailable && self.round.tokens_exhausted()
     }
 
-    /// What the next pause depends on.
+    /// Classifies the failure for the backoff.
     fn cause(&self) -> RetryReason {
         match self.failure {
             Failure::Contended if self.round.majority_holder().is_some() => {
@@ -197,7 +195,7 @@ impl Acquisition {
         }
     }
 
-    /// What comes next. Asking changes nothing.
+    /// The current step.
     pub fn step(&self) -> Step {
         match self.state {
             State::Attempting => Step::Attempt(self.asking),
@@ -241,16 +239,15 @@ impl Acquisition {
         }
     }
 
-    /// The node that keeps the queue told who holds the lock, or that it is free.
+    /// Records the holder that the queue node reported.
     pub fn handle_queued(&mut self, node: NodeId, holder: Option<Holder>) {
         if self.state == State::Queueing {
             self.holder = Some((node, holder));
         }
     }
 
-    /// A claim from the queue failed. The waiter stays there, with two exceptions. If the wait is over, nothing more begins.
-    /// If the claim failed by the restart delay, the waiter leaves the queue and enters it again after the delay, because
-    /// until then no claim can succeed.
+    /// A claim from the queue failed. The waiter stays queued unless the wait is over or the failure is final. During a
+    /// restart delay no claim can succeed, so it leaves the queue and re-enters afterwards.
     pub fn handle_claim_failed(&mut self, failed: Failed, now: Instant) {
         if self.state != State::Queueing {
             return;
@@ -266,21 +263,21 @@ impl Acquisition {
         }
     }
 
-    /// No queue can be used; `reply` is the last answer. If a queue could not be reached, or refused for now, it is tried
-    /// again at the next contention. After any other refusal it is tried again after 10 s.
+    /// No queue is usable; `reply` is the last refusal. After a temporary failure the queue is tried again at the next
+    /// contention, and otherwise after 10 s.
     pub fn handle_unable(&mut self, reply: &Reply, random: u64, now: Instant) {
         if self.state != State::Queueing {
             return;
         }
         self.holder = None;
-        let passes = matches!(
+        let is_temporary = matches!(
             reply,
             Reply::NotSent(_)
                 | Reply::Refused(_)
                 | Reply::Unknown(Unknown::Timeout(_) | Unknown::ConnectionLost(_) | Unknown::Closed)
         );
-        if !passes {
-            self.queues_from = self.queues_from.map(|_| now.after(QUEUE_AGAIN));
+        if !is_temporary {
+            self.queues_from = self.queues_from.map(|_| now.after(QUEUE_RETRY_INTERVAL));
         }
         if now >= self.deadline {
             self.wait_is_over(now);
@@ -289,10 +286,8 @@ impl Acquisition {
         }
     }
 
-    /// What the grants of the nodes are worth at `now`.
-    ///
-    /// As long as no quorum of them counts, there is no attempt, only another look. If only time is missing, and the wait is
-    /// too short for it, the first look shows that.
+    /// Decides how to wait out a restart delay: no attempts, only rechecks, until a quorum votes. If the first check
+    /// shows that the delay will outlast the wait, it fails immediately.
     pub fn handle_availability(&mut self, availability: Availability, random: u64, now: Instant) {
         let State::CheckingAvailability { again, queued } = self.state else { return };
         let until = match availability {
@@ -310,7 +305,7 @@ impl Acquisition {
         self.state = State::TooYoung { until, queued };
     }
 
-    /// The moment of [`Step::Sleep`] has come, or that of [`Step::Queue`].
+    /// Call this at the time of [`Step::Sleep`] or [`Step::Queue`].
     pub fn handle_timeout(&mut self, now: Instant) {
         match self.state {
             State::Pausing { until } if now >= until => self.state = State::Attempting,
@@ -322,7 +317,7 @@ impl Acquisition {
         }
     }
 
-    /// Why it did not acquire, after [`Step::Fail`].
+    /// The reason for [`Step::Fail`].
     pub fn into_end(self) -> End {
         let waited = match self.state {
             State::Over { waited } => waited,
@@ -338,7 +333,7 @@ impl Acquisition {
         End { last, waited, holder }
     }
 
-    /// After a failure that a stay in the queue does not help, or without a queue.
+    /// Waits outside the queue: for the restart delay, or with backoff.
     fn step_back(&mut self, random: u64, now: Instant) {
         match self.last.as_ref().map(|last| last.failure) {
             Some(Failure::TooYoung { .. }) => {
@@ -348,12 +343,12 @@ impl Acquisition {
         }
     }
 
-    /// Pauses. The last pause ends with the wait, and the last attempt follows it at once.
+    /// Backs off. The last pause ends at the deadline, and one more attempt follows it.
     fn pause(&mut self, random: u64, now: Instant) {
         let cause = self.last.as_ref().map_or(RetryReason::Held(None), |last| last.cause());
-        let pause = self.backoff.next(cause, random).max(LEAST_PAUSE);
+        let pause = self.backoff.next(cause, random).max(MIN_PAUSE);
         self.state = State::Pausing { until: now.after(pause).min(self.deadline) };
-        // Only a script tells how long the holder's key will live. The pauses outside the queue depend on that.
+        // Without the queue, claim by script: only that returns the holder's remaining TTL, which bounds the backoff.
         self.asking = if self.queues(now) { Asking::Set } else { Asking::Claim };
     }
 

@@ -1,4 +1,4 @@
-//! One acquisition, by hand.
+//! Step-by-step tests of one acquisition.
 
 use super::*;
 use crate::protocol::fixtures::{at, ms};
@@ -20,7 +20,7 @@ fn rules() -> Rules {
     }
 }
 
-/// The same without a queue.
+/// The same rules without a queue.
 fn alone() -> Rules {
     Rules { queues: false, ..rules() }
 }
@@ -78,7 +78,7 @@ fn slept(acquisition: &Acquisition, now: Instant) -> Duration {
     until.since(now)
 }
 
-/// One that has made an attempt in vain, and stands in the queue.
+/// An acquisition that is queued after one contended attempt.
 fn queueing() -> Acquisition {
     let mut acquisition = begun(rules());
     acquisition.handle_failure(contended(), 0, at(1_002));
@@ -94,7 +94,7 @@ fn contention_leads_into_the_queue() {
     queueing();
 }
 
-/// What the key's last release told leads there at once, but only those who may wait at all.
+/// A key that is known to be contended is queued for directly, unless the request may not wait.
 #[test]
 fn a_contended_key_is_queued_for_at_once() {
     let hinted = Rules { contended: true, ..rules() };
@@ -110,9 +110,9 @@ fn a_contended_key_is_queued_for_at_once() {
     assert_eq!(unlimited.step(), Step::Queue { until: Instant::FAR_FUTURE });
 }
 
-/// An outage is paused for, and asked again as before: the queue is for contention.
+/// An outage leads to backoff and another plain attempt, not to the queue.
 #[test]
-fn an_outage_is_paused_for() {
+fn an_outage_leads_to_backoff() {
     let mut acquisition = begun(rules());
     acquisition.handle_failure(unavailable(), 0, at(1_002));
     assert_eq!(slept(&acquisition, at(1_002)), ms(10), "half of the first bound");
@@ -122,7 +122,7 @@ fn an_outage_is_paused_for() {
     assert_eq!(acquisition.step(), SET);
 }
 
-/// Without a queue, contention is paused for as well; then a script asks, which tells how long the holder's key lives.
+/// Without a queue, later attempts are claims, which return the holder's remaining TTL.
 #[test]
 fn without_a_queue_later_attempts_are_claims() {
     let mut acquisition = begun(alone());
@@ -132,14 +132,13 @@ fn without_a_queue_later_attempts_are_claims() {
     assert_eq!(acquisition.step(), Step::Attempt(Asking::Claim));
 }
 
-/// Pauses go by what stood in the way: a holder by its remaining life, contenders by a short bound from zero on; none is
-/// shorter than the least.
+/// A pause is bounded by the holder's TTL, is short after a split vote, and is never below the minimum.
 #[test]
 fn pauses_follow_the_cause() {
     let ends_soon = || Reply::Held(holder(1, Some(ms(3))));
     for (failure, random, pause) in [
         (failed(Failure::Contended, &[ends_soon(), ends_soon()]), 0, ms(4)),
-        (failed(Failure::Contended, &[held(1), held(2), Reply::Granted]), 0, LEAST_PAUSE),
+        (failed(Failure::Contended, &[held(1), held(2), Reply::Granted]), 0, MIN_PAUSE),
         (failed(Failure::Contended, &[held(1), held(2), Reply::Granted]), u64::MAX, ms(5)),
         (failed(Failure::Exhausted { remaining: ms(1) }, &[]), 0, ms(10)),
     ] {
@@ -187,9 +186,9 @@ fn a_failure_at_the_deadline_ends_the_wait() {
     }
 }
 
-/// Who does not wait asks once, and is told the cause itself; one who waits for no time at all has waited.
+/// `Wait::No` reports the cause itself, whereas a zero wait reports a timeout.
 #[test]
-fn who_does_not_wait_asks_once() {
+fn without_waiting_makes_one_attempt() {
     let mut acquisition = begun(Rules { wait: Wait::No, ..rules() });
     acquisition.handle_failure(contended(), 0, at(1_000));
     assert_eq!(acquisition.step(), Step::Fail);
@@ -202,8 +201,8 @@ fn who_does_not_wait_asks_once() {
 
 /// If no token is left, waiting does not help: neither after an attempt nor after a claim from the queue.
 #[test]
-fn spent_tokens_are_final() {
-    assert!(spent().is_final() && spent().is_spent() && !unavailable().is_final());
+fn exhausted_tokens_are_final() {
+    assert!(spent().is_final() && spent().tokens_exhausted() && !unavailable().is_final());
     let elsewhere = Failed { failure: Failure::Contended, ..spent() };
     assert!(!elsewhere.is_final(), "only if nothing else stood in the way");
 
@@ -219,7 +218,7 @@ fn spent_tokens_are_final() {
     }
 }
 
-/// A claim that failed otherwise leaves the waiter in the queue.
+/// Any other failed claim leaves the waiter in the queue.
 #[test]
 fn a_failed_claim_stays_in_the_queue() {
     let mut acquisition = queueing();
@@ -265,9 +264,9 @@ fn a_refused_queue_is_tried_again_later() {
     }
 }
 
-/// One that does not stand in queues does not begin to.
+/// A request without a queue never enters one.
 #[test]
-fn who_does_not_queue_never_does() {
+fn a_disabled_queue_is_never_entered() {
     let mut acquisition = begun(Rules { wait: Wait::Unlimited, ..alone() });
     for now in [1_002, 20_000, 40_000] {
         acquisition.handle_failure(contended(), 0, at(now));
@@ -282,7 +281,7 @@ fn who_does_not_queue_never_does() {
 fn what_is_forbidden_is_final() {
     let no = || Reply::Forbidden("NOPERM".into());
     let forbidden = |replies: &[Reply]| failed(Failure::Unavailable, replies);
-    assert!(forbidden(&[no(), no()]).is_final() && !forbidden(&[no(), no()]).is_spent());
+    assert!(forbidden(&[no(), no()]).is_final() && !forbidden(&[no(), no()]).tokens_exhausted());
     assert!(!forbidden(&[no(), Reply::NotSent(NotSent::Suspect)]).is_final(), "the other two may grant");
     assert!(!forbidden(&[Reply::Refused("BUSY".into()), Reply::Refused("BUSY".into())]).is_final());
     let mut acquisition = begun(rules());
@@ -291,7 +290,7 @@ fn what_is_forbidden_is_final() {
     assert_eq!(acquisition.into_end().waited, None);
 }
 
-/// One that was led into the queue by a hint pauses as for a holder of whom nothing is known.
+/// If the queue fails before any attempt, the backoff assumes an unknown holder.
 #[test]
 fn without_any_failure_the_pause_is_for_a_holder() {
     let mut acquisition = begun(Rules { contended: true, ..rules() });
@@ -300,7 +299,7 @@ fn without_any_failure_the_pause_is_for_a_holder() {
     assert!(pause > ms(19) && pause <= ms(20), "{pause:?}");
 }
 
-/// At the end the last failure is told; and who holds the lock by the node of the queue, if contention was the last.
+/// The end has the last failure and, after contention, the holder that the queue node reported.
 #[test]
 fn the_end_tells_the_holder_that_the_queue_knew() {
     let told = |last: Option<Failed>, holder: Option<Holder>| {
@@ -335,7 +334,7 @@ fn a_queue_that_was_left_tells_nothing() {
     assert_eq!(acquisition.into_end().holder, None);
 }
 
-/// One that failed by the restart delay and is about to look at the nodes.
+/// An acquisition that failed on the restart delay, and is about to check availability.
 fn looking() -> Acquisition {
     let mut acquisition = begun(rules());
     acquisition.handle_failure(young(), 0, at(1_002));
@@ -343,9 +342,9 @@ fn looking() -> Acquisition {
     acquisition
 }
 
-/// A wait that ends before the delay does fails at once, told by the delay; one that ends with it does not.
+/// A wait that ends before the restart delay fails immediately; one that ends with it does not.
 #[test]
-fn a_guard_that_outlasts_the_wait_fails_at_once() {
+fn a_restart_delay_that_outlasts_the_wait_fails_at_once() {
     let mut acquisition = looking();
     acquisition.handle_availability(Availability::Surely(at(6_001)), 0, at(1_002));
     assert_eq!(acquisition.step(), Step::Fail);
@@ -357,10 +356,9 @@ fn a_guard_that_outlasts_the_wait_fails_at_once() {
     assert_eq!(slept(&acquisition, at(1_002)), RECHECK_INTERVAL);
 }
 
-/// Until enough nodes count, the acquisition looks again every 250 ms, or sooner if the moment is known; then it asks at
-/// once. It fails at the first look or not at all.
+/// During the restart delay, availability is rechecked at least every 250 ms. Only the first check can fail early.
 #[test]
-fn guarded_nodes_are_looked_at_again_and_again() {
+fn availability_is_rechecked_during_the_restart_delay() {
     let mut acquisition = looking();
     acquisition.handle_availability(Availability::Perhaps, 0, at(1_002));
     assert_eq!(acquisition.step(), Step::Sleep(at(1_252)));
@@ -378,9 +376,9 @@ fn guarded_nodes_are_looked_at_again_and_again() {
     assert_eq!(acquisition.step(), SET);
 }
 
-/// The wait ends while nodes are too young: with a last attempt.
+/// A wait that ends during the restart delay makes one last attempt.
 #[test]
-fn a_guarded_wait_ends_with_an_attempt() {
+fn a_wait_in_the_restart_delay_ends_with_an_attempt() {
     let mut acquisition = looking();
     acquisition.handle_availability(Availability::Perhaps, 0, at(5_900));
     assert_eq!(acquisition.step(), Step::Sleep(at(6_000)));
@@ -419,9 +417,9 @@ fn a_claim_that_failed_by_the_delay_waits_for_its_end() {
     assert_eq!(acquisition.step(), Step::Fail, "the wait is over");
 }
 
-/// Nodes that count by the time of the first look, or too few of which are known, are asked after a pause.
+/// If a quorum already votes at the first check, or too few nodes are connected, the next attempt follows a pause.
 #[test]
-fn an_open_availability_is_paused_for() {
+fn an_available_quorum_is_retried_after_a_pause() {
     let mut acquisition = looking();
     acquisition.handle_availability(Availability::Open, 0, at(1_002));
     assert_eq!(slept(&acquisition, at(1_002)), ms(10));
@@ -441,7 +439,7 @@ fn events_of_other_steps_change_nothing() {
     assert_eq!(acquisition.step(), QUEUE);
 }
 
-/// The availability of three nodes at 100 ms: what the second of them to count says, if so many are connected.
+/// Availability on three nodes is decided by the second one to vote.
 #[test]
 fn the_availability_is_that_of_a_quorum() {
     let from = |millis: u64| Eligibility::CountsFrom(at(millis));

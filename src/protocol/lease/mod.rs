@@ -664,7 +664,7 @@ impl Lease {
     /// Classifies a failed acquire.
     fn refusal(&self) -> Failure {
         let round = &self.round;
-        match round.guarded_until() {
+        match round.delayed_until() {
             Some(until) if round.is_young_only() => Failure::TooYoung { until },
             _ if round.is_contention() => Failure::Contended,
             Some(until) if !round.pending().is_empty() => Failure::TooYoung { until },

@@ -27,16 +27,16 @@ impl From<Extension> for Operation {
 }
 
 /// The most leases in one batched extension. It blocks the server, for about 0.2 ms at this size.
-pub const MOST_EXTENSIONS: usize = 100;
+pub const MAX_BATCH_EXTENSIONS: usize = 100;
 
-/// A batch of 2 to [`MOST_EXTENSIONS`] extensions. A single one is sent as [`Operation::Extend`].
+/// A batch of 2 to [`MAX_BATCH_EXTENSIONS`] extensions. A single one is sent as [`Operation::Extend`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Extensions(Arc<[Extension]>);
 
 impl Extensions {
     /// `None` if the batch has too few or too many entries.
     pub fn new(extensions: Vec<Extension>) -> Option<Self> {
-        (2..=MOST_EXTENSIONS).contains(&extensions.len()).then(|| Self(extensions.into()))
+        (2..=MAX_BATCH_EXTENSIONS).contains(&extensions.len()).then(|| Self(extensions.into()))
     }
 
     /// The leases.

@@ -49,7 +49,9 @@ fn names_are_kept() {
     assert_eq!(Key::new(*b"a\xffb").as_bytes(), b"a\xffb");
     assert_eq!(&ClientId::from_bytes([0xab; 16]).to_hex(), b"ABABABABABABABABABABABABABABABAB");
     let one = Extension { key: Key::new(*b"k"), owner: Owner::from_bytes([1; 16]), ttl: ttl(), carry: None };
-    for (count, fits) in [(1, false), (2, true), (MOST_EXTENSIONS, true), (MOST_EXTENSIONS + 1, false)] {
+    for (count, fits) in
+        [(1, false), (2, true), (MAX_BATCH_EXTENSIONS, true), (MAX_BATCH_EXTENSIONS + 1, false)]
+    {
         let extensions = Extensions::new(vec![one.clone(); count]);
         assert_eq!(extensions.map(|extensions| extensions.as_slice().len()), fits.then_some(count));
     }

@@ -1,7 +1,7 @@
-//! Which keys are contended, as far as one client's own releases and waits tell.
+//! The keys that a client has recently seen contended.
 //!
-//! If a key was handed over of late, the next acquisition enters the queue at once, instead of barging in. This is a hint:
-//! if it is wrong, it costs one command.
+//! A request for such a key enters the queue directly instead of barging ahead of the waiters. A wrong hint costs one
+//! command.
 
 use std::collections::HashMap;
 
@@ -9,8 +9,8 @@ use crate::protocol::message::{Key, Reply};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::NodeId;
 
-/// Most keys remembered. At some 100 bytes each they cost half a megabyte. If there are more, any other key is forgotten.
-const MOST: usize = 4_096;
+/// The most keys remembered, about half a megabyte. On overflow an arbitrary one is evicted.
+const MAX_KEYS: usize = 4_096;
 
 /// With this many attempts of one client in flight for a key, further acquisitions enter the queue at once. Otherwise a crowd
 /// that starts together would overrun the nodes' backlog, and retry instead of waiting.
@@ -21,13 +21,13 @@ pub const CROWD: u32 = 16;
 pub struct ContendedKeys(HashMap<Key, NodeId>);
 
 impl ContendedKeys {
-    /// A client waits for this key at this node, or waited.
+    /// Notes that the key has or had waiters on this node.
     pub fn note(&mut self, key: &Key, node: NodeId) {
         if let Some(noted) = self.0.get_mut(key) {
             *noted = node;
             return;
         }
-        if self.0.len() >= MOST
+        if self.0.len() >= MAX_KEYS
             && let Some(any) = self.0.keys().next().cloned()
         {
             self.0.remove(&any);
@@ -40,8 +40,7 @@ impl ContendedKeys {
         self.0.contains_key(key)
     }
 
-    /// The answer of a node to a release: it had a waiter, or none. "None" matters only at the node that keeps the queue at
-    /// present.
+    /// Updates the hint from a node's reply to a release. "No waiters" counts only from the node that keeps the queue.
     pub fn released(&mut self, key: &Key, node: NodeId, reply: &Reply) {
         match reply {
             Reply::Awaited | Reply::HandedOver => self.note(key, node),
@@ -112,10 +111,10 @@ mod tests {
     #[test]
     fn hints_are_bounded() {
         let mut contended_keys = ContendedKeys::default();
-        (0..MOST).for_each(|number| contended_keys.note(&key(number), NodeId::new(0)));
+        (0..MAX_KEYS).for_each(|number| contended_keys.note(&key(number), NodeId::new(0)));
         assert_eq!(contended_keys.len(), 4_096);
-        (MOST..3 * MOST).for_each(|number| contended_keys.note(&key(number), NodeId::new(0)));
-        assert_eq!(contended_keys.len(), MOST);
-        assert!(contended_keys.contains(&key(3 * MOST - 1)));
+        (MAX_KEYS..3 * MAX_KEYS).for_each(|number| contended_keys.note(&key(number), NodeId::new(0)));
+        assert_eq!(contended_keys.len(), MAX_KEYS);
+        assert!(contended_keys.contains(&key(3 * MAX_KEYS - 1)));
     }
 }

@@ -1,15 +1,14 @@
-//! The waiters of one client: which of them looks for the others, and to which of them a wake-up belongs.
+//! Coordinates the waiters of one client: which of them polls, and which a wake-up is for.
 //!
-//! The waiters of one client for one key at one node are a *group*. Its best-placed member *leads*: it looks once a second
-//! for all of them, which is also the client's sign of life. The others sleep without a timer for it, in any number. If a
-//! leader does not look when it should, it loses the lead: its task may not be polled.
+//! A client's waiters for one key on one node form a *group*. The member nearest the front is the *leader*. It polls
+//! once a second for all of them, which is also the client's heartbeat, so the others need no timer. A leader that
+//! misses its poll is replaced, since its future may no longer be polled.
 //!
-//! A group stands at one node. If its leader leaves for a worse node, the others follow. If a better node takes work again, the
-//! leader goes there alone, and the others follow once it has a place. They go one after the other, as fast as the node answers
-//! ([`pacer`](crate::protocol::wait_queue::pacer)).
+//! If the leader fails over to a worse node, the others follow. When a better node recovers, the leader moves first,
+//! and the others follow once it has an entry there. They move at the rate of the
+//! [`pacer`](crate::protocol::wait_queue::pacer).
 //!
-//! Knows owners, places and groups; no mailbox, no task and no clock. All of it is advice: a waiter that misses a signal
-//! looks within 1 s.
+//! Nothing here affects safety, and a lost signal is repaired by the next poll.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
@@ -26,46 +25,45 @@ use crate::protocol::wait_queue::rank::QUEUE_LIFE;
 use crate::protocol::wait_queue::signal::Signal;
 use crate::protocol::wait_queue::waiter::{POLL_INTERVAL, Waiter};
 
-/// The length of a hand-over by a client that only passes a vote on.
-const PASSED_ON: Duration = Duration::from_millis(500);
+/// The TTL of the next reservation when the client passes on a wake-up for a waiter that has left.
+const PASSED_ON_RESERVATION: Duration = Duration::from_millis(500);
 
-/// After this time a wake-up for the same owner at the same node is believed again. Each causes some work for the client and
-/// a node.
-const AGAIN: Duration = Duration::from_millis(100);
+/// Repeated wake-ups for one owner are ignored for this long, since each causes work for the client and a node.
+const WAKE_UP_REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The number of former owners that are remembered. If there are more, the oldest are forgotten.
-const MOST_RETIRED: usize = 16_384;
+/// The most former owners that are remembered. The oldest are forgotten first.
+const MAX_RETIRED_OWNERS: usize = 16_384;
 
-/// Most wake-ups of one node that are believed in a second.
-const MOST_HEARD: u32 = 4_096;
+/// The most wake-ups accepted from one node per second.
+const MAX_WAKE_UPS_PER_SECOND: u32 = 4_096;
 
-/// The least time between two readings of a node's clock that are compared. Looks are 1 s apart.
-const LONG_ENOUGH: Duration = Duration::from_millis(900);
+/// The shortest interval over which a node's clock is checked, a little below the poll interval.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 
-/// A leader loses the lead this long after it should have looked or claimed: its task is not polled.
-const OVERDUE: Duration = Duration::from_millis(400);
+/// A leader is replaced this long after it should have polled or claimed.
+const LEADER_GRACE: Duration = Duration::from_millis(400);
 
 /// The most hand-overs within the client that may precede the queue node's wake-ups. Without a limit, a client would never notice
 /// that the node has reserved the key for someone who re-entered ahead of its waiters.
 const MAX_UNCONFIRMED_HAND_OVERS: u8 = 2;
 
-/// The answer to a waiter's look.
+/// The result of a waiter's poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stand {
-    /// Its lasting place at its node.
+    /// The waiter's position, as its arrival time.
     pub score: u64,
-    /// Whether the node had dropped its entry and took it back.
+    /// Whether the node had dropped the entry, and this poll restored it.
     pub dropped: bool,
     /// The node's own time, in milliseconds since 1970.
     pub time: u64,
-    /// The nodes that take work now, as far as the client knows.
+    /// The nodes that currently accept calls.
     pub usable: NodeSet,
     /// The owner after whose release it is this waiter's turn.
     pub predecessor: Option<Owner>,
 }
 
 impl Stand {
-    /// The stand that a node's reply describes.
+    /// Extracts the result from a node's reply.
     pub fn of(place: &message::Place, dropped: bool, usable: NodeSet) -> Self {
         let holder = match &place.holder {
             Some(message::Holder { value: message::HolderValue::Owner(owner), .. }) => Some(*owner),
@@ -80,38 +78,37 @@ impl Stand {
 ///
 /// # Contract
 ///
-/// A waiter is known by its present owner. Signals for an earlier owner are lost. Mutate once, then drain: after each call,
-/// deliver the signals of [`Groups::poll_signal`] until there is none. Call [`Groups::handle_timeout`] at
-/// [`Groups::poll_timeout`].
+/// A waiter is identified by its current owner; signals for an earlier one are discarded. After each call, deliver the
+/// signals of [`Groups::poll_signal`] until there is none. Call [`Groups::handle_timeout`] at [`Groups::poll_timeout`].
 #[derive(Clone, Debug)]
 pub struct Groups {
     client: ClientId,
-    owners: HashMap<Owner, Place>,
-    /// Groups with a member. In order, so that the same events give the same signals.
+    owners: HashMap<Owner, OwnerState>,
+    /// The non-empty groups, ordered so that the same events produce the same signals.
     groups: BTreeMap<GroupName, Group>,
     /// One for each node that had a waiter.
     pacers: BTreeMap<NodeId, EnqueuePacer>,
     burst: u32,
     clocks: BTreeMap<NodeId, NodeClock>,
-    /// No leader is overdue before.
+    /// A lower bound on when any leader becomes overdue.
     overdue_from: Instant,
     signals: VecDeque<(Owner, Signal)>,
     retired: Retired,
-    /// For each node: since when wake-ups are counted, and how many were believed since.
+    /// For each node: the start of the rate limit's window, and the wake-ups accepted in it.
     heard: BTreeMap<NodeId, (Instant, u32)>,
     dropped: u64,
 }
 
 type GroupName = (NodeId, Key);
 
-/// What is known of an owner.
+/// The state of one owner.
 #[derive(Clone, Debug, Default)]
-struct Place {
-    /// The key that it waits for, until its last release was handed to the nodes.
+struct OwnerState {
+    /// The key that it waits for, until its last release has been handed to the nodes.
     listens: Option<Key>,
-    /// When it was woken last.
+    /// When it was last woken.
     woken: Option<Instant>,
-    /// The group that it is in, or led until it was overdue, and its score there.
+    /// Its group and score. A replaced leader keeps them, although it is no longer a member.
     group: Option<(GroupName, u64)>,
     /// The node may have dropped its entry, so it has to poll.
     unconfirmed: bool,
@@ -121,18 +118,18 @@ struct Place {
     woken_early: bool,
 }
 
-/// Owners that waited a short time ago: a node may still give them its vote.
+/// Owners that have recently left a queue, and for which a node may still reserve the key.
 #[derive(Clone, Debug, Default)]
 struct Retired {
     owners: HashMap<Owner, Former>,
-    /// In the order in which they are forgotten, and when.
+    /// The owners in order of expiry.
     ends: VecDeque<(Instant, Owner)>,
 }
 
 #[derive(Clone, Debug)]
 struct Former {
     key: Key,
-    /// The nodes whose vote was passed on, and when last.
+    /// When each node's reservation for this owner was last passed on.
     passed_on: BTreeMap<NodeId, Instant>,
     /// The node's regular wake-up is still to come.
     woken_early: bool,
@@ -141,7 +138,7 @@ struct Former {
 impl Retired {
     fn insert(&mut self, owner: Owner, key: Key, woken_early: bool, now: Instant) {
         self.forget_before(now);
-        if self.ends.len() >= MOST_RETIRED
+        if self.ends.len() >= MAX_RETIRED_OWNERS
             && let Some((_, earliest)) = self.ends.pop_front()
         {
             self.owners.remove(&earliest);
@@ -159,7 +156,7 @@ impl Retired {
         }
     }
 
-    /// Whether to pass on the vote of this node for this owner.
+    /// Whether to pass on this node's reservation for a former owner.
     fn passes_on(&mut self, node: NodeId, owner: Owner, key: &Key, now: Instant) -> bool {
         self.forget_before(now);
         let Some(former) =
@@ -167,7 +164,8 @@ impl Retired {
         else {
             return false;
         };
-        let is_new = former.passed_on.get(&node).is_none_or(|last| now.since(*last) >= AGAIN);
+        let is_new =
+            former.passed_on.get(&node).is_none_or(|last| now.since(*last) >= WAKE_UP_REPEAT_INTERVAL);
         if is_new {
             former.passed_on.insert(node, now);
         }
@@ -175,27 +173,27 @@ impl Retired {
     }
 }
 
-/// The time that a node told.
+/// The last reading of a node's clock.
 #[derive(Clone, Debug)]
 struct NodeClock {
     time: u64,
     read: Instant,
-    stands_still: bool,
+    is_stopped: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Group {
-    /// By score.
+    /// Ordered by score.
     members: BTreeSet<(u64, Owner)>,
-    /// When the member that leads looks next.
+    /// When the leader polls next.
     poll: Instant,
     /// When a member last sent a heartbeat.
     heartbeat: Option<Instant>,
-    /// Since when the leader has had this node's vote without a claim.
+    /// When the leader was woken, if it has not claimed yet.
     woken: Option<Instant>,
     /// The nodes that rank better for this key.
     better: NodeSet,
-    /// The node to which the members are moving, one after the other.
+    /// The node to which the members are moving.
     follows: Option<NodeId>,
     /// The hand-overs within the client since the node's last wake-up.
     unconfirmed_hand_overs: u8,
@@ -206,15 +204,15 @@ impl Group {
         self.members.first().map(|(_, owner)| *owner)
     }
 
-    /// When the member that leads loses the lead. Another one can lead only if there is one.
+    /// When the leader is replaced; `None` if there is nobody to replace it.
     fn overdue(&self) -> Option<Instant> {
         let acts = self.woken.map_or(self.poll, |woken| woken.min(self.poll));
-        (self.members.len() > 1).then(|| acts.after(OVERDUE))
+        (self.members.len() > 1).then(|| acts.after(LEADER_GRACE))
     }
 }
 
 impl Groups {
-    /// The waiters of `client`: none yet.
+    /// Creates the state for `client`, without waiters.
     pub fn new(client: ClientId) -> Self {
         let (owners, groups, signals) = Default::default();
         Self {
@@ -232,7 +230,7 @@ impl Groups {
         }
     }
 
-    /// For tests: this many and one more enter at once after a pause, instead of 32. So a few waiters make a crowd.
+    /// Overrides [`BURST`], so that tests need only a few waiters to exercise the pacer.
     pub fn set_burst(&mut self, burst: u32) {
         self.burst = burst;
     }
@@ -242,12 +240,12 @@ impl Groups {
         self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(burst))
     }
 
-    /// Listens for wake-ups of `owner`, who waits for `key`, before its first command is sent.
+    /// Registers `owner` for wake-ups on `key`. Call it before the owner's first command is sent.
     pub fn listen(&mut self, owner: Owner, key: Key) {
         self.owners.entry(owner).or_default().listens = Some(key);
     }
 
-    /// Stops listening: the last release of `owner` was handed to the nodes.
+    /// Unregisters `owner`, once its last release has been handed to the nodes.
     pub fn forget(&mut self, owner: Owner, now: Instant) {
         if let Some(place) = self.owners.get_mut(&owner) {
             if let Some(key) = place.listens.take() {
@@ -259,19 +257,19 @@ impl Groups {
         }
     }
 
-    /// A node has given its vote to `owner`. If that owner was already released, the vote came too late. Then this returns a
-    /// cleanup, whose release passes the vote on.
+    /// Handles a node's message that it has reserved `key` for `owner`. If that owner has already left, returns a
+    /// cleanup that hands the key to the next waiter.
     ///
-    /// Every user that may publish can send this. So only owners of this client are believed, for the key that they wait
-    /// for, or waited for a short time ago. For one owner at one node a wake-up counts again after 100 ms, and for one node
-    /// 4 096 in a second. The rest is dropped and [counted](Groups::dropped).
+    /// Anyone who may publish can forge a wake-up. So it is accepted only for a current or recent owner of this client
+    /// and that owner's key, and is rate-limited per owner and per node. The rest are dropped and
+    /// [counted](Groups::dropped).
     #[must_use = "the vote is passed on by settling this"]
     pub fn handle_wake_up(&mut self, node: NodeId, owner: Owner, key: Key, now: Instant) -> Option<Cleanup> {
         let (since, count) = self.heard.entry(node).or_insert((now, 0));
         if now.since(*since) >= Duration::from_secs(1) {
             (*since, *count) = (now, 0);
         }
-        let is_over_limit = *count >= MOST_HEARD;
+        let is_over_limit = *count >= MAX_WAKE_UPS_PER_SECOND;
         if let Some(group) = self.groups.get_mut(&(node, key.clone())) {
             group.unconfirmed_hand_overs = 0;
         }
@@ -283,7 +281,7 @@ impl Groups {
         if let Some(place) = self.owners.get_mut(&owner)
             && let Some(awaited) = &place.listens
         {
-            let is_new = place.woken.is_none_or(|last| now.since(last) >= AGAIN);
+            let is_new = place.woken.is_none_or(|last| now.since(last) >= WAKE_UP_REPEAT_INTERVAL);
             let Some(signal) = wake_up_signal(awaited, &key).filter(|_| is_new) else {
                 self.dropped += 1;
                 return None;
@@ -300,7 +298,7 @@ impl Groups {
         *count += 1;
         let life = Ttl::unchecked(QUEUE_LIFE);
         let cleanup = Cleanup::new(node, key, owner, Doubt::named(now, life), life, Drift::default());
-        Some(cleanup.in_queue(self.client, Ttl::unchecked(PASSED_ON)))
+        Some(cleanup.in_queue(self.client, Ttl::unchecked(PASSED_ON_RESERVATION)))
     }
 
     /// Whether this is the one wake-up that a regular hand-over brings. Those are exempt from the rate limit.
@@ -351,15 +349,16 @@ impl Groups {
         }
     }
 
-    /// How many wake-ups were not believed.
+    /// The number of wake-ups that were dropped.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// The node's answer to a look showed that `waiter` is in the queue. It takes its place in the group, or keeps it, and
-    /// learns whether it leads. The client's waiters at worse nodes follow it. A leader that has been at a worse node for
-    /// some time tries better ones that take work. If its entry was dropped, the others poll in order, up to the first
-    /// whose entry is intact: a node drops entries from the front.
+    /// Records a poll that found `waiter` in the queue: adds it to its group, and tells it whether it leads.
+    ///
+    /// The client's waiters on worse nodes then follow it. A leader that has long been on a worse node retries the
+    /// better ones. If the leader's entry had been dropped, the others poll in order up to the first intact entry,
+    /// since a node drops entries from the front.
     pub fn stand(&mut self, waiter: &mut Waiter, stand: Stand, now: Instant) {
         let (owner, better) = (waiter.owner(), waiter.better());
         let name = (waiter.node(), waiter.key().clone());
@@ -370,13 +369,13 @@ impl Groups {
             place.predecessor = stand.predecessor;
             std::mem::take(&mut place.unconfirmed)
         });
-        if self.stands_still(name.0, stand.time, waiter.asked(), now) {
+        if self.is_clock_stopped(name.0, stand.time, waiter.asked(), now) {
             if leads {
                 self.signals.push_back((owner, Signal::Useless(name.0)));
             }
             return;
         }
-        self.call_after(&name, now);
+        self.gather_groups(&name, now);
         if leads && waiter.wants_back(now) {
             for node in better.filter(|node| stand.usable.contains(*node)) {
                 self.signals.push_back((owner, Signal::Usable(node)));
@@ -399,21 +398,21 @@ impl Groups {
         }
     }
 
-    /// Whether a node's clock stands still, by the time in its answer to a look from `asked`. Then nothing ends there, and
-    /// no hung client is skipped.
-    fn stands_still(&mut self, node: NodeId, time: u64, asked: Instant, now: Instant) -> bool {
-        let clock = self.clocks.entry(node).or_insert(NodeClock { time, read: now, stands_still: false });
-        // Less than the whole interval, because an answer may have been read late.
+    /// Whether a node's clock has stopped, judging by the `time` in its reply to a poll sent at `asked`. Reservations
+    /// would never expire there, so a hung client would block the queue.
+    fn is_clock_stopped(&mut self, node: NodeId, time: u64, asked: Instant, now: Instant) -> bool {
+        let clock = self.clocks.entry(node).or_insert(NodeClock { time, read: now, is_stopped: false });
+        // Measure up to the send, because the reply may have been read late.
         let passed = asked.since(clock.read);
-        if passed >= LONG_ENOUGH {
+        if passed >= CLOCK_CHECK_INTERVAL {
             let gained = Duration::from_millis(time.saturating_sub(clock.time));
-            *clock = NodeClock { time, read: now, stands_still: gained < passed / 2 };
+            *clock = NodeClock { time, read: now, is_stopped: gained < passed / 2 };
         }
-        clock.stands_still
+        clock.is_stopped
     }
 
-    /// A member has a place here. Members that were about to leave stay, and those at worse nodes follow.
-    fn call_after(&mut self, (node, key): &GroupName, now: Instant) {
+    /// A member has an entry on this node, so cancel any move away from it, and let the groups on worse nodes follow.
+    fn gather_groups(&mut self, (node, key): &GroupName, now: Instant) {
         if let Some(group) = self.groups.get_mut(&(*node, key.clone())) {
             group.follows = None;
         }
@@ -427,7 +426,7 @@ impl Groups {
         }
     }
 
-    /// The members of a group but this one go to the node `to`, one after the other.
+    /// Moves the members of a group, except `but`, to the node `to`.
     fn follow(&mut self, name: &GroupName, but: Option<Owner>, to: NodeId, now: Instant) {
         let Some(group) = self.groups.get_mut(name) else { return };
         if group.follows.replace(to) != Some(to) {
@@ -435,7 +434,7 @@ impl Groups {
         }
     }
 
-    /// Gives the same request to all other members of a group.
+    /// Queues a paced request for each member of a group, except `but`.
     fn send(&mut self, name: &GroupName, but: Option<Owner>, request: (NodeId, QueueRequest), now: Instant) {
         let members = self.groups.get(name).into_iter().flat_map(|group| &group.members);
         let (burst, (node, request)) = (self.burst, request);
@@ -446,8 +445,8 @@ impl Groups {
         self.give_turns(now);
     }
 
-    /// Whether the waiter of `owner`, which is [listened](Groups::listen) for, enters the queue of this node at once. If
-    /// not, a signal tells it when it is its turn.
+    /// Whether the [registered](Groups::listen) `owner` may enter this node's queue immediately. If not, it gets a
+    /// signal when it may.
     pub fn enter(&mut self, owner: Owner, node: NodeId, now: Instant) -> bool {
         let Some(key) = self.owners.get(&owner).and_then(|place| place.listens.clone()) else { return true };
         let pacer = self.pacer(node);
@@ -468,12 +467,12 @@ impl Groups {
         }
     }
 
-    /// The node took this long for a look. The next ones follow at that pace.
+    /// Reports a poll's round trip to the node's pacer.
     pub fn took(&mut self, node: NodeId, took: Duration) {
         self.pacer(node).took(took);
     }
 
-    /// Signals the waiters whose turn has come. A request that has lost its purpose costs no turn.
+    /// Signals the waiters that the pacers release. Obsolete requests are skipped without using up a turn.
     fn give_turns(&mut self, now: Instant) {
         for (node, pacer) in &mut self.pacers {
             while let Some((owner, request)) = pacer.pop(now) {
@@ -494,7 +493,7 @@ impl Groups {
         }
     }
 
-    /// Whether this member leads its group now.
+    /// Adds or updates a member, and returns whether it leads.
     fn take_place(
         &mut self,
         name: &GroupName,
@@ -525,8 +524,8 @@ impl Groups {
         leads
     }
 
-    /// The waiter of `owner` goes on under another one at the node `to`. If it led, and leaves for a worse node, the others
-    /// follow.
+    /// The waiter of `owner` continues with a new owner on the node `to`. If it led and `to` ranks worse, its group
+    /// follows.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
         // A replaced leader counts too: waiting for a silent node makes every leader overdue before it moves.
         if let Some((name, score)) = self.owners.get(&owner).and_then(|place| place.group.clone())
@@ -540,7 +539,7 @@ impl Groups {
         self.leave(owner, now);
     }
 
-    /// The waiter of `owner` claims, or gives up, and leaves its group. If it led, the next one leads.
+    /// Removes `owner` from its group, because it claims or gives up. If it led, the next member takes over.
     pub fn leave(&mut self, owner: Owner, now: Instant) {
         let Some(place) = self.owners.get_mut(&owner) else { return };
         let Some((name, score)) = place.group.take() else { return };
@@ -577,7 +576,8 @@ impl Groups {
         self.watch(name);
     }
 
-    /// Leaders that are overdue lose the lead, and leave their group until they look again. The next member looks at once.
+    /// Removes overdue leaders from their groups until they poll again, makes their successors poll, and runs the
+    /// pacers.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.overdue_from <= now {
             self.replace_leaders(now);
@@ -606,14 +606,14 @@ impl Groups {
         turns.chain([self.overdue_from]).min().filter(|due| *due != Instant::FAR_FUTURE)
     }
 
-    /// The moment by which the leader of this group must act has changed.
+    /// Updates the timer after a group's deadline has changed.
     fn watch(&mut self, name: &GroupName) {
         let overdue = self.groups.get(name).and_then(Group::overdue);
         self.overdue_from = overdue.map_or(self.overdue_from, |overdue| overdue.min(self.overdue_from));
     }
 
-    /// A node takes work again, perhaps over a new connection, on which wake-ups may have been missed: the leaders there
-    /// look, and those at nodes that rank worse go there. The others follow once the leader has a place.
+    /// A node is usable again. Its leaders poll, since they may have missed wake-ups, and the leaders on worse nodes
+    /// move there.
     pub fn handle_usable(&mut self, node: NodeId) {
         for ((at, _), group) in &self.groups {
             if *at == node || group.better.contains(node) {

@@ -1,5 +1,8 @@
-//! The wait queue of a key: which node keeps it, what one waiter does there, and how the waiters of one client work
-//! together.
+//! The wait queue of a key: which node keeps it ([`rank`]), one waiter's state machine ([`waiter`]), and the
+//! coordination of a client's waiters ([`group`]).
+//!
+//! The queue only decides who tries next. The queue node *reserves* the key for that waiter (`Reply::Voted`), which
+//! must still claim a quorum. So nothing here affects safety.
 
 pub mod contended_keys;
 pub mod group;

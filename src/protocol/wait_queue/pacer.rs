@@ -1,11 +1,10 @@
-//! The order in which a client's crowd of waiters asks one node's queue: one after the other.
+//! Paces a client's requests to enter one node's queues.
 //!
-//! When a node fails, all waiters of a client go to another node's queue. When it returns, all go back. If they all asked at
-//! once, the node would do nothing else for some time, and extensions of held locks would come too late.
+//! After a failover, all of a client's waiters move to another node. If they entered at once, that node would be busy
+//! for long enough to delay the extensions of held locks.
 //!
-//! The pace follows the node. By Little's law (number under way = rate × time of each), requests that start a sixteenth of an
-//! answer's time apart keep sixteen of a client under way. A count would need to see each request's end, and a waiter whose
-//! task is not polled has none.
+//! By Little's law, requests that start a sixteenth of a round trip apart keep about sixteen in flight. Counting them
+//! instead would need each one to report its end, which a waiter whose future is not polled never does.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -13,53 +12,53 @@ use std::time::Duration;
 use crate::protocol::message::{Key, Owner};
 use crate::protocol::time::Instant;
 
-/// The usual number of requests of one client under way at one node.
-const UNDER_WAY: u32 = 16;
+/// The target number of requests in flight.
+const TARGET_IN_FLIGHT: u32 = 16;
 
-/// After a pause this many go at once, and one more. So a client with few waiters never waits.
+/// After an idle period, this many requests plus one go immediately, so a client with few waiters is never paced.
 pub const BURST: u32 = 32;
 
 /// After this many requests without any reply, the pace drops to its minimum. Either the node is stalled, or the client is too
 /// busy to read replies.
-const MOST_UNANSWERED: u32 = 2 * BURST;
+const MAX_UNANSWERED: u32 = 2 * BURST;
 
-/// The distance between two requests while nothing is known of the node, and its bounds.
-const FIRST: Duration = Duration::from_micros(60);
-const LEAST: Duration = Duration::from_micros(20);
-const MOST: Duration = Duration::from_millis(10);
+/// The initial interval between two requests, and its bounds.
+const INITIAL_INTERVAL: Duration = Duration::from_micros(60);
+const MIN_INTERVAL: Duration = Duration::from_micros(20);
+const MAX_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The reason why a waiter asks a node's queue.
+/// Why a waiter needs to send a request to the queue node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum QueueRequest {
-    /// To enter.
+    /// To enter for the first time.
     Enter,
     /// To follow its group, which moves here from another node.
     Follow,
-    /// To look, because its entry may be gone.
+    /// To poll, because its entry may have been dropped.
     Poll,
 }
 
-/// The requests to one node that are still to come. The keys take turns, and within a key the order is kept.
+/// The paced requests to one node. Keys are served round-robin, and each key's requests in order.
 #[derive(Clone, Debug)]
 pub struct EnqueuePacer {
-    /// Whose turn it is next.
+    /// The keys with requests, in round-robin order.
     keys: VecDeque<Key>,
     requests: HashMap<Key, VecDeque<(Owner, QueueRequest)>>,
     next: Instant,
-    distance: Duration,
+    interval: Duration,
     burst: u32,
     /// Requests since the last reply.
     unanswered: u32,
 }
 
 impl EnqueuePacer {
-    /// A pacer that lets this many and one more go at once after a pause.
+    /// A pacer that allows `burst` + 1 requests immediately after an idle period.
     pub fn new(burst: u32) -> Self {
         let (keys, requests) = Default::default();
-        Self { keys, requests, next: Instant::default(), distance: FIRST, burst, unanswered: 0 }
+        Self { keys, requests, next: Instant::default(), interval: INITIAL_INTERVAL, burst, unanswered: 0 }
     }
 
-    /// Whether a request may go now without waiting for a turn. If so, it counts.
+    /// Whether a request may go immediately. If so, it uses up a turn.
     pub fn enter_at_once(&mut self, now: Instant) -> bool {
         let free = self.keys.is_empty() && self.next <= now;
         if free {
@@ -68,7 +67,7 @@ impl EnqueuePacer {
         free
     }
 
-    /// Takes a request, behind all others for this key.
+    /// Queues a request behind the others for its key.
     pub fn push(&mut self, key: &Key, owner: Owner, request: QueueRequest) {
         let requests = self.requests.entry(key.clone()).or_default();
         if requests.is_empty() {
@@ -77,7 +76,7 @@ impl EnqueuePacer {
         requests.push_back((owner, request));
     }
 
-    /// The next request, if one may go now. It costs a turn only after [`EnqueuePacer::gone`].
+    /// The next request, if one may go now. Call [`EnqueuePacer::gone`] if it is sent.
     pub fn pop(&mut self, now: Instant) -> Option<(Owner, QueueRequest)> {
         if self.next > now {
             return None;
@@ -93,24 +92,25 @@ impl EnqueuePacer {
         request
     }
 
-    /// A request went.
+    /// Uses up a turn.
     pub fn gone(&mut self, now: Instant) {
         self.unanswered = self.unanswered.saturating_add(1);
-        if self.unanswered >= MOST_UNANSWERED {
-            self.distance = MOST;
+        if self.unanswered >= MAX_UNANSWERED {
+            self.interval = MAX_INTERVAL;
         }
-        self.next = self.next.max(now.before(self.distance * self.burst)).after(self.distance);
+        self.next = self.next.max(now.before(self.interval * self.burst)).after(self.interval);
     }
 
-    /// When the next one may go, if there is one.
+    /// When the next queued request may go.
     pub fn due(&self) -> Option<Instant> {
         (!self.keys.is_empty()).then_some(self.next)
     }
 
-    /// The node took this long for a request. A longer time counts at once, a shorter one gradually.
+    /// Adapts the pace to a round trip: immediately if it is longer, gradually if it is shorter.
     pub fn took(&mut self, took: Duration) {
         self.unanswered = 0;
-        self.distance = (took / UNDER_WAY).max(self.distance / 8 * 7).clamp(LEAST, MOST);
+        self.interval =
+            (took / TARGET_IN_FLIGHT).max(self.interval / 8 * 7).clamp(MIN_INTERVAL, MAX_INTERVAL);
     }
 }
 
@@ -127,7 +127,7 @@ mod tests {
         Key::new([name])
     }
 
-    /// How many go within a second, checked every millisecond, if each reply takes this long.
+    /// The number of requests released within a second, if each reply takes this long.
     fn gone(pacer: &mut EnqueuePacer, took: Duration) -> usize {
         let each = (0..1_000).map(|milli| {
             let now = at(milli * 1_000);
@@ -142,7 +142,7 @@ mod tests {
         each.sum()
     }
 
-    /// Few go at once. The others of a crowd follow as fast as the node answers.
+    /// A burst goes immediately, and the rest at the pace of the node's replies.
     #[test]
     fn a_crowd_goes_as_fast_as_the_node_answers() {
         for (took, least, most) in [(800, 19_000, 20_100), (8_000, 1_900, 2_100), (900_000, 100, 140)] {
@@ -188,15 +188,15 @@ mod tests {
         assert_eq!(order, [1, 4, 2, 5, 3].map(owner));
     }
 
-    /// One slow answer slows the crowd at once; it takes many quick ones to forget it.
+    /// One slow reply slows the pace immediately; many quick ones restore it.
     #[test]
     fn a_slow_answer_counts_at_once() {
         let mut pacer = EnqueuePacer::new(BURST);
         pacer.took(Duration::from_millis(80));
-        assert_eq!(pacer.distance, Duration::from_millis(5));
+        assert_eq!(pacer.interval, Duration::from_millis(5));
         pacer.took(Duration::ZERO);
-        assert!(pacer.distance > Duration::from_millis(4));
+        assert!(pacer.interval > Duration::from_millis(4));
         (0..60).for_each(|_| pacer.took(Duration::ZERO));
-        assert_eq!(pacer.distance, LEAST);
+        assert_eq!(pacer.interval, MIN_INTERVAL);
     }
 }

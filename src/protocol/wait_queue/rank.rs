@@ -1,13 +1,4 @@
-//! The queue for a key: which node keeps it, and how one waiter behaves in it.
-//!
-//! All of this is advice. Safety rests on the lease alone: a lock is held only by a quorum of claims under an owner that was
-//! never released, whatever the queue's node says.
-//!
-//! | part | what it knows |
-//! | --- | --- |
-//! | [`rank`] | which nodes keep the queue for a key, the best first: the same for all clients |
-//! | [`QueueNodes`] | what a lease has to know of the queue, to hand over when it ends |
-//! | [`crate::protocol::wait_queue::waiter`] | one waiter: entering, being woken, claiming, leaving |
+//! Which nodes keep a key's queue, in an order on which all clients agree, and the queue's limits.
 
 use std::time::Duration;
 
@@ -15,20 +6,20 @@ use crate::protocol::message::ClientId;
 use crate::protocol::quorum::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
 use crate::protocol::validity::Ttl;
 
-/// How long the queue's keys live after the last look of any waiter.
+/// The TTL of the queue's keys, renewed by each poll.
 pub const QUEUE_LIFE: Duration = Duration::from_secs(60);
 
-/// A client that has not looked for this time is skipped at a hand-over.
+/// A hand-over skips a client that has not polled for this long.
 pub const SILENT_AFTER: Duration = Duration::from_secs(3);
 
 /// Most waiters in the queue of one key. At 150 bytes each, a queue costs its node 15 MB at most.
-pub const MOST_QUEUED: u64 = 100_000;
+pub const MAX_QUEUED_WAITERS: u64 = 100_000;
 
-/// Most dead entries that one look or release skips. Each takes the server some 10 µs, up to 25 µs if its client looked a
-/// moment ago, and all other commands wait meanwhile. The next look goes on.
+/// The most dead entries that one poll or release skips. Each blocks the server for 10 to 25 µs. The next poll
+/// continues.
 pub const MOST_PASSED: u64 = 50;
 
-/// The name of a node, the same for all clients, however they spell its address: a hash of its marker.
+/// A hash of a node's marker, which identifies it to all clients however they spell its address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct NodeName(u64);
 
@@ -38,7 +29,7 @@ impl NodeName {
         Self(mix(fnv(marker)))
     }
 
-    /// As one number, never zero.
+    /// The name as a number. It is never zero, which stands for "unknown".
     pub fn to_bits(self) -> u64 {
         self.0.max(1)
     }
@@ -63,14 +54,14 @@ fn mix(mut hash: u64) -> u64 {
     hash ^ (hash >> 31)
 }
 
-/// The nodes that may keep the queue for `key`, the best first: those with the highest hash of key and name. This is
-/// rendezvous hashing: if a node leaves or joins, the queues of other keys stay.
+/// Ranks the nodes for `key` by the hash of key and node name (rendezvous hashing), so that a change of nodes moves few
+/// queues.
 ///
-/// Only the N − Q + 1 best can be needed: if a quorum is up, one of them is. A node whose name is not known yet may be any
-/// of them, and is added at the end.
+/// Only the top N − Q + 1 are returned: if a quorum is up, one of them is. Nodes whose name is unknown could be among
+/// them, and are appended.
 ///
-/// Of two lists, the present one comes first: clients with only that list use the same queue. Clients with only the next list
-/// use the best nodes of that, so a release has to hand over there, too.
+/// With two lists, the first list's nodes come first, so that clients with only that list use the same queue. The other
+/// list's top nodes follow, because a release must hand over there too.
 pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
     let key = fnv(key);
     let mut ranks = Ranks::default();
@@ -87,7 +78,7 @@ pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
                 None => unknown.insert(node),
             }
         }
-        // Equal hashes are decided by the configured order: both clients then most likely share that, too.
+        // Break ties by the configured order, which clients most likely share.
         ranked[..known].sort_unstable_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
         if let Some((_, best)) = ranked[..known].first() {
             ranks.best.insert(NodeId::new(*best));
@@ -115,7 +106,7 @@ impl Default for Ranks {
 }
 
 impl Ranks {
-    /// Adds a node behind the others, if it is not among them.
+    /// Appends a node, unless it is already ranked.
     fn push(&mut self, node: NodeId) {
         if self.as_slice().contains(&node) {
             return;
@@ -126,7 +117,7 @@ impl Ranks {
         }
     }
 
-    /// The same, with this node behind the others, if it is not among them.
+    /// Returns the ranking with this node appended, unless it is already ranked.
     pub fn and(mut self, node: NodeId) -> Self {
         self.push(node);
         self
@@ -137,7 +128,7 @@ impl Ranks {
         &self.nodes[..usize::from(self.count)]
     }
 
-    /// What a lease of `client` has to know of them.
+    /// The information that a lease of `client` needs for its release.
     pub fn queues(&self, client: ClientId, quorum: Quorum) -> QueueNodes {
         let best = self.as_slice().first().copied().unwrap_or(NodeId::new(0));
         let mut first = NodeSet::EMPTY;
@@ -160,52 +151,53 @@ impl Ranks {
     }
 }
 
-/// What a lease has to know of the queue for its key.
+/// The queue nodes of a lease's key, which its release must notify.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct QueueNodes {
-    /// Whose lease it is.
+    /// The client that the lease belongs to.
     pub client: ClientId,
-    /// The nodes that may keep a queue for the key: there, a release hands over.
+    /// The nodes that may keep a queue for the key.
     pub nodes: NodeSet,
     /// The best of them.
     pub best: NodeId,
-    /// The best of each list: waiters stand there while it is well.
+    /// The best node of each list, where waiters queue while it is healthy.
     pub asked: NodeSet,
-    /// Together with the best node a quorum. They get the release before it, so that the waiter it wakes finds them free.
+    /// The nodes that complete a quorum with `best`. They get the release first, so that the woken waiter finds them
+    /// free.
     pub early: NodeSet,
 }
 
 impl QueueNodes {
-    /// The same, with this node: waiters stand there, although it may be none of the best.
+    /// Adds a node that has waiters, whatever its rank.
     pub fn and(mut self, node: NodeId) -> Self {
         self.nodes.insert(node);
         self.asked.insert(node);
         self
     }
 
-    /// The same, with the nodes of an earlier ranking: waiters may still be there.
+    /// Adds the nodes of an earlier ranking, which may still have waiters.
     pub fn and_earlier(mut self, earlier: QueueNodes) -> Self {
         (self.nodes, self.asked) = (self.nodes | earlier.nodes, self.asked | earlier.asked);
         self
     }
 
-    /// The node of `unsent` that is next: a quorum that ends with the best node, and then the others. If the best node were
-    /// last, the next holder would be woken later. If it were first, the next holder's claims would often come before the
-    /// releases. Claims go in the same order.
+    /// The next node to send to: first a quorum that ends with the best node, then the rest. Releasing on the best node
+    /// last would delay the wake-up, and first would let the waiter's claims overtake the other releases. Claims use
+    /// the same order.
     pub(crate) fn next(&self, unsent: NodeSet) -> Option<NodeId> {
         let early = unsent.filter(|node| self.early.contains(*node)).min();
         early.or_else(|| unsent.contains(self.best).then_some(self.best)).or_else(|| { unsent }.pop())
     }
 }
 
-/// The life of a vote that was handed over: clamp(4 × worst round trip + 200 ms, 500 ms, ttl / 2). Long enough for a busy
-/// waiter to claim, short enough that a hung one does not keep the others waiting.
+/// The TTL of a reservation: four round trips plus 200 ms, at least 500 ms and at most half the TTL. A busy waiter has
+/// time to claim, and a hung one does not block the others for long.
 pub fn hand_over(worst_round_trip: Duration, ttl: Ttl) -> Ttl {
     let wanted = worst_round_trip.saturating_mul(4).saturating_add(Duration::from_millis(200));
     Ttl::unchecked(wanted.max(Duration::from_millis(500)).min(ttl.duration() / 2))
 }
 
-/// The worst round trip of late, after one more. A bad one is forgotten after some twenty good ones.
+/// Updates a decaying maximum of round trips. An outlier fades after about twenty samples.
 pub fn worst_of_late(before: Duration, round_trip: Duration) -> Duration {
     round_trip.max(before - before / 8)
 }
@@ -223,7 +215,7 @@ mod tests {
         ranks.as_slice().iter().map(|node| node.index()).collect()
     }
 
-    /// Clients of any version agree on the queue's node: the hash has not changed.
+    /// The hash is pinned, so that clients of all versions agree on the queue node.
     #[test]
     fn ranking_is_stable_for_ever() {
         assert_eq!(fnv(b""), 0xcbf2_9ce4_8422_2325);
@@ -267,7 +259,7 @@ mod tests {
         assert!(kept.iter().all(|count| (800..1_200).contains(count)), "{kept:?}");
     }
 
-    /// A node not named yet may be any of the best: a release hands over there, too.
+    /// A node whose name is unknown may rank best, so a release hands over there too.
     #[test]
     fn unnamed_nodes_come_last_and_count_as_queues() {
         let mut names = names(5);
@@ -328,7 +320,7 @@ mod tests {
         assert_eq!((over(1, 300), over(1, 1)), (150, 1));
     }
 
-    /// A node's name as a number is never zero, which stands for none; it is the same name again.
+    /// A node's name round-trips as a number, and is never zero.
     #[test]
     fn names_of_nodes_are_numbers() {
         let name = NodeName::of(b"marker-1");

@@ -1,28 +1,28 @@
-//! What a waiter learns besides answers: from nodes that wake it, and from the other waiters of its client.
+//! Messages to a waiter from its client: wake-ups, and coordination within its group.
 
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 
-/// A message to a waiter that is not an answer.
+/// A message to a waiter, other than a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Signal {
-    /// A node has given its vote to the owner.
+    /// The queue node has reserved the key for the owner.
     Woken,
     /// A semaphore's queue has offered this slot to the owner.
     Offered(u8),
-    /// A look is worthwhile.
+    /// Poll now.
     Nudged,
-    /// From now on it looks for its group, next at this moment; `None` ends that.
+    /// The waiter now leads its group and polls at this time; with `None`, it no longer leads.
     Leads(Option<Instant>),
-    /// This node takes work again.
+    /// This node accepts calls again.
     Usable(NodeId),
-    /// This node can keep no queue.
+    /// This node's clock has stopped, so it cannot keep a queue.
     Useless(NodeId),
-    /// It is this waiter's turn to enter the queue of this node.
+    /// The pacer lets the waiter enter this node's queue.
     Enter(NodeId),
 }
 
-/// The signals to one waiter that it has not taken yet. Nothing is queued: each kind is a mark.
+/// A waiter's pending signals. Repeated signals of one kind coalesce, so the size is fixed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Signals {
     pub(super) woken: bool,
@@ -35,7 +35,7 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Adds one.
+    /// Adds a signal.
     pub fn add(&mut self, signal: Signal) {
         match signal {
             Signal::Woken => self.woken = true,
@@ -48,7 +48,7 @@ impl Signals {
         }
     }
 
-    /// Whether there is none.
+    /// Whether no signal is pending.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -1,16 +1,18 @@
-//! One waiter in the queue for a key: entering, looking, being woken, claiming, moving on, leaving.
+//! One waiter in a key's queue: entering, polling, being woken, moving to another node, and leaving.
 //!
-//! Knows its node, its owner, and the doubt there. It does not claim by itself: it says *claim now*, and learns the outcome.
-//! It knows no clock, no connection and no randomness: owners are supplied.
+//! The waiter does not acquire the lock itself. When the queue node has reserved the key for it, it emits
+//! [`Event::Claim`], and the caller runs a lease and reports a failure back. It has no clock or connection, and its
+//! owners are supplied.
 //!
 //! # Contract
 //!
 //! Mutate once, then drain. After each `handle_*`, [`Waiter::supply`], [`Waiter::claim_failed`] or [`Waiter::give_up`],
-//! supply owners while [`Waiter::wants_owner`]. Take [`Waiter::poll_send`] until it is empty, and report each call with
-//! [`Waiter::handle_sent`]. Then take [`Waiter::poll_event`], and wait until [`Waiter::poll_timeout`] or the next reply.
+//! supply owners while [`Waiter::wants_owner`]. Call [`Waiter::poll_send`] until it returns `None`, and report each
+//! call with [`Waiter::handle_sent`]. Then call [`Waiter::poll_event`], and wait for [`Waiter::poll_timeout`] or the
+//! next reply.
 //!
-//! Upholds rules 2 to 4 for its commands: an owner that was released on any node is never queued again. After a failed claim
-//! a new owner takes over entry and vote atomically.
+//! Upholds rules 2 to 4: an owner that was released on any node is never queued again. So after a failed claim, a new
+//! owner takes over the entry and the reservation atomically (a *rename*).
 
 mod claims;
 mod leaving;
@@ -30,108 +32,108 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::rank::{QUEUE_LIFE, Ranks};
 
-/// Interval between looks of the client's leading waiter, less up to 40 ms at random. It is also the client's sign of life.
+/// The poll interval of a group's leader, less up to 40 ms of jitter. Its polls are also the client's heartbeat.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(1_050);
 
-/// Interval between looks of a waiter that cannot be woken, times its place in the queue, counted from one.
-const POLL: Duration = Duration::from_millis(50);
+/// The poll interval of a waiter that gets no wake-ups, multiplied by its position in the queue.
+const UNWOKEN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The pause after a look that could not skip all dead entries before it, up to twice as long. Meanwhile the server executes
-/// other commands.
-const GO_ON: Duration = Duration::from_millis(1);
+/// The pause after a poll that could not skip all dead entries, plus up to as much jitter. It lets the server run other
+/// commands.
+const UNFINISHED_POLL_PAUSE: Duration = Duration::from_millis(1);
 
-/// Interval between looks of the first waiter while another kind of client holds the key: no release will wake it.
-const FOREIGN: Duration = Duration::from_millis(100);
+/// The poll interval of the first waiter while another library holds the key, whose release wakes nobody.
+const FOREIGN_HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a waiter waits for a node that cannot be reached, or refuses for now, before it leaves the queue. A new
-/// connection takes some 300 ms, and a place is worth that.
-const GRACE: Duration = Duration::from_millis(400);
+/// How long a waiter stays with a node that is unreachable or refuses temporarily. It covers a reconnection, which
+/// takes about 300 ms.
+const FAILOVER_GRACE: Duration = Duration::from_millis(400);
 
-/// After this time at a worse node a waiter tries a better one again, if that takes work. It may have left that node after a
-/// few lost answers, and nothing tells that the node answers again.
+/// After this long on a lower-ranked node, a waiter retries a better one that is usable. It may have left that node
+/// over a few lost replies, and no event announces that they have resumed.
 const RETURN_AFTER: Duration = Duration::from_secs(2);
 
-/// Interval between claims of the first waiter while the lock's key has no end, at its node or at others.
-const ENDLESS: Duration = Duration::from_secs(1);
+/// The interval at which the first waiter claims while the holder's key has no TTL.
+const NO_TTL_CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The settings of one waiter.
 #[derive(Clone, Copy, Debug)]
 pub struct WaiterSettings {
-    /// Its client.
+    /// The client that the waiter belongs to.
     pub client: ClientId,
-    /// The life of a vote.
+    /// The TTL of a reservation.
     pub hand_over: Ttl,
-    /// How long an answer is waited for.
+    /// How long to wait for the reply to a poll.
     pub reply_timeout: Duration,
-    /// The allowance for clocks, for cleanups.
+    /// The drift allowance, which cleanups add to their lifetime.
     pub drift: Drift,
 }
 
-/// One call to be handed to one node, now.
+/// An operation that the driver must hand to a node now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ToSend {
-    /// The node.
+    /// The destination.
     pub node: NodeId,
-    /// The number of the call. Its reply has it, too.
+    /// The ID that the reply must carry back.
     pub call: CallId,
     /// What to send.
     pub operation: Operation,
-    /// What is owed if the answer to a release does not settle it.
+    /// For a release: the cleanup to queue if its reply does not settle it.
     pub cleanup: Option<Cleanup>,
-    /// Whether the present owner leaves with it. Once it was handed to the node, a wake-up for that owner comes too late and
-    /// must be passed on. So the client must stop listening for it.
+    /// Whether this releases the waiter's current owner. The client must then stop listening for that owner, so that a
+    /// later wake-up is passed on.
     pub leaves: bool,
 }
 
-/// The vote of a queue's node behind a claim.
+/// The reservation on which a claim builds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct QueueVote {
-    /// The node that gave its vote.
+    /// The queue node that reserved the key.
     pub node: NodeId,
-    /// The doubt of that node, for the claiming owner.
+    /// What the claiming owner may have written to that node.
     pub doubt: Doubt,
-    /// Whether nodes that refuse are asked again within the round.
+    /// Whether refusing nodes are retried within the round.
     pub patient: bool,
 }
 
-/// What a waiter wants.
+/// What a waiter reports to its driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// Claim all nodes under [`Waiter::owner`], with this vote behind the claim.
+    /// Claim the key on all nodes with [`Waiter::owner`] and this reservation.
     Claim(QueueVote),
-    /// It is in the queue, or has looked again.
+    /// A poll showed the waiter in the queue.
     Queued {
-        /// The place.
+        /// Its position.
         place: Place,
-        /// Whether the node had dropped the entry, and took it back.
+        /// Whether the node had dropped the entry, and this poll restored it.
         dropped: bool,
     },
-    /// No queue can be used: poll instead. The waiter has left.
+    /// No queue is usable, so the waiter has left. Fall back to retries.
     Unable(Reply),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum State {
-    /// About to enter: when it is its turn. A time limit would let a slow crowd enter all at once.
+    /// Waiting for the pacer to let it enter. There is no timeout, which would let a slow crowd enter all at once.
     Entering,
-    /// A look has no answer yet.
-    Asking {
+    /// A poll is in flight.
+    Polling {
         since: Instant,
         until: Instant,
         renaming: Option<Entry>,
     },
-    /// In queue, to look again then.
+    /// In the queue; polls again at this time.
     Queued {
         poll: Instant,
     },
-    /// A claim is under way. The lease has the doubt of the node.
+    /// A claim is in progress, and its lease has taken over the doubt.
     Claiming,
-    /// The claim failed. The vote is kept, to be claimed again then.
-    KeepAlive {
+    /// The claim failed. The waiter keeps its reservation, and claims again at this time.
+    Reserved {
         until: Instant,
     },
-    /// The vote was given back, or the node cannot be reached; enters again then.
-    Aside {
+    /// The reservation was given up, or the node is unreachable. The waiter re-enters at this time.
+    BackingOff {
         until: Instant,
     },
     /// A new owner is needed.
@@ -141,17 +143,16 @@ enum State {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Want {
-    /// To wait in the queue at the node of this rank.
+    /// To enter the queue on the node of this rank.
     Enter(usize),
-    /// To take over entry and vote of the present owner.
+    /// To take over the current owner's entry and reservation.
     Rename,
 }
 
-/// One owner at one node.
+/// An owner, and what it may have written to the queue node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Entry {
     owner: Owner,
-    /// Its doubt there.
     doubt: Doubt,
 }
 
@@ -161,45 +162,45 @@ impl Entry {
     }
 }
 
-/// One waiter. See the module's contract.
+/// The state machine of one waiter. The module documentation has the driver's contract.
 #[derive(Clone, Debug)]
 pub struct Waiter {
     key: Key,
     settings: WaiterSettings,
     ranks: Ranks,
-    /// The rank of its node.
+    /// The rank of the node on which it queues.
     rank: usize,
-    /// Since when.
+    /// When it moved to that node.
     since: Instant,
     own: Entry,
-    /// The place. The waiter takes it along from node to node: a place is a moment, so earlier waiters stay before it.
+    /// Its position: the arrival time, which it carries from node to node so that earlier waiters stay ahead.
     score: Option<u64>,
-    /// It had a place at this node.
-    stood: bool,
-    /// It is its turn to enter.
+    /// Whether it has had an entry on this node.
+    had_entry: bool,
+    /// Whether the pacer has already let it enter.
     turn: bool,
-    /// A node did not answer in time.
+    /// A node that did not reply in time, and the timeout.
     missed: Option<(NodeId, Duration)>,
-    /// Since when the key has no end, or when it last claimed nevertheless.
+    /// While the holder's key has no TTL: when that was first seen, or when the waiter last claimed.
     endless: Option<Instant>,
-    /// The last claim failed by keys that have no end.
-    rarely: bool,
-    /// Whether wake-ups of this node do not reach the client.
+    /// Whether the last claim failed on keys without a TTL.
+    blocked_by_no_ttl: bool,
+    /// Whether the client gets no wake-ups from this node.
     polls: bool,
-    /// The best-placed of its client's waiters at this node, which looks for all.
+    /// Whether it leads its group, and so polls for all its client's waiters.
     leads: bool,
     state: State,
-    /// When it looked last.
+    /// When it last polled.
     asked: Instant,
     call: CallId,
-    /// The first call under the present owner.
+    /// The first call with the current owner.
     first_call: CallId,
     misses: u32,
     failed_claims: u32,
-    /// Of them the last ones in which no holder was seen.
-    futile: u32,
+    /// The consecutive failed claims that showed no holder.
+    claims_without_holder: u32,
     jitter: u64,
-    /// It returned its vote, but may still be in the queue if it was woken too late. It leaves the queue when it goes on.
+    /// It gave up its reservation, but may still have a queue entry, which it must remove before it re-enters.
     leaves: bool,
     /// See [`Waiter::wait_for_turns`].
     waits_for_turns: bool,
@@ -210,7 +211,8 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// A waiter for `key`, about to enter the queue at the best of `ranks`, which must not be empty. `jitter` is random.
+    /// A waiter that is about to enter the queue on the first of `ranks`, which must not be empty. `jitter` seeds its
+    /// random numbers.
     pub fn new(key: Key, ranks: Ranks, settings: WaiterSettings, jitter: u64) -> Self {
         Self {
             key,
@@ -220,11 +222,11 @@ impl Waiter {
             since: Instant::default(),
             own: Entry::of(Owner::from_bytes([0; 16])),
             score: None,
-            stood: false,
+            had_entry: false,
             turn: false,
             missed: None,
             endless: None,
-            rarely: false,
+            blocked_by_no_ttl: false,
             polls: false,
             leads: true,
             state: State::Wanting(Want::Enter(0)),
@@ -233,7 +235,7 @@ impl Waiter {
             first_call: CallId::default(),
             misses: 0,
             failed_claims: 0,
-            futile: 0,
+            claims_without_holder: 0,
             jitter,
             leaves: false,
             waits_for_turns: false,
@@ -287,7 +289,7 @@ impl Waiter {
     pub fn keeps_reservation(&self) -> bool {
         matches!(
             self.state,
-            State::KeepAlive { .. } | State::Asking { renaming: Some(_), .. } | State::Wanting(Want::Rename)
+            State::Reserved { .. } | State::Polling { renaming: Some(_), .. } | State::Wanting(Want::Rename)
         )
     }
 
@@ -305,28 +307,27 @@ impl Waiter {
         self.ranks.as_slice().get(rank).copied().unwrap_or(NodeId::new(0))
     }
 
-    /// The nodes that rank better than the one at which it stands.
+    /// The nodes that rank better than its own.
     pub fn better(&self) -> NodeSet {
         self.ranks.as_slice().iter().take(self.rank).copied().collect()
     }
 
-    /// Nodes that connected after the wait began have names now, and a node that lost its marker has another name. So others
-    /// may rank better than its own, which may even be none of the best now. It goes there as after an outage.
+    /// Replaces the ranking, which changes when a node connects for the first time or gets a new marker. If a better
+    /// node appears, the waiter moves there as after an outage.
     ///
-    /// To be called before [`Waiter::handle_signals`], [`Waiter::handle_timeout`] and [`Waiter::claim_failure`], which depend on
-    /// the ranks. Only the leader of a group looks by itself, so the others would keep their first ranks for days.
+    /// Call it before [`Waiter::handle_signals`], [`Waiter::handle_timeout`] and [`Waiter::claim_failure`]. Only a
+    /// group's leader polls, so the others would otherwise keep a stale ranking indefinitely.
     pub fn rank_anew(&mut self, ranks: Ranks) {
         let node = self.node_now();
         let ranks = ranks.and(node);
         let rank = ranks.as_slice().iter().position(|ranked| *ranked == node);
-        // A waiter that is about to enter a queue names it by its rank.
+        // `Want::Enter` refers to its node by rank, so the ranking must not change under it.
         if let (false, Some(rank)) = (self.wants_owner(), rank) {
             (self.ranks, self.rank) = (ranks, rank);
         }
     }
 
-    /// Whether wake-ups of its node reach the client. The client may have lost or got the right to hear them since the waiter
-    /// entered.
+    /// Sets whether the client gets no wake-ups from the node, which can change with its ACL permissions.
     pub fn set_polls(&mut self, polls: bool) {
         self.polls = polls;
     }
@@ -336,17 +337,17 @@ impl Waiter {
         self.settings.reply_timeout = reply_timeout;
     }
 
-    /// Whether it has been at a worse node long enough to try a better one that takes work.
+    /// Whether it has been on a lower-ranked node long enough to retry a better one.
     pub fn wants_back(&self, now: Instant) -> bool {
         self.rank > 0 && now.since(self.since) >= RETURN_AFTER
     }
 
-    /// When it looked last.
+    /// When it last polled.
     pub fn asked(&self) -> Instant {
         self.asked
     }
 
-    /// What it waits for.
+    /// The key whose queue it is in.
     pub fn key(&self) -> &Key {
         &self.key
     }
@@ -356,26 +357,27 @@ impl Waiter {
         self.own.owner
     }
 
-    /// The doubt of the node for that owner.
+    /// What the current owner may have written to the queue node.
     pub fn doubt(&self) -> Doubt {
         self.own.doubt
     }
 
-    /// Whether the owner that it wants is for entering a queue, and it is not its turn yet.
+    /// Whether it is about to enter a queue, and must go through the pacer.
     pub fn wants_turn(&self) -> bool {
         matches!(self.state, State::Wanting(Want::Enter(_))) && !self.turn
     }
 
-    /// Gives it the owner that it wanted. `polls`: wake-ups of [`Waiter::node`] do not reach this client. `at_once`: it
-    /// enters now, and not with [`Signal::Enter`](crate::protocol::wait_queue::signal::Signal::Enter). Register the owner
-    /// for wake-ups before its first command is sent.
+    /// Supplies the new owner that it wants, which must already be registered for wake-ups.
+    ///
+    /// `polls` means that the client gets no wake-ups from [`Waiter::node`]. Unless `at_once`, the waiter enters only
+    /// on [`Signal::Enter`](crate::protocol::wait_queue::signal::Signal::Enter).
     pub fn supply(&mut self, owner: Owner, polls: bool, at_once: bool, now: Instant) {
         let State::Wanting(want) = self.state else { return };
         self.polls = polls;
         let renaming = match want {
             Want::Enter(rank) => {
                 if rank != self.rank {
-                    (self.stood, self.since) = (false, now);
+                    (self.had_entry, self.since) = (false, now);
                 }
                 self.rank = rank;
                 None
@@ -392,12 +394,12 @@ impl Waiter {
         }
     }
 
-    /// The node that did not answer in time since the last call of this function, and how long it was given.
+    /// Takes the node that last timed out, and the timeout.
     pub fn poll_missed(&mut self) -> Option<(NodeId, Duration)> {
         self.missed.take()
     }
 
-    /// Sets whether this waiter now looks for all waiters of its client at this node, next at `poll` at the latest.
+    /// Sets whether this waiter leads its group. A leader polls at `poll` at the latest; the others have no timer.
     pub fn set_leads(&mut self, leads: bool, poll: Instant) {
         self.leads = leads;
         if let State::Queued { poll: own } = &mut self.state {
@@ -405,7 +407,7 @@ impl Waiter {
         }
     }
 
-    /// Whether it looks for all waiters of its client at this node.
+    /// Whether it leads its group.
     pub fn leads(&self) -> bool {
         self.leads
     }
@@ -415,7 +417,7 @@ impl Waiter {
         self.sends.pop_front()
     }
 
-    /// Whether the node admitted a call.
+    /// Reports whether the node admitted a call.
     pub fn handle_sent(&mut self, call: CallId, admitted: Result<ConnectionId, NotSent>, now: Instant) {
         match admitted {
             Ok(connection) if call >= self.first_call => {
@@ -428,7 +430,7 @@ impl Waiter {
         }
     }
 
-    /// The answer to a look. Returns how long the node took, if it gave the waiter a place or its vote.
+    /// Processes the reply to a poll. Returns the round trip, if the reply has a position or a reservation.
     pub fn handle_reply(
         &mut self,
         call: CallId,
@@ -445,7 +447,7 @@ impl Waiter {
         if call != self.call {
             return None;
         }
-        let State::Asking { renaming, since, .. } = self.state.clone() else { return None };
+        let State::Polling { renaming, since, .. } = self.state.clone() else { return None };
         let took =
             matches!(reply, Reply::Voted | Reply::Offered(_) | Reply::Queued(_)).then(|| now.since(since));
         match reply {
@@ -453,7 +455,7 @@ impl Waiter {
                 if let Some(earlier) = &renaming
                     && !earlier.doubt.is_all_on(connection)
                 {
-                    // A command of the earlier owner may still be on its way on another connection.
+                    // A command of the previous owner may still be in flight on another connection.
                     self.release(*earlier);
                 }
                 self.misses = 0;
@@ -461,69 +463,73 @@ impl Waiter {
                     self.accept_offer(slot);
                 }
                 match reply {
-                    Reply::Queued(place) => self.stand(place, now),
+                    Reply::Queued(place) => self.handle_place(place, now),
                     _ if renaming.is_some() => {
-                        self.state = State::KeepAlive { until: now.after(self.retry_pause()) };
+                        self.state = State::Reserved { until: now.after(self.retry_pause()) };
                     }
                     _ => self.claim(true),
                 }
             }
             Reply::NotSent(NotSent::Backlog) => {
-                // It takes some round trips. Only clients with thousands of waiters see this.
-                self.forget(renaming);
+                // The backlog clears within a few round trips. Only clients with thousands of waiters get here.
+                self.release_renamed(renaming);
                 self.state = State::Queued { poll: now.after(self.poll_interval() / 8) };
             }
             Reply::QueueFull | Reply::SlotQueuesInUse | Reply::Forbidden(_) => {
-                self.forget(renaming);
+                self.release_renamed(renaming);
                 self.unable(reply);
             }
-            // Silent, away, or busy: this may be over soon.
+            // A timeout, a lost connection or a busy server may be temporary.
             reply => self.missed(renaming, reply, now),
         }
         took
     }
 
-    /// The moment of [`Waiter::poll_timeout`] has come.
+    /// Call this once [`Waiter::poll_timeout`] has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.poll_timeout().is_none_or(|due| now < due) {
             return;
         }
         match self.state.clone() {
-            // The client itself is late, so it may have read no answer in time. If the node is silent, its connection ends.
-            State::Asking { renaming, since, until }
+            // The client itself is running late, so the reply may be unread. Wait once more rather than blame the node;
+            // if it really is silent, its connection will be closed.
+            State::Polling { renaming, since, until }
                 if now.since(until) >= self.settings.reply_timeout / 4 =>
             {
-                self.state = State::Asking { renaming, since, until: now.after(self.settings.reply_timeout) };
+                self.state =
+                    State::Polling { renaming, since, until: now.after(self.settings.reply_timeout) };
             }
-            State::Asking { renaming, .. } => {
+            State::Polling { renaming, .. } => {
                 self.missed(renaming, Reply::Unknown(Unknown::Timeout(self.settings.reply_timeout)), now);
             }
             State::Queued { .. } => self.ask(None, now),
-            State::KeepAlive { .. } => self.claim(false),
-            State::Aside { .. } => {
-                // If a better node answers, the waiter returns its vote and goes there.
+            State::Reserved { .. } => self.claim(false),
+            State::BackingOff { .. } => {
+                // After giving up a reservation, start again from the best node.
                 let rank = if self.leaves { 0 } else { self.rank };
-                self.leave_at_last();
+                self.leave_if_pending();
                 self.state = State::Wanting(Want::Enter(rank));
             }
             State::Entering | State::Claiming | State::Wanting(_) | State::Out => {}
         }
     }
 
-    /// When something is due.
+    /// When the next poll, claim or timeout is due.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.state {
             State::Queued { poll } if poll == Instant::FAR_FUTURE => None,
             State::Queued { poll } => Some(poll),
-            State::KeepAlive { until } | State::Aside { until } | State::Asking { until, .. } => Some(until),
+            State::Reserved { until } | State::BackingOff { until } | State::Polling { until, .. } => {
+                Some(until)
+            }
             State::Entering | State::Claiming | State::Wanting(_) | State::Out => None,
         }
     }
 
-    /// The next event, once.
+    /// Takes the pending event.
     pub fn poll_event(&mut self) -> Option<Event> {
         match self.event.take() {
-            // An answer to an earlier look may have come in between.
+            // The reply to an earlier poll may have updated the doubt since.
             Some(Event::Claim(vote)) => Some(Event::Claim(QueueVote { doubt: self.own.doubt, ..vote })),
             event => event,
         }
@@ -542,7 +548,7 @@ impl Waiter {
         };
         self.call = CallId(self.call.0 + 1);
         self.asked = now;
-        self.state = State::Asking { since: now, until: now.after(self.settings.reply_timeout), renaming };
+        self.state = State::Polling { since: now, until: now.after(self.settings.reply_timeout), renaming };
         self.push(operation, None);
     }
 
@@ -551,30 +557,33 @@ impl Waiter {
         self.event = Some(Event::Claim(QueueVote { node: self.node_now(), doubt: self.own.doubt, patient }));
     }
 
-    fn stand(&mut self, place: Place, now: Instant) {
-        let dropped = place.entered && self.stood;
-        (self.score, self.stood) = (Some(place.score), true);
+    fn handle_place(&mut self, place: Place, now: Instant) {
+        let dropped = place.entered && self.had_entry;
+        (self.score, self.had_entry) = (Some(place.score), true);
         if self.semaphore().is_some() {
             // The queue paces the claims for a slot that failed, and the next offer may be for another one.
             self.failed_claims = 0;
         }
-        let mut pause =
-            if self.polls { POLL * place.before.saturating_add(1).min(20) } else { POLL_INTERVAL };
+        let mut pause = if self.polls {
+            UNWOKEN_POLL_INTERVAL * place.before.saturating_add(1).min(20)
+        } else {
+            POLL_INTERVAL
+        };
         pause = pause.min(self.poll_interval());
         let remaining = place.holder.as_ref().and_then(|holder| holder.remaining);
         if place.before <= 1 {
-            // One millisecond more: a server still shows the key in the millisecond in which it ends.
+            // Add a millisecond, because a server still shows the key in the millisecond in which it expires.
             pause = remaining.map_or(pause, |left| pause.min(left.saturating_add(Duration::from_millis(1))));
         }
         let foreign =
             place.holder.as_ref().is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_)));
         if place.before == 0 && foreign {
-            pause = pause.min(FOREIGN);
+            pause = pause.min(FOREIGN_HOLDER_POLL_INTERVAL);
         }
         let endless = place.before == 0 && place.holder.is_some() && remaining.is_none();
         self.endless = endless.then(|| self.endless.unwrap_or(now));
         if let Some(since) = self.endless {
-            if now.since(since) >= ENDLESS {
+            if now.since(since) >= NO_TTL_CLAIM_INTERVAL {
                 self.endless = Some(now);
                 if let Some(semaphore) = self.semaphore() {
                     self.slot = semaphore.random_slot(self.draw(u64::MAX));
@@ -582,31 +591,31 @@ impl Waiter {
                 self.claim(false);
                 return;
             }
-            pause = pause.min(since.after(ENDLESS).since(now));
+            pause = pause.min(since.after(NO_TTL_CLAIM_INTERVAL).since(now));
         }
         if place.unfinished {
-            pause = GO_ON + Duration::from_micros(self.draw(1_000));
+            pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));
         }
-        // The caller finds out whether this waiter leads.
+        // Assume the lead; `Groups` removes the timer if another waiter has it.
         self.state = State::Queued { poll: now.after(pause) };
         self.event = Some(Event::Queued { place, dropped });
     }
 
-    /// The node did not answer, could not be asked, or refused for now.
+    /// Handles a timeout, a failure to send, or a temporary refusal: retry once, then move to the next node.
     fn missed(&mut self, renaming: Option<Entry>, reply: Reply, now: Instant) {
         self.misses += 1;
         if let Reply::Unknown(Unknown::Timeout(waited)) = reply {
             self.missed = Some((self.node_now(), waited));
         }
         let lost_vote = renaming.is_some();
-        self.forget(renaming);
-        if self.misses == 1 && self.stood {
+        self.release_renamed(renaming);
+        if self.misses == 1 && self.had_entry {
             if lost_vote {
-                // Both owners are released, so the vote is lost. The score restores the place.
+                // Both owners are released, which loses the reservation. The score will restore the position.
                 self.leave();
-                self.state = State::Aside { until: now.after(GRACE) };
+                self.state = State::BackingOff { until: now.after(FAILOVER_GRACE) };
             } else {
-                self.state = State::Queued { poll: now.after(GRACE) };
+                self.state = State::Queued { poll: now.after(FAILOVER_GRACE) };
             }
             return;
         }
@@ -629,7 +638,7 @@ impl Waiter {
     }
 
     fn push(&mut self, operation: Operation, cleanup: Option<Cleanup>) {
-        // A release belongs to no look. Its cleanup handles the outcome.
+        // Releases need no call ID, because their cleanups track the outcome.
         let call = if operation.releases() { CallId::default() } else { self.call };
         let leaves = operation.releases() && operation.owner() == Some(self.own.owner);
         self.sends.push_back(ToSend { node: self.node_now(), call, operation, cleanup, leaves });

@@ -1,12 +1,11 @@
-//! The task that extends kept leases: one per client, for any number of them.
+//! The guards' side of automatic renewal. One task per client, in [`work`], extends all auto-renewed leases.
 //!
-//! It carries, and decides nothing: [`renewal::Renewal`] says when a lease is extended, the lease itself whether that succeeded and until
-//! when the holder may act. Leases that are due together go to each node in one call. Here is what guards see of it; the task
-//! itself is in [`work`].
+//! [`renewal::Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task only batches
+//! the leases that are due together into one call per node.
 //!
-//! Everything that is sent for a kept lease is sent by this one task, in order. So no extension can follow the release of a
-//! lease that its guard asked back or dropped (rule 2). If a guard says that the lease is over, that holds even before the
-//! renewal hears it. A guard does not wait for a renewal whose runtime stands still: then it takes the lease itself.
+//! That task sends everything for its leases in order, so no extension follows a release (rule 2). A guard ends its
+//! lease's validity immediately, before the task hears of it. If the task's runtime is stalled, the guard takes the
+//! lease back itself.
 
 pub(crate) mod work;
 
@@ -29,18 +28,18 @@ use crate::protocol::round::Round;
 use crate::protocol::validity::Ttl;
 use crate::runtime::shared::Counted;
 
-/// Names a kept lease.
+/// Identifies an auto-renewed lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 struct LeaseId(u64);
 
-/// The way to a client's renewal.
+/// The sender of orders to a client's renewal task.
 #[derive(Debug)]
 pub(crate) struct Renewal {
     orders: mpsc::UnboundedSender<Order>,
     next: AtomicU64,
 }
 
-/// What guards ask of the renewal. Bounded by the guards there are.
+/// A guard's request to the renewal task. Their number is bounded by the number of guards.
 enum Order {
     Keep { id: LeaseId, kept: Arc<RenewedLease>, keep: renewal::Renewal },
     Extend { id: LeaseId, ttl: Ttl, told: oneshot::Sender<Event> },
@@ -49,27 +48,27 @@ enum Order {
     Close { any: oneshot::Sender<bool> },
 }
 
-/// A kept lease, as renewal and guard share it. Only the renewal changes it, until it has given it back; the guard looks at
-/// it. The last of the two to drop it drops the driver, which releases the lock.
+/// An auto-renewed lease, shared by the renewal task and the guard. Only the task changes it until it is given back.
+/// Dropping the last reference drops the driver, which releases the lock.
 struct RenewedLease {
     driver: Mutex<Option<Driver>>,
-    /// The client waits for it when it closes. It lasts as long as the guard, even if the renewal has ended with its runtime.
+    /// Makes `close` wait for the guard, even if the renewal task has ended with its runtime.
     counted: Mutex<Option<Counted>>,
 }
 
 impl RenewedLease {
     fn lock(&self) -> MutexGuard<'_, Option<Driver>> {
-        // After a panic inside the protocol the lease is as before the change or after it. Both states are sound.
+        // A panic in the protocol leaves the lease in a sound state, so poisoning can be ignored.
         self.driver.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Take the driver first: its releases are with the nodes before the client counts one lease less.
+    /// Take the driver first, so that its releases are queued before the client's lease count falls.
     fn take_count(&self) -> Option<Counted> {
         self.counted.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-/// A guard's hold on a kept lease. Dropping it releases the lock.
+/// A guard's handle on an auto-renewed lease. Dropping it releases the lock.
 pub(crate) struct RenewalHandle {
     id: LeaseId,
     kept: Arc<RenewedLease>,
@@ -78,13 +77,13 @@ pub(crate) struct RenewalHandle {
 }
 
 impl Renewal {
-    /// The way to a renewal, and its end: for [`run`].
+    /// Creates the sender, and the receiver for [`run`].
     pub(crate) fn channel() -> (Arc<Self>, Orders) {
         let (orders, receiver) = mpsc::unbounded_channel();
         (Arc::new(Self { orders, next: AtomicU64::new(0) }), Orders(receiver))
     }
 
-    /// Hands a held lease to the renewal, which extends it to `ttl` again and again.
+    /// Hands a held lease to the renewal task, which keeps extending it to `ttl`.
     pub(crate) fn keep(self: &Arc<Self>, driver: Driver, counted: Counted, ttl: Ttl) -> RenewalHandle {
         let id = LeaseId(self.next.fetch_add(1, Ordering::Relaxed));
         let keep = renewal::Renewal::new(driver.lease(), ttl, random());
@@ -92,13 +91,12 @@ impl Renewal {
         let (driver, counted) = (Mutex::new(Some(driver)), Mutex::new(Some(counted)));
         let kept = Arc::new(RenewedLease { driver, counted });
         let order = Order::Keep { id, kept: kept.clone(), keep };
-        // If the client's runtime is gone, there is no renewal, and the lease lives until its validity ends.
+        // If the client's runtime has ended, the lease simply expires.
         let _ = self.orders.send(order);
         RenewalHandle { id, kept, watched, renewal: self.clone() }
     }
 
-    /// Ends every kept lease, and accepts no new one. Returns when the releases have been handed to the nodes, and whether there
-    /// were any.
+    /// Releases every auto-renewed lease, and any that is added later. Returns whether there were any.
     pub(crate) async fn close(&self) -> bool {
         let (any, closed) = oneshot::channel();
         let _ = self.orders.send(Order::Close { any });
@@ -107,31 +105,31 @@ impl Renewal {
 }
 
 impl RenewalHandle {
-    /// The term of the lease.
+    /// The lease's published validity.
     pub(crate) fn watched(&self) -> &Arc<Watched> {
         &self.watched
     }
 
-    /// The current round, with what has been answered so far.
+    /// The current round, with the replies so far.
     pub(crate) fn round(&self) -> Option<Round> {
         self.kept.lock().as_ref().map(Driver::round)
     }
 
-    /// The owner under the keys.
+    /// The lease's owner.
     pub(crate) fn owner(&self) -> Option<Owner> {
         self.kept.lock().as_ref().map(|driver| driver.lease().owner())
     }
 
-    /// Extends now, by this much. `None` if there is no longer a renewal, or if it does not answer: `reply_timeout` is that
-    /// of one round.
+    /// Extends the lease to `ttl` now. `None` if the renewal task has ended or does not respond. `reply_timeout` is
+    /// that of one round.
     ///
     /// # Cancellation safety
     ///
-    /// Dropping the future changes nothing: the extension goes on, and the lease is kept.
+    /// If the future is dropped, the extension and the renewal continue.
     pub(crate) async fn extend(&self, ttl: Ttl, reply_timeout: Duration, clock: &Clock) -> Option<Event> {
         let (told, event) = oneshot::channel();
         self.renewal.orders.send(Order::Extend { id: self.id, ttl, told }).ok()?;
-        // If too many extensions are under way, one of them has to end first.
+        // Allow for two rounds, since this extension may have to wait for room.
         let longest = reply_timeout.saturating_mul(2).saturating_add(LINGER);
         tokio::select! {
             biased;
@@ -145,22 +143,22 @@ impl RenewalHandle {
         drop(self.kept.lock().take());
     }
 
-    /// Takes the lease back from the renewal, which sends nothing more for it. `None` if that was done before.
+    /// Takes the lease back from the renewal task, which sends nothing more for it. `None` if it is already gone.
     ///
     /// # Cancellation safety
     ///
-    /// Dropping the future releases the lock, as dropping the hold does.
+    /// Dropping the future releases the lock.
     pub(crate) async fn take_back(self, clock: &Clock) -> Option<(Driver, Option<Counted>)> {
-        // From here on the holder may not act, whatever the renewal hears later.
+        // End the validity now, whatever the renewal task hears later.
         self.watched.over(Lost::Released);
         let (given, back) = oneshot::channel();
         let order = Order::GiveBack { id: self.id, given };
-        // Without a renewal no other task uses the lease.
+        // If the task has ended, nothing else uses the lease.
         if self.renewal.orders.send(order).is_ok() {
             tokio::select! {
                 biased;
                 _ = back => {}
-                // The client's runtime stands still. If it goes on, the renewal finds that the lease is gone.
+                // The task's runtime is stalled. If it resumes, it finds the lease gone.
                 () = clock.pause(LINGER) => {}
             }
         }
@@ -171,7 +169,7 @@ impl RenewalHandle {
 
 impl Drop for RenewalHandle {
     fn drop(&mut self) {
-        // Set at once, because the release comes later, and the holder may not act until then.
+        // End the validity before the release, which may be sent later by the task.
         self.watched.over(Lost::Released);
         // The runtime may end before the renewal runs again. With no extension under way, none can follow this release.
         if let Ok(mut kept) = self.kept.driver.try_lock() {
@@ -181,5 +179,5 @@ impl Drop for RenewalHandle {
     }
 }
 
-/// The orders of a client's guards.
+/// The renewal task's receiver.
 pub(crate) struct Orders(mpsc::UnboundedReceiver<Order>);

@@ -1,4 +1,4 @@
-//! The renewal task: its leases, what each of them waits for, and the calls that carry their extensions.
+//! The renewal task: its timers, and the batching of extensions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::future::poll_fn;
@@ -15,7 +15,7 @@ use crate::node::{Node, Outgoing};
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Event, NotExtended};
 use crate::protocol::message::{
-    CallId, Extension, Extensions, MOST_EXTENSIONS, Operation, ReaderAction, Reply,
+    CallId, Extension, Extensions, MAX_BATCH_EXTENSIONS, Operation, ReaderAction, Reply,
 };
 use crate::protocol::quorum::NodeId;
 use crate::protocol::renewal::{Due, Renewal};
@@ -24,20 +24,20 @@ use crate::registry::Mailbox;
 use crate::runtime::driver::Driver;
 use crate::runtime::loss::Lost;
 
-/// Most extensions without a verdict: half of the calls that a node admits for commands that create nothing. So releases
-/// always find room. At a round trip of 10 ms that is 200 000 in a second.
-pub(crate) const MOST_UNDER_WAY: usize = 2_000;
+/// The most undecided extensions: half of a node's admission limit, so that releases always find room. At a round trip
+/// of 10 ms this allows 200,000 a second.
+pub(crate) const MAX_EXTENSIONS_IN_FLIGHT: usize = 2_000;
 
-/// Most extensions that are begun in one go, before other tasks get their turn.
-const MOST_AT_ONCE: usize = 4 * MOST_EXTENSIONS;
+/// The most extensions started in one pass, before yielding to other tasks.
+const MAX_STARTS_PER_PASS: usize = 4 * MAX_BATCH_EXTENSIONS;
 
-/// By then the nodes that a new lease did not wait for have usually answered.
-const FRESH: Duration = Duration::from_millis(10);
+/// When a new lease's mailbox is first freed. By then the slower nodes have usually replied.
+const FREE_MAILBOX_AFTER: Duration = Duration::from_millis(10);
 
-/// Otherwise it is looked at again after this, until their connections are given up.
-const STALE: Duration = Duration::from_millis(250);
+/// The interval between further tries, while replies are outstanding.
+const FREE_MAILBOX_RETRY: Duration = Duration::from_millis(250);
 
-/// Keeps leases until the client is gone.
+/// Renews leases until the client shuts down.
 pub(crate) async fn run(
     nodes: Arc<[Node]>,
     Orders(mut orders): Orders,
@@ -51,15 +51,15 @@ pub(crate) async fn run(
         leases: HashMap::new(),
         due: BTreeSet::new(),
         under_way: BTreeSet::new(),
-        bundles: HashMap::new(),
-        next_bundle: CallId::default(),
+        batches: HashMap::new(),
+        next_batch: CallId::default(),
         asked: HashMap::new(),
         fresh: VecDeque::new(),
         stale: VecDeque::new(),
         closed: false,
     };
     loop {
-        // First take in releases and answers: a released lease must not be extended, and a confirmed one not again.
+        // Process orders and replies first, so that neither a released lease nor a just-confirmed one is extended.
         while let Ok(order) = orders.try_recv() {
             work.take_order(order);
         }
@@ -82,7 +82,7 @@ pub(crate) async fn run(
     }
 }
 
-/// The renewal's leases and calls.
+/// The state of the renewal task.
 struct Work {
     nodes: Arc<[Node]>,
     clock: Clock,
@@ -92,12 +92,12 @@ struct Work {
     due: BTreeSet<(Instant, LeaseId)>,
     /// Leases that wait for the verdict on an extension, with its deadline.
     under_way: BTreeSet<(Instant, LeaseId)>,
-    /// Whose commands a call carries, in their order.
-    bundles: HashMap<CallId, Vec<(LeaseId, CallId)>>,
-    next_bundle: CallId,
+    /// The leases and call IDs in each batch, in order.
+    batches: HashMap<CallId, Vec<(LeaseId, CallId)>>,
+    next_batch: CallId,
     /// Where the results of explicit extensions go.
     asked: HashMap<LeaseId, oneshot::Sender<Event>>,
-    /// Leases that may still get answers to their acquire or healing, and when to look.
+    /// New leases whose mailbox is still to be freed, and when. `stale` has those that need another try.
     fresh: VecDeque<(Instant, LeaseId)>,
     stale: VecDeque<(Instant, LeaseId)>,
     closed: bool,
@@ -138,7 +138,7 @@ impl Work {
         match order {
             Order::Keep { id, kept, keep } => {
                 self.leases.insert(id, Renewing { kept, keep, waits: Due::Nothing });
-                self.fresh.push_back((self.clock.now().after(FRESH), id));
+                self.fresh.push_back((self.clock.now().after(FREE_MAILBOX_AFTER), id));
                 if self.closed {
                     return self.end(id);
                 }
@@ -176,7 +176,7 @@ impl Work {
         self.leases.remove(&id)
     }
 
-    /// Ends a lease because the client closes. Its guard may still ask what became of it.
+    /// Releases a lease because the client is closing. The entry stays, so that its guard can learn the reason.
     fn end(&mut self, id: LeaseId) {
         self.wait(id, Due::Nothing);
         self.asked.remove(&id);
@@ -188,11 +188,11 @@ impl Work {
         drop(entry.kept.take_count());
     }
 
-    /// Gives each answer to its lease.
+    /// Splits the replies to batches among their leases.
     fn take_answers(&mut self) {
         for answer in self.mailbox.take() {
-            let Some(bundle) = self.bundles.remove(&answer.call) else { continue };
-            for (index, (id, call)) in bundle.into_iter().enumerate() {
+            let Some(batch) = self.batches.remove(&answer.call) else { continue };
+            for (index, (id, call)) in batch.into_iter().enumerate() {
                 let reply = match &answer.reply {
                     Reply::Each(replies) => replies.get(index).cloned(),
                     reply => Some(reply.clone()),
@@ -207,8 +207,7 @@ impl Work {
         }
     }
 
-    /// Begins the extensions that are due and ends the rounds that waited long enough. Returns whether there is more to do
-    /// at once.
+    /// Times out overdue rounds and starts the extensions that are due. Returns whether more are due.
     fn pass(&mut self) -> bool {
         let now = self.clock.now();
         while let Some((_, id)) = self.under_way.first().copied().filter(|(at, _)| *at <= now) {
@@ -228,9 +227,9 @@ impl Work {
         } {
             self.rest(id, now);
         }
-        let mut bundles = BTreeMap::new();
+        let mut batches = BTreeMap::new();
         let (mut begun, mut first) = (0, true);
-        while begun < MOST_AT_ONCE && self.under_way.len() < MOST_UNDER_WAY {
+        while begun < MAX_STARTS_PER_PASS && self.under_way.len() < MAX_EXTENSIONS_IN_FLIGHT {
             let Some((due, id)) = self.due.first().copied() else { break };
             let joins = self.leases.get(&id).is_some_and(|entry| entry.keep.may_join(now));
             // At least one lease must be due before others join.
@@ -239,28 +238,28 @@ impl Work {
             }
             first = false;
             begun += 1;
-            self.begin(id, now, &mut bundles);
+            self.begin(id, now, &mut batches);
         }
-        self.send(bundles);
-        begun == MOST_AT_ONCE
+        self.send(batches);
+        begun == MAX_STARTS_PER_PASS
     }
 
-    /// Frees the memory that a lease needs only while its first answers come in.
+    /// Frees a lease's mailbox once its acquire has had all replies.
     fn rest(&mut self, id: LeaseId, now: Instant) {
         let Some(entry) = self.leases.get(&id) else { return };
         let rests = entry.kept.lock().as_mut().is_none_or(Driver::rest);
         if !rests {
-            self.stale.push_back((now.after(STALE), id));
+            self.stale.push_back((now.after(FREE_MAILBOX_RETRY), id));
         }
         self.settle(id);
     }
 
-    /// Begins one extension.
-    fn begin(&mut self, id: LeaseId, now: Instant, bundles: &mut Bundles) {
+    /// Starts one extension, and adds its commands to the batches.
+    fn begin(&mut self, id: LeaseId, now: Instant, batches: &mut Batches) {
         let Some(entry) = self.leases.get_mut(&id) else { return };
         if let Some(driver) = entry.kept.lock().as_mut() {
             if give_up(driver, now) {
-                // No event follows. Without its channel the guard asks no longer.
+                // No event will follow, so drop the channel on which a guard may be waiting.
                 self.asked.remove(&id);
             } else {
                 let extend = |lease: &mut _| entry.keep.extend(lease, now);
@@ -274,38 +273,39 @@ impl Work {
                         }
                         _ => return,
                     };
-                    bundles.entry((send.node, is_reader)).or_default().push((id, send.call, extension));
+                    batches.entry((send.node, is_reader)).or_default().push((id, send.call, extension));
                 });
             }
         }
         self.settle(id);
     }
 
-    /// Hands each node the extensions that go to it, as few calls as possible.
-    fn send(&mut self, bundles: Bundles) {
+    /// Sends each node its extensions, in as few calls as possible.
+    fn send(&mut self, batches: Batches) {
         let mut sent = Vec::new();
-        for ((node, is_reader), bundle) in bundles {
-            let Some(door) = self.nodes.get(node.index()) else { continue };
-            let mut bundle = bundle.into_iter();
+        for ((node, is_reader), batch) in batches {
+            let Some(handle) = self.nodes.get(node.index()) else { continue };
+            let mut batch = batch.into_iter();
             loop {
-                let (calls, extensions): (Vec<_>, Vec<_>) = bundle
+                let (calls, extensions): (Vec<_>, Vec<_>) = batch
                     .by_ref()
-                    .take(if is_reader { 1 } else { MOST_EXTENSIONS })
+                    .take(if is_reader { 1 } else { MAX_BATCH_EXTENSIONS })
                     .map(|(id, call, extension)| ((id, call), extension))
                     .unzip();
-                let Some(operation) = together(extensions, is_reader) else { break };
-                let number = self.next_bundle;
-                self.next_bundle = CallId(number.0 + 1);
-                self.bundles.insert(number, calls.clone());
+                let Some(operation) = batch_operation(extensions, is_reader) else { break };
+                let number = self.next_batch;
+                self.next_batch = CallId(number.0 + 1);
+                self.batches.insert(number, calls.clone());
                 let mailbox = self.mailbox.clone();
-                let admitted = door.send(Outgoing { operation, cleanup: None, mailbox, call: number });
+                let admitted = handle.send(Outgoing { operation, cleanup: None, mailbox, call: number });
                 if admitted.is_err() {
-                    self.bundles.remove(&number);
+                    self.batches.remove(&number);
                 }
                 sent.push((node, calls, admitted));
             }
         }
-        // Admitted commands first: a refused one may decide the round, and then the lease no longer knows these calls.
+        // Report admitted calls first. A refused one may decide the round, after which the lease would not record the
+        // others.
         sent.sort_by_key(|(_, _, admitted)| admitted.is_err());
         for (node, calls, admitted) in sent {
             for (id, call) in calls {
@@ -319,7 +319,7 @@ impl Work {
         }
     }
 
-    /// Takes up what happened to a lease, and lets it wait for what comes next.
+    /// Handles a lease's pending event, and reschedules it.
     fn settle(&mut self, id: LeaseId) {
         let Some(entry) = self.leases.get_mut(&id) else { return };
         let Renewing { kept, keep, .. } = entry;
@@ -346,7 +346,7 @@ impl Work {
         self.wait(id, waits);
     }
 
-    /// Lets a lease wait for this, and for nothing else.
+    /// Replaces what a lease is scheduled for.
     fn wait(&mut self, id: LeaseId, waits: Due) {
         let Some(entry) = self.leases.get_mut(&id).filter(|entry| entry.waits != waits) else { return };
         match std::mem::replace(&mut entry.waits, waits) {
@@ -361,9 +361,9 @@ impl Work {
         };
     }
 
-    /// The next moment with something to do, if nothing happens before.
+    /// The task's next timeout.
     fn wake(&self) -> Instant {
-        let due = self.due.first().filter(|_| self.under_way.len() < MOST_UNDER_WAY);
+        let due = self.due.first().filter(|_| self.under_way.len() < MAX_EXTENSIONS_IN_FLIGHT);
         let moments = due
             .into_iter()
             .chain(self.under_way.first())
@@ -374,11 +374,11 @@ impl Work {
     }
 }
 
-/// Extensions on their way to nodes, with their leases. Those of readers are apart, because each needs its own call.
-type Bundles = BTreeMap<(NodeId, bool), Vec<(LeaseId, CallId, Extension)>>;
+/// The extensions to send, by node and by whether they are readers', which each need their own call.
+type Batches = BTreeMap<(NodeId, bool), Vec<(LeaseId, CallId, Extension)>>;
 
-/// One operation for all of these; `None` for none.
-fn together(mut extensions: Vec<Extension>, is_reader: bool) -> Option<Operation> {
+/// The operation for one batch; `None` if it is empty.
+fn batch_operation(mut extensions: Vec<Extension>, is_reader: bool) -> Option<Operation> {
     if is_reader {
         let Extension { key, owner, ttl, .. } = extensions.pop()?;
         return Some(Operation::Reader { key, owner, action: ReaderAction::Extend { ttl } });

@@ -8,7 +8,9 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::fencing::{self, Carry, Counter, END, Fence, FencingToken, MOST_AHEAD, Retention};
+use redquorum::protocol::fencing::{
+    self, Carry, Counter, END, Fence, FencingToken, MAX_CLOCK_LEAD, Retention,
+};
 use redquorum::protocol::lease::Options;
 use redquorum::protocol::message::{HolderValue, Key, Operation, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
@@ -318,7 +320,7 @@ fn token_stands_at_quorum(round: &RoundWitness, token: FencingToken, quorum: Quo
 
 /// No client's clock moves a token by more than 10 s beyond the clock of every node.
 fn tokens_are_bounded(token: FencingToken, highest: u64) -> Finding {
-    let most = highest + MOST_AHEAD.as_micros() as u64 + CLAIMS;
+    let most = highest + MAX_CLOCK_LEAD.as_micros() as u64 + CLAIMS;
     require(token.as_u64() <= most, || format!("token {token} at {highest} by the foremost node's clock"))
 }
 
@@ -339,7 +341,7 @@ pub fn count_falsely(
             Bug::CappedByEachNode,
             Operation::Claim { key, owner, ttl, fence: Some(Fence::Advance { candidate, retention }) },
         ) => {
-            let capped = (*candidate).min(micros(local) + MOST_AHEAD.as_micros() as u64);
+            let capped = (*candidate).min(micros(local) + MAX_CLOCK_LEAD.as_micros() as u64);
             let fence = Some(Fence::Advance { candidate: capped, retention: *retention });
             let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence };
             Some(node.store.execute(&claim, local))

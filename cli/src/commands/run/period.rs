@@ -13,7 +13,7 @@ const DAY: u64 = 24 * HOUR;
 
 /// A start this much before a boundary belongs to the next period, as the scheduler's clock may be ahead of this one. It is
 /// under a minute, so that a job scheduled for 23:59 stays in its day.
-const EARLY: SignedDuration = SignedDuration::from_secs(30);
+const LOSS_LEAD_TIME: SignedDuration = SignedDuration::from_secs(30);
 
 /// A unit of the calendar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -34,7 +34,12 @@ impl Every {
             Self::Week => "%G-W%V",
             Self::Month => "%Y-%m",
         };
-        start.checked_add(EARLY).unwrap_or(start).to_zoned_datetime(zone).strftime(format).to_string()
+        start
+            .checked_add(LOSS_LEAD_TIME)
+            .unwrap_or(start)
+            .to_zoned_datetime(zone)
+            .strftime(format)
+            .to_string()
     }
 
     /// The least retention that covers the longest such period with an hour to spare, and the default.

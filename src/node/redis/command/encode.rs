@@ -10,7 +10,7 @@ use crate::node::redis::names;
 use crate::protocol::fencing::{Carry, Fence};
 use crate::protocol::message::{Extension, Operation, Owner, OwnerHex};
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::wait_queue::rank::{MOST_PASSED, MOST_QUEUED};
+use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MOST_PASSED};
 
 /// Commands on keys up to this length need no second allocation.
 const SHORT_KEY: usize = 64;
@@ -191,7 +191,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
                 None => cmd.arg(""),
             };
             cmd.arg(hand_over.as_millis())
-                .arg(MOST_QUEUED)
+                .arg(MAX_QUEUED_WAITERS)
                 .arg(&names::channels(prefix)[..])
                 .arg(MOST_PASSED);
         }

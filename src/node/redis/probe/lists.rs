@@ -6,14 +6,14 @@ use redis::{Cmd, Value};
 
 use crate::node::redis::names;
 use crate::node::redis::query::command;
-use crate::protocol::lists_in_use::{Change, MOST_READ, Record};
+use crate::protocol::lists_in_use::{Change, MAX_ENTRIES_READ, Record};
 
 /// How long the record of lists stays on a node that no client uses.
 const LISTS_LAST: Duration = Duration::from_secs(7 * 86_400);
 
 /// Reads the newest entries, each with its time.
 pub(super) fn get(prefix: &[u8]) -> Cmd {
-    command!("ZREVRANGE", names::lists(prefix), 0, MOST_READ - 1, "WITHSCORES")
+    command!("ZREVRANGE", names::lists(prefix), 0, MAX_ENTRIES_READ - 1, "WITHSCORES")
 }
 
 /// With RESP3 each entry and its time are an array of their own.

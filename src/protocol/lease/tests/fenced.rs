@@ -217,7 +217,7 @@ fn exhausted_counters_are_not_contention() {
     answer_all(&mut lease, &sends[..2], &Reply::CounterExhausted, at(1));
 
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)));
-    assert!(lease.round().is_spent());
+    assert!(lease.round().tokens_exhausted());
 }
 
 /// An ineligible node may have a higher counter than the eligible ones, which are then raised to it. It counts neither

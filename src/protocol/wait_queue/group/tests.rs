@@ -1,4 +1,4 @@
-//! The waiters of one client, by hand.
+//! Step-by-step tests of a client's waiter groups.
 
 use super::*;
 use crate::protocol::fixtures::{at, owner};
@@ -34,7 +34,7 @@ fn waiter() -> Waiter {
     Waiter::new(key(), ranks(), settings, 7)
 }
 
-/// Answers the look of a waiter with a place behind others.
+/// Answers a waiter's poll with a position behind others.
 fn answer(waiter: &mut Waiter, score: u64, now: Instant) {
     while let Some(send) = waiter.poll_send() {
         waiter.handle_sent(send.call, Ok(C1), now);
@@ -53,7 +53,7 @@ fn answer(waiter: &mut Waiter, score: u64, now: Instant) {
     }
 }
 
-/// A waiter that stands at the best node under owner `number`, by a look of `now`.
+/// A waiter with owner `number`, queued on the best node by a poll at `now`.
 fn standing(number: u8, score: u64, now: Instant) -> Waiter {
     let mut waiter = waiter();
     waiter.supply(owner(number), false, true, now);
@@ -61,7 +61,7 @@ fn standing(number: u8, score: u64, now: Instant) -> Waiter {
     waiter
 }
 
-/// One that stands at the second node, the best being silent.
+/// A waiter that is queued on the second node, because the best is silent.
 fn at_the_second(number: u8, score: u64, now: Instant) -> Waiter {
     let mut waiter = waiter();
     waiter.supply(owner(number), false, true, now);
@@ -86,20 +86,19 @@ fn signals(groups: &mut Groups) -> Vec<(Owner, Signal)> {
     std::iter::from_fn(|| groups.poll_signal()).collect()
 }
 
-/// When the next leader is overdue, after a moment that was told too early: nothing happens then, and it is told anew.
+/// When the next leader is overdue, after an early timeout has refreshed the estimate.
 fn overdue(groups: &mut Groups) -> Option<Instant> {
     groups.handle_timeout(groups.poll_timeout()?);
     assert!(signals(groups).is_empty());
     groups.poll_timeout()
 }
 
-/// Whether the waiter looks for others: it has a timer then.
+/// Whether the waiter leads, and so has a timer.
 fn leads(waiter: &Waiter) -> bool {
     waiter.poll_timeout().is_some()
 }
 
-/// A wake-up belongs to the waiter whose owner it names. If there is no such waiter, a release with a hand-over passes it
-/// on, and is owed for the life of a queue.
+/// A wake-up goes to the waiter that it names. If that one has left, a cleanup hands the key on.
 #[test]
 fn a_wake_up_belongs_to_its_owner_or_is_passed_on() {
     let mut groups = groups();
@@ -142,7 +141,7 @@ fn wake_ups_of_others_are_dropped() {
     assert!(groups.retired.owners.is_empty() && groups.retired.ends.is_empty());
 }
 
-/// Invariant: a flood of wake-ups makes little work: one in 100 ms for an owner at a node, and a bounded number for a node in a second.
+/// A flood of wake-ups is limited to one per owner and node in 100 ms, and to a fixed number per node and second.
 #[test]
 fn floods_of_wake_ups_are_dropped() {
     let mut groups = groups();
@@ -180,9 +179,9 @@ fn floods_of_wake_ups_are_dropped() {
     assert_eq!((20_000..30_000).filter(|number| passed_on(*number)).count(), 4_096);
 }
 
-/// An owner that is forgotten while its waiter has a place is no longer woken, and nothing of it is left in the end.
+/// An unregistered owner is no longer woken, and leaves no state behind.
 #[test]
-fn what_is_forgotten_leaves_nothing() {
+fn an_unregistered_owner_leaves_no_state() {
     let mut groups = groups();
     let mut waiter = standing(1, 10, at(0));
     groups.listen(owner(1), key());
@@ -202,7 +201,7 @@ fn what_is_forgotten_leaves_nothing() {
     assert!(groups.owners.is_empty());
 }
 
-/// The first by its place leads, whenever it comes; the one that led before is told, and the others have no timer.
+/// The member nearest the front leads, whenever it joins. The previous leader is told, and the others have no timer.
 #[test]
 fn the_best_placed_leads() {
     let mut groups = groups();
@@ -220,13 +219,12 @@ fn the_best_placed_leads() {
     let told = [(owner(3), Signal::Woken), (owner(2), Signal::Leads(None))];
     assert_eq!(signals(&mut groups), told, "in the order of what happened");
 
-    // Its own next look is no news.
+    // The leader's next poll causes no signal.
     groups.stand(&mut first, stand(10), at(0));
     assert!(leads(&first) && signals(&mut groups).is_empty());
 }
 
-/// If the leader leaves, the next one leads, and looks when the other would have. If another member leaves, there is no
-/// signal.
+/// If the leader leaves, the next member takes over its poll schedule. If another member leaves, nobody is signalled.
 #[test]
 fn the_lead_passes_on_with_its_poll() {
     let mut groups = groups();
@@ -245,8 +243,7 @@ fn the_lead_passes_on_with_its_poll() {
     assert!(signals(&mut groups).is_empty() && groups.groups.is_empty());
 }
 
-/// A leader that does not look is overdue 400 ms after its look: the next one leads and looks at once. If that one does
-/// not look either, the third does. A leader that looks again leads again.
+/// A leader is replaced 400 ms after a missed poll, and its successor polls immediately. It leads again once it polls.
 #[test]
 fn an_overdue_leader_loses_the_lead() {
     let mut groups = groups();
@@ -255,7 +252,7 @@ fn an_overdue_leader_loses_the_lead() {
     assert_eq!(groups.poll_timeout(), None, "there is no other to lead");
     groups.stand(&mut waiters[1], stand(20), at(0));
     groups.stand(&mut waiters[2], stand(30), at(0));
-    let overdue = waiters[0].poll_timeout().expect("it leads").after(OVERDUE);
+    let overdue = waiters[0].poll_timeout().expect("it leads").after(LEADER_GRACE);
     assert_eq!(groups.poll_timeout(), Some(overdue));
 
     groups.handle_timeout(overdue.before(Duration::from_nanos(1)));
@@ -263,7 +260,7 @@ fn an_overdue_leader_loses_the_lead() {
     groups.handle_timeout(overdue);
     let led = |number, now| [(owner(number), Signal::Leads(Some(now))), (owner(number), Signal::Nudged)];
     assert_eq!(signals(&mut groups), led(2, overdue));
-    let again = overdue.after(OVERDUE);
+    let again = overdue.after(LEADER_GRACE);
     assert_eq!(groups.poll_timeout(), Some(again));
     groups.handle_timeout(again);
     assert_eq!(signals(&mut groups), led(3, again));
@@ -275,7 +272,7 @@ fn an_overdue_leader_loses_the_lead() {
     assert_eq!(signals(&mut groups), [(owner(3), Signal::Leads(None))]);
 }
 
-/// A leader that has the vote and does not claim is overdue 400 ms after its wake-up. One that claims is not.
+/// A woken leader that does not claim is replaced after 400 ms.
 #[test]
 fn a_woken_leader_that_does_not_claim_loses_the_lead() {
     for claims in [true, false] {
@@ -288,13 +285,13 @@ fn a_woken_leader_that_does_not_claim_loses_the_lead() {
         }
         let poll = first.poll_timeout().expect("it leads");
         assert_eq!(groups.handle_wake_up(NodeId::new(0), owner(2), key(), at(50)), None);
-        assert_eq!(groups.poll_timeout(), Some(poll.after(OVERDUE)), "it does not lead");
+        assert_eq!(groups.poll_timeout(), Some(poll.after(LEADER_GRACE)), "it does not lead");
         assert_eq!(groups.handle_wake_up(NodeId::new(0), owner(1), key(), at(100)), None);
-        assert_eq!(groups.poll_timeout(), Some(at(100).after(OVERDUE)));
+        assert_eq!(groups.poll_timeout(), Some(at(100).after(LEADER_GRACE)));
         if claims {
             groups.leave(owner(1), at(101));
             signals(&mut groups);
-            assert_eq!(overdue(&mut groups), Some(poll.after(OVERDUE)));
+            assert_eq!(overdue(&mut groups), Some(poll.after(LEADER_GRACE)));
         }
         signals(&mut groups);
         groups.handle_timeout(at(500));
@@ -313,12 +310,12 @@ fn a_new_leader_is_overdue_by_its_own_poll() {
     }
     groups.leave(owner(1), at(1_200));
     signals(&mut groups);
-    assert_eq!(overdue(&mut groups), Some(at(1_200).after(OVERDUE)));
+    assert_eq!(overdue(&mut groups), Some(at(1_200).after(LEADER_GRACE)));
 }
 
-/// A waiter whose place at the same node changes is a member once.
+/// A waiter whose score changes remains a single member.
 #[test]
-fn another_place_takes_the_place_of_the_old_one() {
+fn a_new_score_replaces_the_old_one() {
     let mut groups = groups();
     let (mut first, mut second) = (standing(1, 10, at(0)), standing(2, 20, at(0)));
     groups.stand(&mut first, stand(10), at(0));
@@ -330,10 +327,9 @@ fn another_place_takes_the_place_of_the_old_one() {
     assert_eq!(groups.groups.values().next().map(|group| group.members.len()), Some(2));
 }
 
-/// If the leader's entry was dropped, all others look, one after the other. If another member's entry was dropped, none
-/// does.
+/// If the leader's entry was dropped, all others poll in turn. If another member's was, none does.
 #[test]
-fn what_the_leader_lost_the_others_lost() {
+fn a_dropped_leader_makes_the_others_poll() {
     let mut groups = groups();
     let (mut first, mut second) = (standing(1, 10, at(0)), standing(2, 20, at(0)));
     groups.stand(&mut first, stand(10), at(0));
@@ -343,7 +339,7 @@ fn what_the_leader_lost_the_others_lost() {
     assert_eq!(signals(&mut groups), [(owner(2), Signal::Nudged)]);
 }
 
-/// Members 1 to `count`, in order, who get their turns one at a time.
+/// Members 1 to `count`, in order, with a pacer that releases one at a time.
 fn members(groups: &mut Groups, count: u8) -> Vec<Waiter> {
     groups.set_burst(0);
     let member = |number: u8| {
@@ -388,8 +384,7 @@ fn the_next_leader_polls_after_a_claim_without_a_wake_up() {
     }
 }
 
-/// After some time at a worse node the leader tries a better one that takes work. No other member does, and a node that
-/// takes no work is not tried.
+/// After some time on a worse node, only the leader retries a better one, and only if that is usable.
 #[test]
 fn a_leader_tries_a_better_node() {
     let mut groups = groups();
@@ -409,9 +404,9 @@ fn a_leader_tries_a_better_node() {
     assert_eq!(signals(&mut groups), [(owner(1), Signal::Usable(best))]);
 }
 
-/// A node that takes work again: the leader there looks, the leader of those at a worse one goes there, and others are not told.
+/// When a node recovers, its leader polls and the leaders on worse nodes move there. Nobody else is signalled.
 #[test]
-fn a_node_that_takes_work_again_is_told_to_leaders() {
+fn a_recovered_node_is_signalled_to_leaders() {
     let mut groups = groups();
     let ranks = ranks();
     let &[best, second_best] = ranks.as_slice() else { panic!("two of three may keep a queue") };
@@ -437,7 +432,7 @@ fn a_node_that_takes_work_again_is_told_to_leaders() {
     assert_eq!(told(&mut groups, second_best), [owner(3)]);
 }
 
-/// Once one member has a place, those at worse nodes follow in their order, once. A member without a place calls no other.
+/// Once one member has an entry, those on worse nodes follow in order, once.
 #[test]
 fn those_at_worse_nodes_follow() {
     let best = ranks().as_slice()[0];
@@ -459,8 +454,8 @@ fn those_at_worse_nodes_follow() {
     assert!(signals(&mut groups).is_empty(), "they were told");
 }
 
-/// Invariant: a node whose clock stands still keeps no queue. The leader leaves it. A waiter that returns there leaves again, and
-/// calls no other, until the clock goes on. A clock that is read late, or runs at another rate, does not stand still.
+/// Waiters leave a node whose clock has stopped, until it runs again. A clock that is read late or drifts does not
+/// count as stopped.
 #[test]
 fn a_node_whose_clock_stands_still_is_left() {
     let best = ranks().as_slice()[0];
@@ -488,8 +483,8 @@ fn a_node_whose_clock_stands_still_is_left() {
     assert_eq!(came_back, [(owner(2), Signal::Enter(best))]);
 }
 
-/// A crowd follows its leader to a worse node as fast as that one answers, in order. A member whose task is not polled
-/// delays no other. If the node that was left answers again, those who did not go yet stay.
+/// A crowd follows its leader in order, at the pace of the node's replies, and a stalled member delays nobody. If the
+/// old node recovers, those who have not moved stay.
 #[test]
 fn a_crowd_follows_one_after_the_other() {
     let (best, second) = (ranks().as_slice()[0], ranks().as_slice()[1]);
@@ -520,9 +515,9 @@ fn a_crowd_follows_one_after_the_other() {
     assert!(follows(&mut groups).is_empty());
 }
 
-/// A new waiter waits for its turn behind a crowd, and has none if it leaves before.
+/// A new waiter is paced behind a crowd, and loses its turn if it leaves.
 #[test]
-fn who_enters_waits_for_its_turn() {
+fn a_new_waiter_is_paced_behind_a_crowd() {
     let node = NodeId::new(0);
     let mut groups = groups();
     groups.set_burst(0);
@@ -538,8 +533,7 @@ fn who_enters_waits_for_its_turn() {
     assert_eq!(groups.poll_timeout(), None);
 }
 
-/// If the leader goes to a worse node's queue, the others follow; if it only takes another owner, they do not. Either way the
-/// lead passes on.
+/// A group follows its leader to a worse node, but not to a new owner on the same node. Either way the lead passes on.
 #[test]
 fn a_leader_that_moves_on_is_followed() {
     let best = ranks().as_slice()[0];
@@ -569,9 +563,9 @@ fn a_leader_that_moves_on_is_followed() {
     assert!(signals(&mut groups).is_empty(), "it did not lead");
 }
 
-/// Signals are marks: each kind once, the last word on the lead counts, and taken together they lead to one look.
+/// Signals coalesce: each kind counts once, the latest lead wins, and together they cause one poll.
 #[test]
-fn signals_are_marks() {
+fn signals_coalesce() {
     let mut marks = Signals::default();
     assert!(marks.is_empty());
     for signal in [
@@ -591,7 +585,7 @@ fn signals_are_marks() {
     assert_eq!((marks.leads, marks.enters), (Some(None), Some(NodeId::new(1))));
 }
 
-/// What a signal does to its waiter: a wake-up lets it claim, a nudge look, a lead gives or takes its timer.
+/// A wake-up makes a waiter claim, a nudge makes it poll, and a change of lead sets or clears its timer.
 #[test]
 fn a_waiter_follows_its_signals() {
     let signalled = |signal: Signal| {

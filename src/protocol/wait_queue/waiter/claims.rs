@@ -1,8 +1,8 @@
-//! What a waiter does after a failed claim: keep its vote and claim again, or give way.
+//! What a waiter does after a failed claim: keep its reservation and retry, or give it up.
 
 use std::time::Duration;
 
-use super::{ENDLESS, State, Waiter, Want};
+use super::{NO_TTL_CLAIM_INTERVAL, State, Waiter, Want};
 use crate::protocol::in_doubt::Doubt;
 use crate::protocol::message::{Operation, Reply};
 use crate::protocol::quorum::NodeId;
@@ -10,34 +10,34 @@ use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-/// The life of a vote that is kept between two such claims.
-const ENDLESS_VOTE: Duration = Duration::from_millis(2_500);
+/// The TTL of a reservation that must outlast [`NO_TTL_CLAIM_INTERVAL`].
+const NO_TTL_RESERVATION: Duration = Duration::from_millis(2_500);
 
-/// If a first waiter keeps its vote through this many failed claims in a row, and sees no holder, it may be the obstacle
-/// itself. It may block another first waiter that has another node's vote, or waiters that can reach more nodes.
-const FUTILE: u32 = 8;
+/// After this many consecutive failed claims that show no holder, the waiter's own reservation may be the obstacle. It
+/// may block the first waiter of another node's queue, or waiters that reach more nodes.
+const MAX_CLAIMS_WITHOUT_HOLDER: u32 = 8;
 
-/// First and longest pause of a first waiter after a failed claim.
+/// The bounds of the backoff between failed claims.
 pub(super) const FIRST_RETRY: Duration = Duration::from_millis(1);
 const LONGEST_RETRY: Duration = Duration::from_millis(250);
 
-/// How a claim failed, as far as the waiter depends on it.
+/// The facts about a failed claim that decide the waiter's next step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClaimFailure {
-    /// This is the queue that counts: no better-ranked node answered.
+    /// No better-ranked node replied, so this is the right queue.
     pub best: bool,
-    /// Another client was the obstacle.
+    /// Some node has the key for another client.
     pub refused: bool,
-    /// One holder was seen on nodes that can be a quorum.
+    /// One holder may have a quorum.
     pub holder: bool,
-    /// The least life that a refusing node showed.
+    /// The shortest remaining TTL on a refusing node.
     pub remaining: Option<Duration>,
-    /// That holder uses this library, and its keys have no end. Only a release or a deletion frees them.
+    /// The holder's keys are redquorum's but have no TTL, so only a release or deletion frees them.
     pub endless: bool,
 }
 
 impl Waiter {
-    /// How the claim of this round failed.
+    /// Summarizes the round of a failed claim.
     pub fn claim_failure(&self, round: &Round) -> ClaimFailure {
         let answered =
             |node: NodeId| round.vote(node).and_then(|vote| vote.reply).is_some_and(Reply::is_an_answer);
@@ -50,23 +50,24 @@ impl Waiter {
         }
     }
 
-    /// The claim failed. `doubt` is that of the node.
+    /// Handles a failed claim. `doubt` is the queue node's, handed back by the lease.
     ///
-    /// The first waiter of the queue that counts keeps its vote. Others return theirs without a hand-over. After many failed
-    /// claims the first waiter does the same from time to time. Otherwise two first waiters, each with the vote of a node
-    /// that it takes for the best, would wait for each other without end. If there was no other client in the way, the
-    /// waiter cannot reach enough nodes, and lets the next one try.
+    /// A waiter in the right queue keeps its reservation and retries. One in another queue gives it up without a
+    /// hand-over. After many futile claims any waiter does so at random, or two first waiters that each take their own
+    /// node for the best would block each other forever. If no other client was in the way, this one cannot reach a
+    /// quorum, and hands over to the next waiter.
     ///
-    /// If the holder's keys have no end, the first waiter claims once a second, and its votes live longer. If it returned
-    /// the vote meanwhile, each waiter of the queue would get it and claim in turn.
+    /// If the holder's keys have no TTL, the waiter claims once a second and keeps a longer reservation. Giving it up
+    /// would make every waiter in the queue claim in turn.
     pub fn claim_failed(&mut self, doubt: Doubt, claim_failure: ClaimFailure, now: Instant) {
         self.own.doubt = doubt;
         self.failed_claims = self.failed_claims.saturating_add(1);
-        self.futile = if claim_failure.holder { 0 } else { self.futile.saturating_add(1) };
-        let gives_way = self.futile >= FUTILE && self.draw(2) == 0;
-        self.rarely = claim_failure.holder && claim_failure.endless;
-        if self.rarely {
-            let longer = self.settings.hand_over.duration().max(ENDLESS_VOTE);
+        self.claims_without_holder =
+            if claim_failure.holder { 0 } else { self.claims_without_holder.saturating_add(1) };
+        let gives_way = self.claims_without_holder >= MAX_CLAIMS_WITHOUT_HOLDER && self.draw(2) == 0;
+        self.blocked_by_no_ttl = claim_failure.holder && claim_failure.endless;
+        if self.blocked_by_no_ttl {
+            let longer = self.settings.hand_over.duration().max(NO_TTL_RESERVATION);
             self.settings.hand_over = Ttl::unchecked(longer);
         }
         if claim_failure.best && !gives_way {
@@ -79,16 +80,16 @@ impl Waiter {
             self.leave();
         } else {
             let (key, owner) = (self.offered_key(), self.own.owner);
-            // The cleanup goes with the release that follows. This command removes no entry from the queue.
+            // This only frees the key. The hand-over that follows removes the queue entry and carries the cleanup.
             self.push(Operation::Release { key, owner, asks: false }, None);
             self.leaves = true;
         }
         let pause = self.retry_pause() + Duration::from_millis(self.draw(40));
-        self.state = State::Aside { until: now.after(pause) };
+        self.state = State::BackingOff { until: now.after(pause) };
     }
 
     fn limit_retry(&mut self, remaining: Option<Duration>) {
-        // If the key ends soon, wait exactly until then.
+        // Lower the backoff so that it does not outlast the holder's key.
         if let Some(left) = remaining {
             let mut tries = self.failed_claims;
             while tries > 1 && retry(tries) > left.max(FIRST_RETRY) {
@@ -98,10 +99,11 @@ impl Waiter {
         }
     }
 
-    /// At most half the life of a vote. Otherwise the vote would end meanwhile, and its client would count as hung.
+    /// The pause before the next claim. It is at most half the reservation, whose expiry would mark the client as
+    /// unresponsive.
     pub(super) fn retry_pause(&self) -> Duration {
-        if self.rarely {
-            return ENDLESS;
+        if self.blocked_by_no_ttl {
+            return NO_TTL_CLAIM_INTERVAL;
         }
         retry(self.failed_claims).min(self.settings.hand_over.duration() / 2)
     }

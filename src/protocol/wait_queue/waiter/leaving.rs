@@ -1,29 +1,29 @@
-//! How a waiter leaves a queue: for another node, for a time, or for good. Each owner that it sent is released.
+//! How a waiter leaves a queue, temporarily or for good. Every owner that it has sent is released.
 
 use super::{Entry, State, Waiter, WaiterSettings, Want};
 use crate::protocol::in_doubt::Cleanup;
 
 impl Waiter {
-    /// Leaves the queue at any point. The lease undoes a claim that is under way.
+    /// Leaves the queue, in any state. A claim in progress is undone by its lease.
     pub fn give_up(&mut self) {
         match std::mem::replace(&mut self.state, State::Out) {
-            State::Asking { renaming, .. } => {
-                self.forget(renaming);
+            State::Polling { renaming, .. } => {
+                self.release_renamed(renaming);
                 self.leave();
             }
             State::Queued { .. }
             | State::Entering
-            | State::KeepAlive { .. }
+            | State::Reserved { .. }
             | State::Wanting(Want::Rename) => self.leave(),
             State::Claiming if self.waits_for_turns => self.leave(),
-            State::Aside { .. } => self.leave_at_last(),
+            State::BackingOff { .. } => self.leave_if_pending(),
             State::Claiming | State::Wanting(Want::Enter(_)) | State::Out => {}
         }
     }
 
     pub(super) fn go_to(&mut self, rank: usize) {
-        if matches!(self.state, State::Aside { .. }) {
-            self.leave_at_last();
+        if matches!(self.state, State::BackingOff { .. }) {
+            self.leave_if_pending();
         } else {
             self.leave();
         }
@@ -35,15 +35,15 @@ impl Waiter {
         self.release(self.own);
     }
 
-    /// Leaves the node to which it has returned its vote.
-    pub(super) fn leave_at_last(&mut self) {
+    /// Removes the entry that may remain after the reservation was given up.
+    pub(super) fn leave_if_pending(&mut self) {
         if std::mem::take(&mut self.leaves) {
             self.leave();
         }
     }
 
-    /// An earlier owner whose take-over has no known outcome is released like the present one.
-    pub(super) fn forget(&mut self, renaming: Option<Entry>) {
+    /// Releases the previous owner of a rename whose outcome is unknown.
+    pub(super) fn release_renamed(&mut self, renaming: Option<Entry>) {
         if let Some(earlier) = renaming {
             self.release(earlier);
         }

@@ -1,4 +1,4 @@
-//! What a waiter does when its client tells it something: it was woken, it leads, a node can be used again.
+//! How a waiter reacts to [`Signals`].
 
 use super::{State, Waiter};
 use crate::protocol::quorum::NodeId;
@@ -6,7 +6,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::signal::Signals;
 
 impl Waiter {
-    /// The signals for the present owner.
+    /// Processes the signals that were sent to the current owner.
     pub fn handle_signals(&mut self, signals: &Signals, now: Instant) {
         if signals.woken {
             self.handle_wake();
@@ -38,7 +38,7 @@ impl Waiter {
         }
     }
 
-    /// The present owner was woken, so it probably has the node's vote.
+    /// A wake-up means that the node has probably reserved the key for this owner.
     pub(super) fn handle_wake(&mut self) {
         if self.awaits_wake_up() {
             self.claim(true);
@@ -46,27 +46,29 @@ impl Waiter {
     }
 
     fn awaits_wake_up(&self) -> bool {
-        matches!(self.state, State::Queued { .. } | State::Asking { renaming: None, .. })
+        matches!(self.state, State::Queued { .. } | State::Polling { renaming: None, .. })
     }
 
-    /// Something makes a look worthwhile: the connection came back, or the node had dropped this client's entries.
+    /// Polls now, because the connection came back or the node dropped this client's entries.
     pub(super) fn handle_nudge(&mut self, now: Instant) {
         if let State::Queued { .. } = self.state {
             self.ask(None, now);
         }
     }
 
-    /// A node takes work again. If it ranks better, the waiter moves there.
+    /// A node is usable again. The waiter moves there if it ranks better, and a leader that is already there polls.
     pub(super) fn handle_usable(&mut self, node: NodeId, now: Instant) {
         let rank = self.ranks.as_slice().iter().position(|ranked| *ranked == node);
         match (rank, &self.state) {
-            (Some(rank), State::Queued { .. } | State::Aside { .. }) if rank < self.rank => self.go_to(rank),
+            (Some(rank), State::Queued { .. } | State::BackingOff { .. }) if rank < self.rank => {
+                self.go_to(rank)
+            }
             (Some(rank), State::Queued { .. }) if rank == self.rank && self.leads => self.ask(None, now),
             _ => {}
         }
     }
 
-    /// A node can keep no queue. The waiter goes to the next, if there is one.
+    /// The node's clock has stopped, so the waiter moves to the next one, if there is one.
     fn handle_useless(&mut self, node: NodeId) {
         let (stands, is_last) = (node == self.node_now(), self.rank + 1 >= self.ranks.as_slice().len());
         if stands && !is_last && matches!(self.state, State::Queued { .. }) {
@@ -74,12 +76,12 @@ impl Waiter {
         }
     }
 
-    /// It is its turn to enter the queue of this node. It was about to enter it, or its group moves there.
+    /// The pacer lets the waiter enter this node's queue, for the first time or to follow its group.
     fn handle_turn(&mut self, node: NodeId, now: Instant) {
         let Some(rank) = self.ranks.as_slice().iter().position(|ranked| *ranked == node) else { return };
         match self.state {
             State::Entering if rank == self.rank => self.ask(None, now),
-            State::Entering | State::Queued { .. } | State::Asking { renaming: None, .. }
+            State::Entering | State::Queued { .. } | State::Polling { renaming: None, .. }
                 if rank != self.rank =>
             {
                 self.go_to(rank);

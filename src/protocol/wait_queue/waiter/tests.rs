@@ -1,4 +1,4 @@
-//! One waiter, by hand.
+//! Step-by-step tests of one waiter.
 
 use super::claims::FIRST_RETRY;
 use super::*;
@@ -12,12 +12,12 @@ use crate::protocol::wait_queue::signal::{Signal, Signals};
 const C1: ConnectionId = ConnectionId(1);
 const C2: ConnectionId = ConnectionId(2);
 
-/// One holder has the other nodes.
+/// A claim that failed because one holder has the other nodes.
 fn held_by_one() -> ClaimFailure {
     ClaimFailure { best: true, refused: true, holder: true, remaining: None, endless: false }
 }
 
-/// A waiter of three nodes that has asked at the best one, as owner 1.
+/// A waiter on three nodes that has polled the best one, as owner 1.
 fn asking() -> Waiter {
     let names = [Some(NodeName::of(b"a")), Some(NodeName::of(b"b")), Some(NodeName::of(b"c"))];
     let settings = WaiterSettings {
@@ -32,7 +32,7 @@ fn asking() -> Waiter {
     waiter
 }
 
-/// The same with that node's vote since `at(1)`, about to claim.
+/// A waiter that got the reservation at 1 ms, and is about to claim.
 fn voted() -> Waiter {
     let mut waiter = asking();
     let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
@@ -50,15 +50,15 @@ fn drain(waiter: &mut Waiter, connection: ConnectionId, now: Instant) -> Vec<(Ca
     sent
 }
 
-/// Whether it wants to claim now, with its own vote, and if so whether patiently.
+/// Whether the waiter wants to claim now and, if so, whether patiently.
 fn claimed(waiter: &mut Waiter) -> Option<bool> {
     let Some(Event::Claim(vote)) = waiter.poll_event() else { return None };
     assert_eq!((vote.node, vote.doubt), (waiter.node(), waiter.doubt()));
     Some(vote.patient)
 }
 
-/// Rule 2: after a failed claim a new owner takes over entry and vote, and the old one is never sent again. On the same
-/// connection this settles the old owner.
+/// Rule 2: after a failed claim, a new owner takes over the entry and the reservation, and the old one is never sent
+/// again. On the same connection this settles the old owner.
 #[test]
 fn failed_claim_is_followed_by_a_new_owner() {
     let mut waiter = voted();
@@ -78,7 +78,7 @@ fn failed_claim_is_followed_by_a_new_owner() {
     assert_eq!(claimed(&mut waiter), Some(false));
 }
 
-/// A client that is late itself may have read no answer in time. So it waits once more, and does not go to another node.
+/// A client that is running late waits for the reply once more, instead of failing over.
 #[test]
 fn a_late_client_does_not_blame_the_node() {
     let mut waiter = asking();
@@ -128,9 +128,9 @@ fn a_new_leader_sends_a_due_poll_at_once() {
     }
 }
 
-/// The pauses of a head whose claims fail grow, and stay well within the life of the vote that it keeps.
+/// The pauses between failed claims grow, but stay well within the reservation.
 #[test]
-fn head_claims_again_before_its_vote_runs_out() {
+fn the_first_waiter_claims_again_within_its_reservation() {
     for hand_over in [100, 500] {
         let mut waiter = asking();
         waiter.settings.hand_over = Ttl::unchecked(Duration::from_millis(hand_over));
@@ -151,7 +151,7 @@ fn head_claims_again_before_its_vote_runs_out() {
     }
 }
 
-/// Rule 4: if the connection changed before the take-over, the old owner is released, and owed until answered.
+/// Rule 4: if the connection changed before the rename, the old owner is released with a cleanup.
 #[test]
 fn take_over_on_another_connection_leaves_a_cleanup() {
     let mut waiter = voted();
@@ -166,7 +166,7 @@ fn take_over_on_another_connection_leaves_a_cleanup() {
     assert!(send.operation.releases() && send.cleanup.is_some());
 }
 
-/// A node that does not answer is left for the next in rank, with a release for what may stand there.
+/// A waiter leaves a silent node for the next in rank, and releases its possible entry there.
 #[test]
 fn silent_node_is_left_for_the_next() {
     let mut waiter = asking();
@@ -185,7 +185,7 @@ fn silent_node_is_left_for_the_next() {
     assert!(matches!(waiter.poll_event(), Some(Event::Unable(_))), "there is no third");
 }
 
-/// Leaving releases wherever it stands, once; a claim under way is the lease's to undo.
+/// Giving up sends one release, except during a claim, which the lease undoes.
 #[test]
 fn giving_up_releases_once() {
     let mut waiter = asking();
@@ -205,10 +205,10 @@ fn giving_up_releases_once() {
     assert!(claiming.poll_send().is_none());
 }
 
-/// Two first waiters, each with the vote of a node that it takes for the best, would wait for each other without end. So one
-/// that never sees a holder returns its vote from time to time, and keeps its place.
+/// A first waiter whose claims never show a holder gives up its reservation at random and keeps its position, so that
+/// two of them cannot block each other forever.
 #[test]
-fn head_that_claims_in_vain_gives_way() {
+fn futile_claims_give_up_the_reservation() {
     for refused in [true, false] {
         let mut waiter = asking();
         let (mut call, _) = drain(&mut waiter, C1, at(0)).remove(0);
@@ -247,7 +247,7 @@ fn held_for(millis: u64, value: HolderValue) -> Option<Holder> {
     Some(Holder { value, remaining: Some(Duration::from_millis(millis)) })
 }
 
-/// A waiter that stands at the best node since `at(1)`.
+/// A waiter that has been queued on the best node since 1 ms.
 fn standing(polls: bool, place: Place) -> Waiter {
     let mut waiter = asking();
     waiter.set_polls(polls);
@@ -256,7 +256,7 @@ fn standing(polls: bool, place: Place) -> Waiter {
     waiter
 }
 
-/// A waiter whose best node does not answer, and that stands at the second since `at(500)`.
+/// A waiter that has been queued on the second node since 500 ms, because the best one is silent.
 fn at_the_second() -> Waiter {
     let mut waiter = asking();
     drain(&mut waiter, C1, at(0));
@@ -269,15 +269,14 @@ fn at_the_second() -> Waiter {
     waiter
 }
 
-/// Whether it asks now: a look, and nothing else.
+/// Whether the waiter sends exactly one poll now.
 fn asks(waiter: &mut Waiter) -> bool {
     let sent = drain(waiter, C1, at(900));
     assert!(sent.len() <= 1 && sent.iter().all(|(_, operation)| operation.name() == "queue"), "{sent:?}");
     !sent.is_empty()
 }
 
-/// A node that had no name when the wait began may be the best of all. A waiter at another node learns that at its next look, and
-/// then goes there.
+/// A node that connects after the wait began may rank best. The waiter moves there after its next poll.
 #[test]
 fn nodes_that_connect_later_are_ranked() {
     let names = [Some(NodeName::of(b"a")), Some(NodeName::of(b"b")), Some(NodeName::of(b"c"))];
@@ -298,8 +297,8 @@ fn nodes_that_connect_later_are_ranked() {
     assert!(waiter.wants_owner() && waiter.node() == best);
 }
 
-/// A follower never looks, so it learns of a new ranking only before its claim is judged. If the node that ranks best now
-/// answered the claim, the waiter is in the wrong queue. Otherwise it would keep the vote of its node without end.
+/// A follower never polls, so it gets a new ranking only when its claim fails. If the new best node replied to the
+/// claim, the waiter must leave its queue rather than keep the reservation forever.
 #[test]
 fn a_claim_is_judged_by_the_present_ranks() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
@@ -319,8 +318,7 @@ fn a_claim_is_judged_by_the_present_ranks() {
     assert!(!waiter.claim_failure(&round).best);
 }
 
-/// A node gets a new marker, and is none of the best from then on. Its waiters go to the best one, because releases hand over
-/// there.
+/// If a new marker drops a node from the top ranks, its waiters move to the best node, where releases hand over.
 #[test]
 fn a_node_that_is_no_longer_among_the_best_is_left() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
@@ -337,9 +335,8 @@ fn a_node_that_is_no_longer_among_the_best_is_left() {
     assert!(waiter.wants_back(at(60_000)));
 }
 
-/// The intervals between looks. A waiter that can be woken looks once a second, one that polls every 50 ms times its place,
-/// up to 20. The first two look 1 ms after the end of the key at the latest. The first behind another kind of client looks
-/// every 100 ms.
+/// A waiter polls once a second or, without wake-ups, every 50 ms times its position. The first two also poll 1 ms
+/// after the key expires, and the first behind another library polls every 100 ms.
 #[test]
 fn polls_follow_place_and_holder() {
     let ours = || HolderValue::Owner(owner(8));
@@ -367,10 +364,10 @@ fn polls_follow_place_and_holder() {
     }
 }
 
-/// Invariant: no client waits in vain for a key without an end. The first waiter claims once a second without the node's vote,
-/// because the other nodes may be free. It keeps its place. If the node gives its vote later, it goes on as with any vote.
+/// If the queue node has a key without a TTL, the other nodes may be free. So the first waiter claims once a second
+/// without a reservation, and keeps its position.
 #[test]
-fn the_head_claims_although_the_key_has_no_end() {
+fn the_first_waiter_claims_despite_a_key_without_a_ttl() {
     let endless = |before| Place {
         holder: Some(Holder { value: HolderValue::Owner(owner(8)), remaining: None }),
         ..place(before, None)
@@ -406,10 +403,10 @@ fn the_head_claims_although_the_key_has_no_end() {
     }
 }
 
-/// Invariant: a key without an end is claimed once a second, whatever node has it. A head whose node gave its vote keeps that vote
-/// between two claims: the next in the queue would get it otherwise, and claim too.
+/// If other nodes have a key without a TTL, the first waiter keeps its reservation between claims, so that the next one
+/// does not claim too.
 #[test]
-fn a_vote_is_kept_for_a_key_without_an_end() {
+fn the_reservation_is_kept_while_a_key_has_no_ttl() {
     let mut waiter = voted();
     assert!(claimed(&mut waiter).is_some());
     for round in 0..4 {
@@ -433,9 +430,9 @@ fn a_vote_is_kept_for_a_key_without_an_end() {
     assert!(waiter.poll_timeout() <= Some(at(5_250)), "a holder with an end is asked for as usual");
 }
 
-/// The claim knows what is open at the node when it begins: the answer to a look may come after the wake-up.
+/// A claim starts with the latest doubt, since the reply to a poll may come after the wake-up.
 #[test]
-fn a_claim_begins_with_what_is_open_by_then() {
+fn a_claim_starts_with_the_latest_doubt() {
     for answered in [false, true] {
         let mut waiter = asking();
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
@@ -448,7 +445,7 @@ fn a_claim_begins_with_what_is_open_by_then() {
     }
 }
 
-/// A waiter leads until it is told otherwise, and looks at its own time only then.
+/// Only a leader has a poll timer, and a waiter leads until it is told otherwise.
 #[test]
 fn only_a_leader_has_a_timer() {
     let mut waiter = standing(false, place(3, None));
@@ -459,17 +456,17 @@ fn only_a_leader_has_a_timer() {
     assert_eq!((waiter.leads(), waiter.poll_timeout()), (true, Some(at(2))));
 }
 
-/// A look that left dead entries before it goes on soon: no sooner than after a millisecond.
+/// A poll that could not skip all dead entries is repeated soon, but after at least a millisecond.
 #[test]
 fn an_unfinished_poll_goes_on() {
     for polls in [false, true] {
         let waiter = standing(polls, Place { unfinished: true, ..place(3, None) });
         let pause = waiter.poll_timeout().expect("a look").since(at(1));
-        assert!((GO_ON..=2 * GO_ON).contains(&pause), "{pause:?}");
+        assert!((UNFINISHED_POLL_PAUSE..=2 * UNFINISHED_POLL_PAUSE).contains(&pause), "{pause:?}");
     }
 }
 
-/// Rule 10: whatever a node answers, a waiter does not panic, and looks no more than once a millisecond.
+/// Rule 10: no reply makes a waiter panic, or poll more than once a millisecond.
 #[test]
 fn any_answer_to_a_poll_is_survived() {
     let numbers = [0, 1, 2, u64::from(u32::MAX) - 1, u64::from(u32::MAX), u64::MAX - 1, u64::MAX];
@@ -514,9 +511,9 @@ fn any_answer_to_a_poll_is_survived() {
     }
 }
 
-/// Its place is told with whether it had been dropped: only who had one before can have been.
+/// An entry is reported as dropped only if the waiter had one before.
 #[test]
-fn a_place_that_was_dropped_is_told() {
+fn a_dropped_entry_is_reported() {
     let mut waiter = asking();
     for (entered, dropped) in [(true, false), (false, false), (true, true)] {
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
@@ -527,7 +524,7 @@ fn a_place_that_was_dropped_is_told() {
     }
 }
 
-/// Who stands at a worse node knows the better ones, and tries again after two seconds; who stands at the best stays.
+/// A waiter on a lower-ranked node retries a better one after two seconds.
 #[test]
 fn a_worse_node_is_left_in_time() {
     let best = standing(false, place(0, None));
@@ -539,9 +536,9 @@ fn a_worse_node_is_left_in_time() {
     assert!(!second.wants_back(at(2_499)) && second.wants_back(at(2_500)));
 }
 
-/// A node that takes work again: a better one is moved to, the own one is looked at by who leads, others are nothing to it.
+/// When a node is usable again, waiters on worse nodes move there, its own leader polls, and others ignore it.
 #[test]
-fn a_node_that_takes_work_again_matters_by_its_rank() {
+fn a_recovered_node_matters_by_its_rank() {
     let ranks = asking().ranks;
     let [best, own] = ranks.as_slice() else { panic!("two of three may keep a queue") };
 
@@ -564,7 +561,7 @@ fn a_node_that_takes_work_again_matters_by_its_rank() {
     assert!(asks(&mut waiter), "a nudge is worth a look");
 }
 
-/// A timer that comes too early changes nothing; at its time it makes the look.
+/// A timer that fires early changes nothing.
 #[test]
 fn polls_are_made_at_their_time() {
     let mut waiter = standing(true, place(0, None));
@@ -574,24 +571,24 @@ fn polls_are_made_at_their_time() {
     assert!(asks(&mut waiter));
 }
 
-/// The first look without an answer is repeated after a grace; after the second the next node is gone to.
+/// The first unanswered poll is retried after a grace period. After the second, the waiter fails over.
 #[test]
 fn one_lost_answer_costs_no_place() {
     let mut waiter = standing(true, place(0, None));
     waiter.handle_timeout(at(51));
     assert!(asks(&mut waiter));
     waiter.handle_timeout(at(251));
-    assert_eq!(waiter.poll_timeout(), Some(at(251).after(GRACE)));
+    assert_eq!(waiter.poll_timeout(), Some(at(251).after(FAILOVER_GRACE)));
     assert!(!waiter.wants_owner());
 
-    waiter.handle_timeout(at(251).after(GRACE));
+    waiter.handle_timeout(at(251).after(FAILOVER_GRACE));
     assert!(asks(&mut waiter));
     waiter.handle_timeout(at(900));
     assert!(waiter.wants_owner());
     assert_eq!(waiter.node(), waiter.ranks.as_slice()[1]);
 }
 
-/// Refusals that may be over soon are treated like silence: a grace, then the next node, with the place. Others are told.
+/// A temporary refusal is treated like silence. A permanent one is reported.
 #[test]
 fn a_node_that_refuses_for_now_is_left_like_a_silent_one() {
     let refusals = [
@@ -622,10 +619,9 @@ fn a_node_that_refuses_for_now_is_left_like_a_silent_one() {
     }
 }
 
-/// One that is to wait for its turn asks nothing before it comes; if it never does, after ten seconds. It may be sent elsewhere
-/// meanwhile, and then it is its turn there.
+/// A waiter sends nothing until the pacer lets it enter, on its node or on another.
 #[test]
-fn who_waits_for_its_turn_asks_nothing() {
+fn a_paced_waiter_sends_nothing() {
     let entering = || {
         let mut waiter = at_the_second();
         let best = waiter.ranks.as_slice()[0];
@@ -662,7 +658,7 @@ fn who_waits_for_its_turn_asks_nothing() {
     assert!(drain(&mut waiter, C1, at(950)).is_empty(), "there is nothing to leave");
 }
 
-/// Who stands at a node already does not enter its queue again.
+/// A waiter that is already queued on a node ignores a signal to enter there.
 #[test]
 fn a_turn_at_the_own_node_changes_nothing() {
     let mut waiter = standing(false, place(1, None));
@@ -672,7 +668,7 @@ fn a_turn_at_the_own_node_changes_nothing() {
     assert!(!waiter.wants_owner() && !asks(&mut waiter));
 }
 
-/// Only the release of the waiter's own owner ends its place in the queue.
+/// Only the release of the current owner is marked as leaving.
 #[test]
 fn the_last_release_leaves_the_queue() {
     let mut waiter = asking();
@@ -682,7 +678,7 @@ fn the_last_release_leaves_the_queue() {
     assert!(waiter.poll_send().is_some_and(|release| release.leaves));
 }
 
-/// A node that can keep no queue is left at once for the next; the last one is not left.
+/// A node with a stopped clock is left immediately, unless it is the last.
 #[test]
 fn a_useless_node_is_left() {
     let useless = |waiter: &mut Waiter, node| {
@@ -701,9 +697,9 @@ fn a_useless_node_is_left() {
     assert!(!waiter.wants_owner());
 }
 
-/// A timeout tells that the node is slow, once; a refusal does not.
+/// A timeout is reported once, and a refusal not at all.
 #[test]
-fn a_miss_is_told_once() {
+fn a_timeout_is_reported_once() {
     let mut waiter = standing(true, place(0, None));
     let adapted = Duration::from_millis(600);
     waiter.set_reply_timeout(adapted);
@@ -714,7 +710,7 @@ fn a_miss_is_told_once() {
     assert_eq!(waiter.poll_missed(), None);
 }
 
-/// A node that is full for the moment is asked again after an eighth of a beat, at the same place.
+/// After a backlog, the same node is polled again after an eighth of the poll interval.
 #[test]
 fn a_full_node_is_asked_again_soon() {
     let mut waiter = standing(true, place(0, None));
@@ -726,7 +722,7 @@ fn a_full_node_is_asked_again_soon() {
     assert!(waiter.doubt().is_answered(), "nothing was sent");
 }
 
-/// Answers to calls of an earlier owner say nothing of the present one.
+/// Replies to an earlier owner's calls are ignored.
 #[test]
 fn answers_to_earlier_owners_are_ignored() {
     let mut waiter = asking();
@@ -738,16 +734,16 @@ fn answers_to_earlier_owners_are_ignored() {
     assert_eq!(waiter.poll_event(), None);
     assert!(!waiter.doubt().is_answered(), "{calls:?}");
 
-    // Nor is a call of theirs, sent late, one of its own.
+    // So is the late admission of such a call.
     let before = waiter.doubt();
     waiter.handle_sent(early, Ok(C2), at(302));
     assert_eq!(waiter.doubt(), before);
 }
 
-/// What a failed round says about the claim: whether a better node answered, whether a node refused, whether there is one
-/// holder, and the shortest life that was told.
+/// A failed round tells whether a better node replied, whether any refused, whether there is one holder, and the
+/// shortest TTL.
 #[test]
-fn a_setback_is_read_from_the_round() {
+fn a_claim_failure_summarizes_the_round() {
     let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
     let waiter = at_the_second();
     let best = waiter.ranks.as_slice()[0];
@@ -768,9 +764,9 @@ fn a_setback_is_read_from_the_round() {
     assert!(first.claim_failure(&round).best, "no node is better than the best");
 }
 
-/// Who gives its vote back stands aside for its pause, and up to 40 ms more.
+/// A waiter that gives up its reservation backs off for its pause, plus up to 40 ms.
 #[test]
-fn who_gives_its_vote_back_stands_aside() {
+fn giving_up_a_reservation_backs_off() {
     let mut waiter = voted();
     let claim_failure =
         ClaimFailure { best: false, refused: true, holder: true, remaining: None, endless: false };
@@ -782,7 +778,7 @@ fn who_gives_its_vote_back_stands_aside() {
     );
 }
 
-/// The pause after a number of failed claims; the last of them told the rest of the key's life.
+/// The pause after `failures` failed claims, the last of which showed the remaining TTL `left`.
 fn paused(failures: u8, left: Option<u64>) -> Duration {
     let mut waiter = asking();
     waiter.settings.hand_over = Ttl::unchecked(Duration::from_secs(60));
@@ -801,7 +797,7 @@ fn paused(failures: u8, left: Option<u64>) -> Duration {
     waiter.poll_timeout().expect("a pause").since(at(0))
 }
 
-/// Pauses double; one that would outlast the key is cut to the longest that does not, the first at least.
+/// Pauses double, but are lowered so as not to outlast the holder's key.
 #[test]
 fn pauses_do_not_outlast_the_key() {
     let first = paused(1, None);
@@ -815,9 +811,9 @@ fn pauses_do_not_outlast_the_key() {
     assert_eq!(paused(1, Some(0)), first);
 }
 
-/// What is drawn differs from time to time and stays below its limit, so that those who failed together do not go on together.
+/// The jitter varies and stays below its limit.
 #[test]
-fn what_is_drawn_differs() {
+fn jitter_varies_within_its_limit() {
     let mut waiter = asking();
     let drawn: Vec<_> = (0..100).map(|_| waiter.draw(40)).collect();
     assert!(drawn.iter().all(|number| *number < 40));
@@ -827,7 +823,7 @@ fn what_is_drawn_differs() {
     assert!((30..=70).contains(&odd), "a choice of two is one: {odd}");
 }
 
-/// Rule 3: a take-over without an answer leaves neither owner behind: both are released, and owed until that is answered.
+/// Rule 3: after an unanswered rename, both owners are released with cleanups.
 #[test]
 fn a_take_over_without_an_answer_releases_both_owners() {
     let mut waiter = voted();
