@@ -18,6 +18,7 @@ macro_rules! document {
         /// [design.md#detecting-data-loss]: crate::docs::design#detecting-data-loss
         /// [design.md#replicated-groups]: crate::docs::design#replicated-groups
         /// [failover.md]: crate::docs::failover
+        /// [failover.md#how-long-locking-pauses]: crate::docs::failover#how-long-locking-pauses
         /// [failover.md#the-guarantee]: crate::docs::failover#the-guarantee
         /// [fencing.md]: crate::docs::fencing
         /// [fencing.md#algorithm]: crate::docs::fencing#algorithm
@@ -28,6 +29,7 @@ macro_rules! document {
         /// [guide.md#from-a-long-ttl-to-renewal]: crate::docs::guide#from-a-long-ttl-to-renewal
         /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
         /// [jobs.md]: crate::docs::jobs
+        /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
         /// [migrating.md]: crate::docs::migrating
         /// [operations.md#access]: crate::docs::operations#access
         /// [operations.md#alerts]: crate::docs::operations#alerts
@@ -38,7 +40,6 @@ macro_rules! document {
         /// [operations.md#server-settings]: crate::docs::operations#server-settings
         /// [operations.md#without-scripts]: crate::docs::operations#without-scripts
         /// [primitives.md]: crate::docs::primitives
-        /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
         /// [safety.md#cancellation]: crate::docs::safety#cancellation

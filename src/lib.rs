@@ -16,6 +16,8 @@
 //! [`Redlock::connect`] uses the default settings, and [`Redlock::builder`] changes them. [`Redlock::run`] covers most
 //! uses. [`Redlock::lock`] sets options for one lock, and yields a [`LockGuard`] that you can hold yourself.
 //!
+//! A node is an independent server, or a whole Sentinel group, cluster or hosted primary: see [failover](docs::failover).
+//!
 //! # What a held lock means
 //!
 //! Until [`LockGuard::remaining`] is zero, no other client of the same nodes holds the lock, under
@@ -36,7 +38,7 @@
 //! - [`Redlock::semaphore`] admits a fixed number of holders.
 //! - [`Redlock::rw_lock`] admits many readers or one writer.
 //! - [`Redlock::election`] elects a leader among standbys.
-//! - [`LockRequest::once`] runs a job once per period across machines.
+//! - [`LockRequest::once_per`] runs a [scheduled job](docs::jobs) once per period across machines.
 //!
 //! # How it works
 //!

@@ -134,7 +134,7 @@ impl NodeAddress {
         }
     }
 
-    /// Whether it names a [replicated group](crate::docs::failover): by Sentinel, by cluster, or with a `confirm` above 0.
+    /// Whether the address names a [replicated group](crate::docs::failover): by Sentinel, by cluster, or with a `confirm` above 0.
     pub fn is_group(&self) -> bool {
         self.0.topology().is_some_and(|topology| topology.is_group())
     }

@@ -160,7 +160,7 @@ impl RedlockBuilder {
         self
     }
 
-    /// Adds [`next_nodes`](Self::next_nodes) from such text, which may be empty.
+    /// Adds [`next_nodes`](Self::next_nodes) from text, as [`node_list`](Self::node_list) does. The text may be empty.
     pub fn next_node_list(mut self, list: impl AsRef<str>) -> Self {
         self.next.extend(entries_of(list.as_ref()));
         self

@@ -247,7 +247,7 @@ impl<G> LockRequest<G> {
     /// is closed or dropped first, they expire with their TTL. An earlier `into_parts` fails.
     ///
     /// Waiters get the lock afterwards, so a scheduled job also needs [`without_waiting`](Self::without_waiting). For
-    /// longer times, use [`once`](LockRequest::once).
+    /// longer times, use [`once_per`](LockRequest::once_per).
     pub fn hold_at_least(mut self, duration: Duration) -> Self {
         self.target.options.min_hold = duration;
         self

@@ -50,7 +50,7 @@ pub struct NodeStatus {
     pub scripts: Option<Scripts>,
     /// The smoothed round-trip time, roughly an average of the last ten commands.
     pub round_trip: Option<Duration>,
-    /// Its replication, if its address names a group or its server has replicas.
+    /// The node's primary and replicas, if its address names a group or its server has replicas.
     pub group: Option<GroupStatus>,
 }
 
@@ -72,9 +72,9 @@ pub struct GroupStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaStatus {
-    /// Its `host:port`.
+    /// The replica's `host:port`.
     pub address: Arc<str>,
-    /// Whether it has finished synchronising and has acknowledged within the last few seconds.
+    /// Whether the replica has finished synchronising and has acknowledged within the last few seconds.
     pub in_sync: bool,
 }
 
@@ -150,7 +150,7 @@ pub enum NodeVote {
     },
     /// The node does not vote because several servers alternate behind its address, as with a load balancer.
     SeveralServers,
-    /// They do not count: the node is a replicated group, and too few replicas have confirmed its primary.
+    /// The node does not vote because it is a replicated group, and too few replicas have confirmed its primary.
     /// [`GroupStatus::unconfirmed`] says why.
     Unconfirmed,
 }

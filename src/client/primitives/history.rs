@@ -22,11 +22,11 @@ pub struct JobRun {
     pub attempt: u32,
     /// The first 128 bytes of the request's [`metadata`](crate::LockRequest::metadata), or else its process and host.
     pub runner: String,
-    /// When it began.
+    /// When the attempt started.
     pub started_at: SystemTime,
-    /// When it ended, if it has a result.
+    /// When the attempt ended, if it has a result.
     pub ended_at: Option<SystemTime>,
-    /// How it ended.
+    /// How the attempt ended.
     pub result: JobResult,
 }
 
@@ -34,11 +34,11 @@ pub struct JobRun {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobResult {
-    /// It is still running, or it crashed, was cancelled or lost its lock.
+    /// The attempt is still running, or it crashed, was cancelled or lost its lock.
     Unknown,
-    /// It succeeded.
+    /// The attempt succeeded.
     Succeeded,
-    /// It failed, for this reason, which may be empty.
+    /// The attempt failed, for this reason, which may be empty.
     Failed(String),
 }
 

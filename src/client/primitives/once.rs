@@ -203,7 +203,7 @@ impl OnceRequest {
         }
     }
 
-    /// The run that completed the period. `None` if no node that replies has one, or if release 09c2398 recorded it.
+    /// The run that completed the period. `None` if no node that replies has one, or if a release before 0.1.1 recorded it.
     /// Dropping the future changes nothing.
     pub async fn success(&self) -> Option<JobRun> {
         let shared = self.lock.redlock.shared();
