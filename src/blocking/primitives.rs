@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use super::runtime::Runtime;
 use super::{LockGuard, LockRequest, Redlock};
-use crate::client::{AcquireError, Leader, LeaderError, LockParts, ReleaseError, RevokeError, Revoked};
+use crate::client::{
+    AcquireError, Inspection, InvalidRequest, Leader, LeaderError, LockParts, ReleaseError, RevokeError,
+    Revoked,
+};
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::message::Key;
 
@@ -30,6 +33,14 @@ impl Redlock {
     /// The semaphore `name`. See [`redquorum::Redlock::semaphore`](crate::Redlock::semaphore).
     pub fn semaphore(&self, name: impl AsRef<[u8]>, permits: usize) -> Semaphore {
         Semaphore { inner: self.inner.semaphore(name, permits), runtime: self.runtime.clone() }
+    }
+
+    /// The permits in use. See [`redquorum::Redlock::inspect_permits`](crate::Redlock::inspect_permits).
+    pub fn inspect_permits(
+        &self,
+        name: impl AsRef<[u8]>,
+    ) -> Result<Vec<(usize, Inspection)>, InvalidRequest> {
+        self.runtime.wait(self.inner.inspect_permits(name)).unwrap_or(Ok(Vec::new()))
     }
 
     /// The read-write lock `name`. See [`redquorum::Redlock::rw_lock`](crate::Redlock::rw_lock).

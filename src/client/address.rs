@@ -110,7 +110,7 @@ impl NodeAddress {
     ///
     /// As with [`parse_each`](Self::parse_each).
     pub fn parse_list(list: &str) -> Result<Vec<Self>, BuildError> {
-        collect_list("node", entries_of(list).into_iter())
+        collect_list("node", entries_of(list))
     }
 
     /// Parses one address from each item.

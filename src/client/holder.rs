@@ -20,6 +20,9 @@ pub struct HolderInfo {
     pub acquired_at: SystemTime,
     /// The holder's fencing token, if it has one.
     pub fencing_token: Option<FencingToken>,
+    /// Whether the holder is a [`lock_all`](crate::Redlock::lock_all) request that still waits for another key. Such a request
+    /// is described even if it has no metadata.
+    pub is_waiting: bool,
 }
 
 impl HolderInfo {
@@ -28,14 +31,21 @@ impl HolderInfo {
         let HolderValue::Owner(owner) = holder.revoked().unwrap_or_else(|| holder.clone()) else {
             return None;
         };
-        let HolderRecord { token, acquired, metadata } = HolderRecord::decode(stored, owner)?;
+        let HolderRecord { token, acquired, metadata, is_waiting } = HolderRecord::decode(stored, owner)?;
         let acquired_at = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(acquired))?;
-        Some(Self { metadata, acquired_at, fencing_token: token })
+        Some(Self { metadata, acquired_at, fencing_token: token, is_waiting })
     }
 }
 
 impl fmt::Display for HolderInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_waiting {
+            f.write_str(if self.metadata.is_empty() {
+                "(waiting for another key)"
+            } else {
+                "(waiting for another key) "
+            })?;
+        }
         Printable(&self.metadata).fmt(f)
     }
 }

@@ -1,28 +1,86 @@
 //! Inspecting a lock: its key on every node, and then what is stored beside it.
 
-use futures::future::join;
+use std::sync::Arc;
+
+use futures::future::{join, join_all};
 
 use crate::client::holder::HolderInfo;
 use crate::client::report::Inspection;
+use crate::client::{InvalidRequest, Redlock};
 use crate::protocol::message::{
     Auxiliary, Data, GATE_SUFFIX, HOLDER_SUFFIX, HolderValue, Key, Reply, auxiliary_key,
 };
-use crate::protocol::primitives::holder::{Occupancy, value_in};
+use crate::protocol::primitives::holder::{Occupancy, is_writer_waiting, value_in};
 use crate::protocol::primitives::nodes_where;
+use crate::protocol::primitives::slots::{MAX_PERMITS, Semaphore};
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::inspect;
 use crate::runtime::shared::Shared;
 
+impl Redlock {
+    /// The slots of the semaphore `name` that any node has, with their numbers. Those with a [`holder`](Inspection::holder)
+    /// are the permits in use, and each reports the waiters of the whole semaphore.
+    ///
+    /// It is empty if no node replies. Without scripts, and on Redis Cluster unless `name` has a hash tag, it finds only the slots before the first free one. Dropping the future
+    /// changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidRequest`] if a lock cannot have this name.
+    pub async fn inspect_permits(
+        &self,
+        name: impl AsRef<[u8]>,
+    ) -> Result<Vec<(usize, Inspection)>, InvalidRequest> {
+        let shared = &*self.shared();
+        let key = shared.config.key(name.as_ref())?;
+        let slots = Semaphore::new(&key, MAX_PERMITS)
+            .into_iter()
+            .flat_map(|all| all.slots().map(move |slot| all.slot(slot)));
+        let slots: Arc<[Key]> = slots.collect();
+        let has_replied =
+            |replies: &[Reply]| shared.quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer));
+        let probe = Broadcast::send(shared, shared.quorum.all(), &key, Auxiliary::Probe(slots.clone()));
+        let replies = probe.until(has_replied).await;
+        let probed: Vec<_> = replies
+            .iter()
+            .filter_map(|reply| if let Reply::Data(Data::Taken(taken)) = reply { Some(taken) } else { None })
+            .collect();
+
+        let inspect = async |slot: usize| (slot, inspection(shared, &slots[slot]).await);
+        let taken =
+            (0..slots.len()).filter(|slot| probed.iter().any(|taken| taken.get(*slot) == Some(&true)));
+        let mut found = join_all(taken.map(inspect)).await;
+        let is_refused = probed.is_empty() && has_replied(&replies);
+        while is_refused
+            && found.len() < slots.len()
+            && found.last().is_none_or(|(_, last)| last.holder().is_some())
+        {
+            found.push(inspect(found.len()).await);
+        }
+        found.retain(|(_, slot)| !slot.is_gone());
+        Ok(found)
+    }
+}
+
 /// Inspects a lock. One that is held takes a second round trip.
 pub(super) async fn inspection(shared: &Shared, key: &Key) -> Inspection {
-    let gate = auxiliary_key(key, &shared.config.prefix, GATE_SUFFIX);
-    let (mut replies, gate) = join(inspect::inspect(shared, key), inspect::inspect(shared, &gate)).await;
-    for pair in replies.iter_mut().zip(gate) {
-        if let (Reply::Found(lock), Reply::Found(gate)) = pair {
-            lock.waiting = lock.waiting.saturating_add(gate.waiting);
+    // Some of a key's waiters queue elsewhere: those of a slot with its semaphore, and others at the gate.
+    let other_queue = match Semaphore::of_slot(key) {
+        Some((queue, _)) => queue,
+        None => auxiliary_key(key, &shared.config.prefix, GATE_SUFFIX),
+    };
+    let (mut replies, others) =
+        join(inspect::inspect(shared, key), inspect::inspect(shared, &other_queue)).await;
+    let is_writer_waiting = is_writer_waiting(shared.quorum, &replies, &others);
+    let has_queue = replies.iter().any(|reply| matches!(reply, Reply::Found(found) if found.waiting > 0));
+    for pair in replies.iter_mut().zip(others) {
+        if let (Reply::Found(lock), Reply::Found(other)) = pair {
+            lock.waiting = lock.waiting.saturating_add(other.waiting);
         }
     }
     let mut inspection = Inspection::new(key, replies.clone(), &shared.nodes, shared.quorum);
+    (inspection.is_writer_waiting, inspection.is_writer_unqueued) =
+        (is_writer_waiting, is_writer_waiting && !has_queue);
     match Occupancy::of(shared.quorum, &replies) {
         Occupancy::Held(value) if value.is_shared() => {
             inspection.readers = Some(readers(shared, key, &replies).await)

@@ -14,9 +14,11 @@ use crate::client::inspect::inspection;
 use crate::client::report::Inspection;
 use crate::protocol::message::{
     Auxiliary, Data, Found, GATE_SUFFIX, Key, RESERVED_SUFFIXES, Reply, Scanned, auxiliary_key,
+    key_of_auxiliary,
 };
 use crate::protocol::primitives::holder::value_in;
 use crate::protocol::primitives::nodes_where;
+use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::NodeId;
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::shared::Shared;
@@ -137,16 +139,21 @@ impl ListRequest {
         }
         let Findings { locks: candidates, gates, truncated, .. } =
             findings.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let (mut locks, mut unsettled) = (Vec::new(), Vec::new());
+        // A writer may have the gate of a key that nobody holds.
+        let gated =
+            gates.keys().filter_map(|gate| key_of_auxiliary(gate, &shared.config.prefix, GATE_SUFFIX));
+        let mut unsettled: Vec<_> = gated.filter(|key| !candidates.contains_key(key)).collect();
+        let mut locks = Vec::new();
         for (key, Candidate { mut replies, info }) in candidates {
             (shared.quorum.all() - scanned)
                 .for_each(|node| replies[node.index()] = ends[node.index()].clone());
             // The nodes were scanned at different times, so a lock on which they differ is inspected again. So is a
-            // read-write lock, for its readers and the waiters at its gate.
+            // read-write lock, for its readers and the waiters at its gate, and a slot, for those of its semaphore.
             let value = replies.iter().find_map(value_in).filter(|value| !value.is_shared());
             let is_agreed =
                 value.is_some() && nodes_where(&replies, |reply| value_in(reply) == value) == scanned;
-            if is_agreed && !gates.contains_key(&auxiliary_key(&key, &shared.config.prefix, GATE_SUFFIX)) {
+            let has_gate = gates.contains_key(&auxiliary_key(&key, &shared.config.prefix, GATE_SUFFIX));
+            if is_agreed && !has_gate && Semaphore::of_slot(&key).is_none() {
                 let mut lock = Inspection::new(&key, replies, &shared.nodes, shared.quorum);
                 lock.info = info;
                 locks.push(lock);
@@ -159,6 +166,8 @@ impl ListRequest {
             locks.extend(inspected.into_iter().filter(|lock| !lock.is_gone()));
         }
         locks.sort_by(|a, b| a.key().cmp(b.key()));
+        let truncated = truncated || locks.len() > self.limit;
+        locks.truncate(self.limit);
         let unscanned =
             (scanned != shared.quorum.all()).then(|| NodeTroubles::except(scanned, &ends, &shared.nodes));
         Ok(Listing { locks, truncated, unscanned })

@@ -62,6 +62,9 @@ pub struct Inspection {
     is_revoked: bool,
     pub(super) info: Option<HolderInfo>,
     pub(super) readers: Option<u32>,
+    pub(super) is_writer_waiting: bool,
+    /// Whether that writer is in no queue, and so in no node's count.
+    pub(super) is_writer_unqueued: bool,
 }
 
 /// One node's result in an [`Inspection`].
@@ -116,6 +119,8 @@ impl Inspection {
             is_revoked,
             info: None,
             readers: None,
+            is_writer_waiting: false,
+            is_writer_unqueued: false,
         }
     }
 
@@ -177,12 +182,19 @@ impl Inspection {
         let replied = self.nodes.iter().enumerate().filter(|(_, node)| node.state.is_ok());
         self.quorum.is_reached_by(replied.map(|(index, _)| NodeId::new(index)).collect())
             && self.nodes.iter().all(|node| node.holder().is_none())
+            && !self.is_writer_waiting
     }
 
     /// The number of queued waiters, summed over all nodes. It omits the first waiter while the queue's node has
     /// reserved the key for it, which happens during a hand-over and when the holder has no key on that node.
     pub fn waiting(&self) -> u32 {
-        self.nodes.iter().filter_map(|node| Some(node.state.as_ref().ok()?.waiting)).sum()
+        let queued = self.nodes.iter().filter_map(|node| Some(node.state.as_ref().ok()?.waiting));
+        queued.fold(self.is_writer_unqueued.into(), u32::saturating_add)
+    }
+
+    /// Whether a writer holds back new readers while it waits for the present ones. It counts as [`waiting`](Self::waiting).
+    pub fn is_writer_waiting(&self) -> bool {
+        self.is_writer_waiting
     }
 }
 

@@ -68,7 +68,9 @@ impl Target {
             let (acquiring, terms, keeping) = {
                 let (spec, keeping) = self.check(shared).inspect_err(|_| metered.dismiss())?;
                 let (terms, span) = (spec.terms, tracing::debug_span!("acquire", key = %spec.target.key(0)));
-                let acquiring = span.in_scope(|| acquire(shared, spec, self.options.metrics_kind, started));
+                let acquiring = span.in_scope(|| {
+                    acquire(shared, spec, self.metadata.as_deref(), self.options.metrics_kind, started)
+                });
                 (Box::pin(acquiring.instrument(span)), terms, keeping)
             };
             let acquired = match acquiring.await {

@@ -8,7 +8,7 @@ use tokio::task::coop::consume_budget;
 use super::host::{Leases, NotAcquired, RequestHost};
 use super::shared::Shared;
 use crate::metrics;
-use crate::protocol::request::{Outcome, Request, Spec};
+use crate::protocol::request::{Outcome, Request, Spec, Target};
 use crate::protocol::time::Instant;
 
 /// Acquires the leases of a request whose wait began at `started`.
@@ -19,6 +19,7 @@ use crate::protocol::time::Instant;
 pub(crate) fn acquire(
     shared: &Arc<Shared>,
     spec: Spec,
+    metadata: Option<&str>,
     metrics_kind: metrics::Kind,
     started: Instant,
 ) -> impl Future<Output = Result<Leases, NotAcquired>> {
@@ -36,6 +37,9 @@ pub(crate) fn acquire(
                     return Err(Box::pin(host.error(request.spec(), index, end)).await);
                 }
                 None => {}
+            }
+            if matches!(request.spec().target, Target::All(_)) && request.is_waiting() {
+                host.describe_early_keys(metadata.unwrap_or_default());
             }
             let timer = host.timer(request);
             tokio::select! {

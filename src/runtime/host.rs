@@ -105,7 +105,15 @@ impl<'a> RequestHost<'a> {
         self.stopped.get_or_insert_with(|| Box::new(why));
     }
 
+    /// Tells observers that the held keys belong to a request that still waits.
+    pub(super) fn describe_early_keys(&mut self, metadata: &str) {
+        let held =
+            self.leases.iter_mut().flatten().filter(|running| running.driver.lease().validity().is_some());
+        held.for_each(|running| running.driver.describe_as_waiting(metadata));
+    }
+
     pub(super) fn take_leases(&mut self) -> Leases {
+        self.leases.iter_mut().flatten().for_each(|running| running.driver.withdraw_description());
         self.leases.drain(..).flatten().map(|running| (running.driver, running.counted)).collect()
     }
 

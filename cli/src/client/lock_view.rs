@@ -96,6 +96,10 @@ impl LockView {
         self.inspection.waiting()
     }
 
+    pub fn is_writer_waiting(&self) -> bool {
+        self.inspection.is_writer_waiting()
+    }
+
     /// What each node that stands for itself knows of a holder.
     fn carriers<'a>(&'a self, list: &'a [usize]) -> impl Iterator<Item = &'a NodeState> {
         let stands = |vote: &NodeVote| matches!(vote, NodeVote::Counts | NodeVote::TooYoung { .. });
@@ -148,6 +152,8 @@ impl LockView {
             acquired_at: acquired_at.map(|at| format!("{at:.0}")),
             readers: self.inspection.readers(),
             revoked: self.inspection.is_revoked(),
+            holder_is_waiting: info.is_some_and(|info| info.is_waiting),
+            writer_is_waiting: self.is_writer_waiting(),
         }
     }
 
@@ -184,6 +190,7 @@ impl LockView {
     pub fn summary(&self) -> String {
         let waiting = match self.waiting() {
             0 => "none waiting".to_owned(),
+            many if self.is_writer_waiting() => format!("{many} waiting; a writer holds back new readers"),
             many => format!("{many} waiting"),
         };
         let (answered, needed, nodes) = (self.answered(), self.needed(), self.nodes().len());

@@ -7,3 +7,4 @@ pub mod lock_view;
 pub mod nested;
 pub mod nodes;
 pub mod parts_file;
+pub mod permits;

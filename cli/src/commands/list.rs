@@ -6,6 +6,7 @@ use indicatif::ProgressBar;
 
 use crate::client::lock_view::{Expiry, LockView};
 use crate::client::nodes::{connect_observer, try_all_nodes};
+use crate::client::permits::Permits;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::exit::{self, Failure};
@@ -48,15 +49,22 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let listing = redlock.list(&args.pattern).limit(args.limit as usize).on_progress(progress).await;
     bar.finish_and_clear();
     let (listing, nodes) = (listing?, redlock.nodes());
+    // A pattern without wildcards may be the name of a semaphore.
+    let is_name = !args.pattern.contains(['*', '?']);
+    let permits = if is_name { Permits::fetch(&redlock, &args.pattern).await.ok() } else { None };
     redlock.close(Duration::ZERO).await;
 
     let locks = listing.locks.into_iter().map(|lock| {
         let name = lock.key().strip_prefix(config.prefix.as_bytes()).unwrap_or(lock.key());
         (String::from_utf8_lossy(name).into_owned(), LockView::new(lock, &nodes))
     });
+    let permits = permits.into_iter().flat_map(|permits| permits.0).map(|permit| (permit.name, permit.lock));
+    let mut locks: Vec<_> = locks.chain(permits).collect();
+    let truncated = listing.truncated || locks.len() > args.limit as usize;
+    locks.truncate(args.limit as usize);
     if output.json {
-        output.value(&json::List { locks: locks.map(entry).collect(), truncated: listing.truncated })?;
-    } else if locks.len() == 0 {
+        output.value(&json::List { locks: locks.into_iter().map(entry).collect(), truncated })?;
+    } else if locks.is_empty() {
         output.line("no locks are held")?;
     } else {
         output.show_records(&table(locks))?;
@@ -64,13 +72,13 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     if let Some(nodes) = listing.unscanned {
         output.remark(&Event::Warning, None, &strip_errno(&format!("some nodes were not scanned: {nodes}")));
     }
-    if listing.truncated {
+    if truncated {
         output.remark(&Event::Warning, None, "more locks match: narrow the pattern, or raise --limit");
     }
     Ok(exit::OK)
 }
 
-fn table(locks: impl Iterator<Item = (String, LockView)>) -> Table {
+fn table(locks: Vec<(String, LockView)>) -> Table {
     let mut table = Table::new(&["lock", "remaining", "waiting", "votes", "holder"]);
     for (name, lock) in locks {
         table.row([
@@ -78,7 +86,11 @@ fn table(locks: impl Iterator<Item = (String, LockView)>) -> Table {
             plain(lock.remaining().map_or("-".to_owned(), Expiry::describe)),
             plain(lock.waiting().to_string()),
             plain(format!("{}/{}", lock.votes(), lock.nodes().len())),
-            lock.who().map_or(cell(Tone::Warning, "no majority"), plain),
+            match lock.who() {
+                Some(who) => plain(who),
+                None if lock.is_writer_waiting() => plain("none; a writer is waiting"),
+                None => cell(Tone::Warning, "no majority"),
+            },
         ]);
     }
     table

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use redquorum::RevokeError;
+use redquorum::{Redlock, RevokeError};
 
 use crate::client::lock_view::LockView;
 use crate::client::nodes::{connect_observer, try_all_nodes};
+use crate::client::permits::Permits;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::endpoint::pasteable;
 use crate::exit::{self, Failure};
-use crate::output::format::{escape_controls, millis, time};
+use crate::output::format::{escape_controls, millis, shell_quote, time};
 use crate::output::{Output, json};
 
 /// Stops a lock's holder from extending it.
@@ -32,12 +33,12 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;
-    let found = LockView::fetch(&redlock, &args.key).await?;
+    let (key, found) = choose(&redlock, args, output).await?;
     // No holder has the empty value, so the library tells why there is none.
     let holder = args.holder.as_deref().or(found.value()).unwrap_or_default();
-    let revoked = redlock.revoke(&args.key, holder).await;
+    let revoked = redlock.revoke(&key, holder).await;
     redlock.close(Duration::ZERO).await;
-    let deletion = Deletion::of(&config, &args.key, &found, holder);
+    let deletion = Deletion::of(&config, &key, &found, holder);
     let free_in = match revoked {
         Ok(revoked) => revoked.free_in,
         Err(error @ RevokeError::NotRevocable { .. }) if found.details().readers.is_some() => {
@@ -56,18 +57,39 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     };
     if output.json {
         output.value(&json::Revoke {
-            key: args.key.clone(),
+            key,
             holder: holder.to_owned(),
             free_in_ms: millis(free_in),
             delete_commands: deletion.commands,
         })?;
     } else {
         let who = found.who().unwrap_or_else(|| holder.to_owned());
-        let text = format!("lock \"{}\" is free in {}: revoked from {who}", args.key, time(free_in));
+        let text = format!("lock \"{key}\" is free in {}: revoked from {who}", time(free_in));
         output.line(escape_controls(&text) + "\n")?;
         deletion.show(output)?;
     }
     Ok(exit::OK)
+}
+
+/// The lock to revoke: the named one, or the permit of that name which --holder has.
+async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(String, LockView), Failure> {
+    let (lock, permits) =
+        tokio::try_join!(LockView::fetch(redlock, &args.key), Permits::fetch(redlock, &args.key))?;
+    if let Some(permit) = permits.0.iter().find(|permit| permit.lock.value() == args.holder.as_deref()) {
+        return Ok((permit.name.clone(), permit.lock.clone()));
+    }
+    let Some(first) = permits.0.first().filter(|_| lock.value().is_none()) else {
+        return Ok((args.key.clone(), lock));
+    };
+    if !output.json {
+        output.show_records(&permits.table())?;
+    }
+    let what = format!("\"{}\" is a semaphore with {}", args.key, permits.summary());
+    let failure = match args.holder {
+        Some(_) => Failure::new(exit::HELD, "holder_changed", format!("{what}; that holder has no permit")),
+        None => Failure::new(exit::USAGE, "not_revocable", what),
+    };
+    Err(failure.next(format!("revoke one permit, such as: redquorum revoke {}", shell_quote(&first.name))))
 }
 
 /// How to free a lock at once. Only a person can know that its holder has stopped, so this is never done for them.

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
-use redquorum::{JobRun, NodeInspection};
+use redquorum::{JobRun, NodeInspection, Redlock};
 
 use crate::client::history;
 use crate::client::lock_view::{Expiry, LockView, State};
 use crate::client::nodes::{connect_observer, try_all_nodes};
+use crate::client::permits::Permits;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::endpoint::pasteable;
@@ -24,7 +25,7 @@ use crate::output::table::{Table, cell, plain};
 /// A lock is called held or free only if a majority of the nodes says so. Else it is not known, and the exit code is 69.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
-    /// For scripts: exits with 0 if the lock is free, with 75 if it is held, with 69 if that is not known
+    /// For scripts: exits with 0 if the lock is free, with 75 if it or any permit is held, with 69 if that is not known
     #[arg(long)]
     pub free: bool,
 
@@ -32,32 +33,63 @@ pub struct Args {
     pub key: String,
 }
 
+/// Everything that is stored under one name.
+struct Named {
+    lock: LockView,
+    permits: Permits,
+    history: Option<Vec<JobRun>>,
+}
+
+impl Named {
+    async fn fetch(redlock: &Redlock, key: &str) -> Result<Self, Failure> {
+        let (lock, permits, history) =
+            tokio::join!(LockView::fetch(redlock, key), Permits::fetch(redlock, key), redlock.history(key));
+        Ok(Self { lock: lock?, permits: permits?, history: history.ok() })
+    }
+
+    fn state(&self) -> State {
+        if self.permits.is_empty() { self.lock.state() } else { State::Held }
+    }
+
+    fn show(&self, output: &Output, config: &Config, key: &str) -> Result<(), Failure> {
+        let Self { lock, permits, history } = self;
+        if permits.is_empty() || lock.state() == State::Held {
+            show_lock(output, config, key, lock)?;
+        }
+        if !permits.is_empty() {
+            output.line(format!(
+                "semaphore \"{}\": {}",
+                sanitize(key),
+                output.paint(Tone::Strong, &permits.summary())
+            ))?;
+            output.show_records(&permits.table())?;
+        }
+        if let Some(runs) = history.as_ref().filter(|runs| !runs.is_empty()) {
+            output.line("")?;
+            output.show_records(&history::table(runs, lock.state() == State::Held))?;
+        }
+        Ok(())
+    }
+}
+
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
-    let fetch = || async {
-        let (found, runs) = tokio::join!(LockView::fetch(&redlock, &args.key), redlock.history(&args.key));
-        found.map(|found| (found, runs.ok()))
-    };
-    let (mut found, mut runs) = fetch().await?;
+    let mut found = Named::fetch(&redlock, &args.key).await?;
     if found.state() == State::Unknown {
         // A slower node may decide it.
         try_all_nodes(&redlock).await;
-        (found, runs) = fetch().await?;
+        found = Named::fetch(&redlock, &args.key).await?;
     }
     redlock.close(Duration::ZERO).await;
     match output.json {
-        true => output.value(&value(&args.key, &found, runs.as_deref()))?,
-        false => show(output, &config, &args.key, &found)?,
-    }
-    if let Some(runs) = runs.filter(|runs| !runs.is_empty() && !output.json) {
-        output.line("")?;
-        output.show_records(&history::table(&runs, found.state() == State::Held))?;
+        true => output.value(&value(&args.key, &found))?,
+        false => found.show(output, &config, &args.key)?,
     }
     match found.state() {
-        State::Unknown if output.json => Err(Failure::new(exit::NO_QUORUM, "unknown", found.summary())
+        State::Unknown if output.json => Err(Failure::new(exit::NO_QUORUM, "unknown", found.lock.summary())
             .next("`redquorum doctor` checks each node")),
-        // People have read the reason.
+        // The summary has the reason.
         State::Unknown => {
             output.remark(&Event::Warning, None, "`redquorum doctor` checks each node");
             Ok(exit::NO_QUORUM)
@@ -70,7 +102,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
 /// What the library says of a key that is an application's. It must not be deleted.
 const NO_LOCK: &str = "data that is no lock";
 
-fn show(output: &Output, config: &Config, key: &str, found: &LockView) -> Result<(), Failure> {
+fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> Result<(), Failure> {
     let shown = sanitize(key);
     output.line(format!("lock \"{shown}\": {}", output.paint(Tone::Strong, &found.summary())))?;
     if let Some(description) = found.description() {
@@ -112,7 +144,7 @@ fn show(output: &Output, config: &Config, key: &str, found: &LockView) -> Result
 }
 
 /// A lock for machines.
-fn value(key: &str, found: &LockView, runs: Option<&[JobRun]>) -> json::Status {
+fn value(key: &str, named @ Named { lock: found, permits, history }: &Named) -> json::Status {
     let node = |(number, node): (usize, &NodeInspection)| {
         let state = node.state.as_ref().ok();
         let holder = state.and_then(|state| state.value.as_ref());
@@ -126,23 +158,24 @@ fn value(key: &str, found: &LockView, runs: Option<&[JobRun]>) -> json::Status {
             trouble: node.state.as_ref().err().cloned(),
         }
     };
-    let held = match found.state() {
+    let held = match named.state() {
         State::Held => Some(true),
         State::Free => Some(false),
         State::Unknown => None,
     };
     json::Status {
         key: key.to_owned(),
-        state: found.state().name(),
+        state: named.state().name(),
         held,
         holder: found.value().map(str::to_owned),
         details: found.details(),
         remaining_ms: found.remaining().and_then(Expiry::millis),
         never_expires: found.remaining() == Some(Expiry::Never),
-        waiting: found.waiting(),
+        waiting: found.waiting().saturating_add(permits.waiting()),
         answered: found.answered(),
         needed: found.needed(),
         nodes: (1..).zip(found.nodes()).map(node).collect(),
-        history: runs.map(|runs| runs.iter().map(history::value).collect()),
+        permits: permits.values(),
+        history: history.as_ref().map(|runs| runs.iter().map(history::value).collect()),
     }
 }

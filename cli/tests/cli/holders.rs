@@ -8,12 +8,15 @@ use nix::sys::signal::Signal;
 use crate::primitives::{call, holding, json};
 use crate::support::*;
 
+fn client() -> String {
+    harness::server_binary().to_string_lossy().replace("-server", "-cli")
+}
+
 /// Runs the `redis-cli` commands in this output, as a person would.
 fn paste(printed: &str) {
     let commands: Vec<_> = printed.lines().filter(|line| line.starts_with("  redis-cli")).collect();
     assert_eq!(commands.len(), 3, "{printed}");
-    let client = harness::server_binary().to_string_lossy().replace("-server", "-cli");
-    let script = commands.join("\n").replace("redis-cli", &client);
+    let script = commands.join("\n").replace("redis-cli", &client());
     assert!(Command::new("sh").args(["-ec", &script]).output().unwrap().status.success());
 }
 
@@ -43,6 +46,11 @@ fn the_owner_of_a_revoked_lock_can_release_it() {
 
     assert!(err(&call(&cluster, &format!("release --parts {parts}"), 76)).contains("it was revoked"));
     call(&cluster, "status --free deploy", 0);
+
+    let running = holding(&cluster, "--ttl 6s job");
+    call(&cluster, "revoke job", 0);
+    assert_eq!(code(&running.end()), 76);
+    assert_eq!(cluster.values("job"), [None, None, None]);
 }
 
 #[test]
@@ -76,5 +84,112 @@ fn the_short_help_of_run_fits_a_screen() {
     assert!(
         short.contains("--ttl")
             && ["--permits", "--tls-roots", "restart delay"].iter().all(|text| long.contains(text))
+    );
+}
+
+#[test]
+fn a_semaphore_is_shown_by_its_name() {
+    let cluster = Cluster::start(3);
+    let holders = [(); 2].map(|()| holding(&cluster, "--permits 2 pool"));
+    let waiter = spawn(cli(&cluster, &["run", "--permits", "2", "pool", "--", "true"]));
+    eventually("one waits", || json(&cluster, "status pool")["waiting"] == 1);
+
+    for (words, code) in [("status --free pool", 75), ("list pool", 0), ("revoke pool", 64)] {
+        let shown = out(&call(&cluster, words, code));
+        assert!(holders.iter().all(|holder| shown.contains(&format!("pid {} ", holder.pid()))), "{shown}");
+        assert!(shown.contains("pool:slot:1") && !shown.contains("free"), "{shown}");
+    }
+    assert!(out(&call(&cluster, "status pool", 0)).contains("2 permits in use, 1 waiting"));
+    assert_eq!(json(&cluster, "list")["locks"][0]["waiting"], 1);
+
+    let status = json(&cluster, "status pool");
+    assert_eq!((&status["state"], &status["permits"][1]["slot"]), (&"held".into(), &1.into()));
+    let revoked =
+        json(&cluster, &format!("revoke --holder {} pool", status["permits"][1]["holder"].as_str().unwrap()));
+    assert_eq!(revoked["key"], "pool:slot:1");
+    drop(holders.map(crate::primitives::stop));
+    assert_eq!(code(&waiter.end()), 0);
+}
+
+#[test]
+fn watch_shows_the_permits_of_a_semaphore() {
+    let cluster = Cluster::start(3);
+    let Some(terminal) = crate::terminal::Terminal::open(cli(&cluster, &["watch", "pool"])) else {
+        return harness::skip("needs tmux");
+    };
+    let holder = holding(&cluster, "--permits 200 pool");
+    terminal.shows("1 permit in use");
+    terminal.shows(&format!("pid {}", holder.pid()));
+}
+
+#[test]
+fn a_lock_and_a_semaphore_of_one_name_warn_of_each_other() {
+    let cluster = Cluster::start(3);
+    for (first, second) in [("k", "--permits 1 k"), ("--permits 9 k", "k")] {
+        let holder = holding(&cluster, first);
+        assert!(
+            err(&call(&cluster, &format!("run {second} -- true"), 0)).contains("do not exclude each other")
+        );
+        assert!(!err(&crate::primitives::stop(holder)).contains("exclude"));
+    }
+}
+
+#[test]
+fn a_writer_at_the_gate_is_shown_as_waiting() {
+    let cluster = Cluster::start(3);
+    // A writer has the gate, and has not reached the key's queue yet.
+    cluster.command(&["SET", "app:{app:data}:redquorum:gate", &"F".repeat(32), "EX", "600"]);
+    assert!(
+        out(&call(&cluster, "--prefix app: status data", 0))
+            .contains("1 waiting; a writer holds back new readers")
+    );
+    let listed = out(&call(&cluster, "--prefix app: list", 0));
+    assert!(listed.contains("\ndata ") && listed.contains("a writer is waiting"), "{listed}");
+}
+
+#[test]
+fn the_early_key_of_a_waiting_request_is_shown_as_waiting() {
+    let cluster = Cluster::start(3);
+    let holder = holding(&cluster, "b");
+    let script = "echo started >&2; exec sleep 600";
+    let mut both = spawn(cli(&cluster, &["run", "a", "--also", "b", "--", "sh", "-c", script]));
+    eventually("it waits with a", || json(&cluster, "status a")["holder_is_waiting"] == true);
+    for words in ["status a", "list a"] {
+        let shown = out(&call(&cluster, words, 0));
+        assert!(shown.contains(&format!("(waiting for another key) pid {} ", both.pid())), "{shown}");
+    }
+
+    crate::primitives::stop(holder);
+    both.wait_for_stderr("started");
+    eventually("it holds a", || json(&cluster, "status a")["holder_is_waiting"] == false);
+}
+
+#[test]
+fn every_nesting_that_waits_for_itself_ends_at_once() {
+    let cluster = Cluster::start(3);
+    let run = |flags: &str| format!("{} run --pass-nodes {flags} --", env!("CARGO_BIN_EXE_redquorum"));
+    let nested = |outer: &str, inner: &str, code| {
+        let refused = err(&call(&cluster, &format!("run --pass-nodes {outer} -- {inner} true"), code));
+        assert_eq!(refused.contains("wait for itself"), code == 75, "{outer}, {inner}: {refused}");
+    };
+    for inner in ["--writer k", "k", "--once 1 k", "a --also k"] {
+        nested("--shared k", &run(inner), 75);
+    }
+    nested("--writer k", &run("--shared k"), 75);
+    nested("--permits 1 k", &run("--permits 1 k"), 75);
+    nested("--permits 2 k", &[run("--permits 2 k"), run("--permits 2 k")].join(" "), 75);
+    nested("--permits 2 k", &run("--permits 2 k"), 0);
+    nested("--shared k", &run("--shared k"), 0);
+    nested("--shared k", &run("--prefix other: k"), 0);
+
+    let gate = cluster.iter().map(|node| {
+        format!("{} -p {} SET '{{k}}:redquorum:gate' {} EX 60", client(), node.port(), "F".repeat(32))
+    });
+    let script = format!("{}; {} true", gate.collect::<Vec<_>>().join("; "), run("--shared k"));
+    let behind_a_writer =
+        run_to_end(cli(&cluster, &["run", "--pass-nodes", "--shared", "k", "--", "sh", "-c", &script]));
+    assert!(
+        code(&behind_a_writer) == 75 && err(&behind_a_writer).contains("wait for itself"),
+        "{behind_a_writer:?}"
     );
 }

@@ -138,6 +138,14 @@ pub fn write_auxiliary_key(key: &[u8], prefix: &[u8], suffix: &[u8], mut write: 
     write(suffix);
 }
 
+/// The inverse of [`auxiliary_key`].
+pub fn key_of_auxiliary(name: &Key, prefix: &[u8], suffix: &[u8]) -> Option<Key> {
+    let stem = name.strip_suffix(suffix)?;
+    let braced = stem.strip_prefix(prefix).and_then(|rest| rest.strip_prefix(b"{")?.strip_suffix(b"}"));
+    let mut keys = [braced, stem.strip_suffix(b":"), Some(stem)].into_iter().flatten().map(Key::new);
+    keys.find(|key| auxiliary_key(key, prefix, suffix) == *name)
+}
+
 /// Whether the key has a hash tag: text between the first `{` and the next `}`.
 pub fn has_tag(key: &[u8]) -> bool {
     let Some(open) = key.iter().position(|byte| *byte == b'{') else { return false };

@@ -12,7 +12,7 @@ mod tests;
 
 pub use auxiliary::{
     Auxiliary, Data, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, READERS, Scanned, TOMBSTONE, auxiliary_key,
-    has_tag, write_auxiliary_key,
+    has_tag, key_of_auxiliary, write_auxiliary_key,
 };
 pub use names::*;
 pub use operation::{Extension, Extensions, MAX_BATCH_EXTENSIONS, Operation, ReaderAction};

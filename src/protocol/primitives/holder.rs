@@ -1,6 +1,7 @@
 //! Who holds a lock, as an observer sees it: the value on a quorum, and the record that describes it.
 
 use super::nodes_where;
+use super::owner::OwnerKind;
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::message::{HolderValue, Owner, Reply};
 use crate::protocol::quorum::Quorum;
@@ -34,6 +35,14 @@ impl Occupancy {
     }
 }
 
+/// Whether a writer has a lock's gate while nobody has the lock itself exclusively, by the inspections of both.
+pub fn is_writer_waiting(quorum: Quorum, lock: &[Reply], gate: &[Reply]) -> bool {
+    let is_exclusive = matches!(Occupancy::of(quorum, lock), Occupancy::Held(value) if !value.is_shared());
+    let gate = Occupancy::of(quorum, gate);
+    !is_exclusive
+        && matches!(gate, Occupancy::Held(HolderValue::Owner(owner)) if OwnerKind::of(owner) == OwnerKind::Writer)
+}
+
 /// The value that one node's reply to an inspection shows.
 pub fn value_in(reply: &Reply) -> Option<&HolderValue> {
     let Reply::Found(found) = reply else { return None };
@@ -49,26 +58,35 @@ pub struct HolderRecord {
     pub acquired: u64,
     /// The caller's text.
     pub metadata: String,
+    /// Whether the holder still waits for another key. Stored as the version `waiting`, which earlier releases ignore.
+    pub is_waiting: bool,
 }
 
 impl HolderRecord {
     /// The stored form.
     pub fn encode(&self, owner: Owner) -> Vec<u8> {
         let token = self.token.map_or_else(|| "-".to_owned(), |token| token.to_string());
-        format!("1 {} {token} {} {}", owner.whole(), self.acquired, self.metadata).into_bytes()
+        let version = if self.is_waiting { "waiting" } else { "1" };
+        format!("{version} {} {token} {} {}", owner.whole(), self.acquired, self.metadata).into_bytes()
     }
 
     /// Reads the record of `owner`. Records outlive their locks, so that of any other owner is `None`.
     pub fn decode(stored: &[u8], owner: Owner) -> Option<Self> {
         let mut fields = str::from_utf8(stored).ok()?.splitn(5, ' ');
-        if fields.next()? != "1" || Owner::from_hex(fields.next()?.as_bytes())? != owner {
+        let version = fields.next()?;
+        if !["1", "waiting"].contains(&version) || Owner::from_hex(fields.next()?.as_bytes())? != owner {
             return None;
         }
         let token = match fields.next()? {
             "-" => None,
             digits => Some(FencingToken::new(digits.parse().ok()?)),
         };
-        Some(Self { token, acquired: fields.next()?.parse().ok()?, metadata: fields.next()?.to_owned() })
+        Some(Self {
+            token,
+            acquired: fields.next()?.parse().ok()?,
+            metadata: fields.next()?.to_owned(),
+            is_waiting: version == "waiting",
+        })
     }
 }
 
@@ -81,7 +99,8 @@ mod tests {
     fn the_longest_record_is_read_whole_and_only_for_its_owner() {
         let [owner, other] = [1, 2].map(|byte| Owner::from_bytes([byte; 16]));
         let token = Some(FencingToken::new(u64::MAX));
-        let record = HolderRecord { token, acquired: u64::MAX, metadata: " ".repeat(MAX_METADATA) };
+        let record =
+            HolderRecord { token, acquired: u64::MAX, metadata: " ".repeat(MAX_METADATA), is_waiting: true };
         let stored = record.encode(owner);
 
         assert!(stored.len() <= MAX_RECORD);
@@ -92,7 +111,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_stable() {
-        let record = HolderRecord { token: None, acquired: 7, metadata: "a b".into() };
+        let record = HolderRecord { token: None, acquired: 7, metadata: "a b".into(), is_waiting: false };
         assert_eq!(
             record.encode(Owner::from_bytes([0xAB; 16])),
             b"1 ABABABABABABABABABABABABABABABAB - 7 a b"

@@ -21,11 +21,29 @@ pub(super) struct Extras {
 impl Driver {
     /// Publishes the holder's metadata, now and after each extension.
     pub(crate) fn describe(&mut self, metadata: &str) {
+        self.set_record(metadata, false);
+    }
+
+    /// The same for a key whose request still waits for another one.
+    pub(crate) fn describe_as_waiting(&mut self, metadata: &str) {
+        if self.extras.is_none() {
+            self.set_record(metadata, true);
+        }
+    }
+
+    /// Overwrites the published record with one that describes nobody.
+    pub(crate) fn withdraw_description(&mut self) {
+        if let Some((key, _)) = self.extras.as_mut().and_then(|extras| extras.record.take()) {
+            let write = Auxiliary::WriteRecord { value: (*b"-").into(), ttl: self.lease.longest() };
+            Broadcast::send(&self.shared, self.shared.quorum.all(), &key, write);
+        }
+    }
+
+    fn set_record(&mut self, metadata: &str, is_waiting: bool) {
         let (token, acquired) = (self.lease.fencing_token(), self.shared.clock.wall_micros() / 1_000);
-        let record =
-            HolderRecord { token, acquired, metadata: metadata.to_owned() }.encode(self.lease.owner());
+        let record = HolderRecord { token, acquired, metadata: metadata.to_owned(), is_waiting };
         let key = auxiliary_key(self.lease.key(), &self.shared.config.prefix, HOLDER_SUFFIX);
-        self.extras.get_or_insert_default().record = Some((key, record.into()));
+        self.extras.get_or_insert_default().record = Some((key, record.encode(self.lease.owner()).into()));
         self.publish();
     }
 

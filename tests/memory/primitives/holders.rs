@@ -104,3 +104,30 @@ async fn a_listing_needs_a_quorum_and_marks_minorities() {
     cluster.majority().iter().for_each(|node| node.crash());
     assert!(matches!(redlock.list("*").await, Err(ListError::NoQuorum { .. })));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_early_key_is_described_as_waiting_until_the_request_has_all() {
+    let (_cluster, [redlock, other]) = start().await;
+    let last = other.acquire("b").await.unwrap();
+    let both = waiting(redlock.lock_all(["a", "b"])).await;
+    let info = async || other.inspect("a").await.unwrap().holder_info().cloned();
+    assert!(info().await.is_some_and(|info| info.is_waiting));
+
+    drop(last);
+    let _both = both.await.unwrap();
+    sleep(2 * RTT).await;
+    assert_eq!(info().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_at_the_gate_is_listed_whatever_the_keys_name() {
+    for (name, gate) in [("k", "{k}"), ("a{b}c", "a{b}c"), ("{k}", "{k}:")] {
+        let (cluster, [redlock]) = start().await;
+        cluster
+            .nodes()
+            .iter()
+            .for_each(|node| node.put(format!("{gate}:redquorum:gate"), &[b'F'; 32], Some(TTL)));
+        let lock = redlock.list("*").await.unwrap().locks.remove(0);
+        assert!(*lock.key() == name && lock.is_writer_waiting() && lock.waiting() == 1, "{lock}");
+    }
+}

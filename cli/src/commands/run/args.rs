@@ -9,6 +9,7 @@ use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 
 use super::period::{Every, Period, parse_id, parse_retention};
 use crate::client::identity::parse_reason;
+use crate::client::nested::Access;
 use crate::config::duration::{WaitArgs, parse_duration};
 use crate::exit::Failure;
 
@@ -142,6 +143,14 @@ impl Args {
     /// The names of all locks, in the order given.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         [&self.key].into_iter().chain(&self.also).map(String::as_str)
+    }
+
+    pub fn access(&self) -> Access {
+        match self.permits {
+            Some(permits) => Access::Permit(permits.into()),
+            None if self.shared => Access::Shared,
+            None => Access::Exclusive,
+        }
     }
 
     /// The period of a scheduled job.

@@ -5,9 +5,9 @@ use std::ffi::OsStr;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use futures::FutureExt;
 use nix::sys::signal::Signal;
-use redquorum::{AcquireError, LockGuard, Redlock};
+use redquorum::{AcquireError, LockGuard, Lost, Redlock};
 
 use super::args::Args;
 use super::deadlines::Deadlines;
@@ -19,8 +19,7 @@ use super::signals::Signals;
 use super::terminal::Terminal;
 use super::watchdog::{Target, Watchdog, no_watchdog_message};
 use super::{group, launch, signals, supervisor, watchdog};
-use crate::client::lock_view::{LockView, State};
-use crate::client::nested::{enclosing_locks, refuse_nested};
+use crate::client::nested::{READERS_MARKER, enclosing_locks, readers_marker, refuse_nested};
 use crate::config::args::GlobalArgs;
 use crate::config::duration::Wait;
 use crate::config::{Config, RUN_MARKER, TTL};
@@ -109,7 +108,8 @@ impl Job<'_> {
             },
             &format!("lock \"{}\" acquired after {}{fenced}", self.args.key, time(after)),
         );
-        let code = self.hold(guard, watchdog, &mut signals).await;
+        let (code, ()) =
+            tokio::join!(self.hold(&redlock, guard, watchdog, &mut signals), self.warn_of_namesake(&redlock));
         if code.as_ref().is_err_and(|failure| failure.kind == "goes_on") {
             // Closing would release the lock under a command that still runs.
             return code;
@@ -125,8 +125,8 @@ impl Job<'_> {
 
     /// The lock. Says what it waits for, if that takes long.
     async fn acquire(&self, redlock: &Redlock, wait: Wait, began: Instant) -> Result<Option<Lock>, Failure> {
-        for key in self.args.keys().filter(|_| self.args.permits.is_none()) {
-            refuse_nested(redlock, key).await?;
+        for key in self.args.keys() {
+            refuse_nested(redlock, key, self.args.access()).await?;
         }
         let mut acquiring = Box::pin(Lock::acquire(redlock, self, wait, began));
         tokio::select! {
@@ -145,33 +145,10 @@ impl Job<'_> {
         }
     }
 
-    /// Says which lock is in the way.
-    async fn announce_wait(&self, redlock: &Redlock) {
-        let keys: Vec<_> = match self.args.permits {
-            Some(_) => vec![format!("{}:slot:0", self.args.key)],
-            None => self.args.keys().map(str::to_owned).collect(),
-        };
-        let views = join_all(keys.iter().map(|key| LockView::fetch(redlock, key))).await;
-        // Of several keys, this process may hold some itself. It waits in the queue of the next one.
-        let views = keys.iter().zip(views).filter_map(|(key, view)| Some((key, view.ok()?)));
-        let Some((key, found)) =
-            views.max_by_key(|(_, view)| (view.waiting() > 0, view.state() != State::Free))
-        else {
-            return;
-        };
-        let text = match self.args.permits {
-            Some(_) => {
-                format!("waiting for a permit of \"{}\"; slot 0 is {}", self.args.key, found.summary())
-            }
-            None => format!("waiting for lock \"{key}\": {}", found.summary()),
-        };
-        let (state, holder) = (found.state().name(), found.value().map(str::to_owned));
-        self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
-    }
-
     /// Runs the command, and releases the lock after it.
     async fn hold(
         &self,
+        redlock: &Redlock,
         guard: Lock,
         watchdog: std::io::Result<Watchdog>,
         signals: &mut Signals,
@@ -203,7 +180,9 @@ impl Job<'_> {
         let nodes = ["REDQUORUM_NODES", "REDQUORUM_NEXT_NODES"].map(|name| (name, None));
         let nodes = nodes.into_iter().filter(|_| !self.args.pass_nodes);
         let period = self.period.iter().map(|period| ("REDQUORUM_PERIOD", Some(period.id.clone())));
-        let environment: Vec<_> = environment.into_iter().chain(nodes).chain(period).collect();
+        let reader =
+            self.args.shared.then(|| (READERS_MARKER, Some(readers_marker(redlock, &self.args.key))));
+        let environment: Vec<_> = environment.into_iter().chain(nodes).chain(period).chain(reader).collect();
         // What was said so far should stand before what the command says.
         stderr::flush(FLUSH_TIMEOUT);
         let mut terminal = Terminal::open();
@@ -241,6 +220,11 @@ impl Job<'_> {
             supervisor::End::Stopped(failure) => {
                 if failure.code == exit::TIMED_OUT {
                     guard.mark_failed("stopped by --max-hold").await;
+                }
+                if guard.lost().now_or_never() == Some(Lost::TakenOver) {
+                    // The command has stopped, so a revoked lock need not last for the rest of its TTL.
+                    let _ = guard.release().await;
+                    return Err(failure);
                 }
                 // Takes back what is left on the nodes, whatever they answer.
                 drop(guard);

@@ -15,6 +15,8 @@ mod lifecycle;
 mod lock;
 #[cfg(unix)]
 mod metrics;
+#[cfg(unix)]
+mod neighbours;
 mod period;
 #[cfg(unix)]
 mod scheduled;

@@ -8,12 +8,13 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use futures::future::try_join_all;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use tokio::sync::mpsc;
 
-use crate::client::lock_view::LockView;
+use crate::client::lock_view::{LockView, State};
 use crate::client::nodes::{connect_observer, current};
+use crate::client::permits::Permits;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
@@ -82,14 +83,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
                 Some(Typed::Scroll(by)) => model.scroll(by),
             },
             _ = ticks.tick() => {
-                let found = join_all(args.keys.iter().map(|key| redlock.inspect(key))).await;
-                let nodes = current(&redlock);
-                let locks = args.keys.iter().zip(found).map(|(key, found)| {
-                    let found = found.map_err(|error| Failure::usage(error.to_string()))?;
-                    Ok(Lock::of(key, &LockView::new(found, &nodes)))
-                });
-                let locks = locks.collect::<Result<_, Failure>>()?;
-                let events = model.update(nodes, locks);
+                let locks = try_join_all(args.keys.iter().map(|key| rows(&redlock, key))).await?.concat();
+                let events = model.update(current(&redlock), locks);
                 if let Some(log) = &mut log {
                     log.write(model.events.iter().take(events));
                 }
@@ -99,6 +94,18 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     }
     redlock.close(Duration::ZERO).await;
     Ok(exit::OK)
+}
+
+/// A lock, or a semaphore with its permits.
+async fn rows(redlock: &redquorum::Redlock, key: &str) -> Result<Vec<Lock>, Failure> {
+    let (lock, permits) = tokio::try_join!(LockView::fetch(redlock, key), Permits::fetch(redlock, key))?;
+    let mut first = Lock::of(key, &lock);
+    if !permits.is_empty() && first.state != State::Held {
+        let holder = Some(permits.in_use());
+        first = Lock { state: State::Held, who: holder.clone(), holder, waiting: permits.waiting(), ..first };
+    }
+    let slots = permits.0.iter().map(|permit| Lock { waiting: 0, ..Lock::of(&permit.name, &permit.lock) });
+    Ok([first].into_iter().chain(slots).collect())
 }
 
 /// The file of `--events`: one line of JSON for each.

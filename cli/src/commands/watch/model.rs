@@ -118,7 +118,9 @@ impl Model {
                 events.push((Tone::Warning, of(), "was restarted".to_owned()));
             }
         }
-        for (before, after) in self.locks.iter().zip(&locks) {
+        for after in &locks {
+            // The rows of a semaphore's permits come and go.
+            let Some(before) = self.locks.iter().find(|before| before.key == after.key) else { continue };
             let changes = changes(before, after);
             events.extend(changes.map(|(tone, text)| (tone, Subject::Lock(after.key.clone()), text)));
         }

@@ -23,6 +23,8 @@ pub struct Status {
     pub answered: usize,
     pub needed: usize,
     pub nodes: Vec<StatusNode>,
+    /// The permits in use of a semaphore of this name. With any, the state is `held`, and `waiting` includes its waiters.
+    pub permits: Vec<Permit>,
     /// The latest periods of a scheduled job, newest first. Null if too few nodes told them.
     pub history: Option<Vec<JobRun>>,
 }
@@ -55,6 +57,23 @@ pub struct HolderDetails {
     /// Null unless readers share the lock.
     pub readers: Option<u32>,
     pub revoked: bool,
+    /// The holder is a request for several keys that still waits for another one.
+    pub holder_is_waiting: bool,
+    /// A writer waits for the lock, and holds back new readers.
+    pub writer_is_waiting: bool,
+}
+
+/// A semaphore's permit that is in use.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "permit")]
+pub struct Permit {
+    pub slot: usize,
+    /// The name of the slot's lock.
+    pub key: String,
+    pub holder: Option<String>,
+    #[serde(flatten)]
+    pub details: HolderDetails,
+    pub remaining_ms: Option<f64>,
 }
 
 /// The result of `list`.

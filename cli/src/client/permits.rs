@@ -1,0 +1,75 @@
+//! The permits of a semaphore that are in use. The nodes do not know how many it has.
+
+use redquorum::Redlock;
+
+use super::lock_view::{Expiry, LockView, State};
+use crate::exit::Failure;
+use crate::output::format::count;
+use crate::output::json;
+use crate::output::table::{Table, plain};
+
+/// One permit that is in use.
+#[derive(Clone, Debug)]
+pub struct Permit {
+    pub slot: usize,
+    /// The name of the slot's lock.
+    pub name: String,
+    pub lock: LockView,
+}
+
+/// Empty for a name that is no semaphore's.
+#[derive(Clone, Debug)]
+pub struct Permits(pub Vec<Permit>);
+
+impl Permits {
+    pub async fn fetch(redlock: &Redlock, name: &str) -> Result<Self, Failure> {
+        let slots = redlock.inspect_permits(name).await.map_err(|error| Failure::usage(error.to_string()))?;
+        let nodes = redlock.nodes();
+        let permits = slots.into_iter().map(|(slot, lock)| Permit {
+            slot,
+            name: format!("{name}:slot:{slot}"),
+            lock: LockView::new(lock, &nodes),
+        });
+        Ok(Self(permits.filter(|permit| permit.lock.state() == State::Held).collect()))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Each slot reports the waiters of the whole semaphore.
+    pub fn waiting(&self) -> u32 {
+        self.0.iter().map(|permit| permit.lock.waiting()).max().unwrap_or_default()
+    }
+
+    pub fn in_use(&self) -> String {
+        format!("{} in use", count(self.0.len(), "permit"))
+    }
+
+    pub fn summary(&self) -> String {
+        match self.waiting() {
+            0 => format!("{}, none waiting", self.in_use()),
+            waiting => format!("{}, {waiting} waiting", self.in_use()),
+        }
+    }
+
+    pub fn table(&self) -> Table {
+        let mut table = Table::new(&["permit", "remaining", "holder"]);
+        for Permit { name, lock, .. } in &self.0 {
+            let remaining = lock.remaining().map_or("-".to_owned(), Expiry::describe);
+            table.row([name.clone(), remaining, lock.who().unwrap_or_default()].map(plain));
+        }
+        table
+    }
+
+    pub fn values(&self) -> Vec<json::Permit> {
+        let value = |Permit { slot, name, lock }: &Permit| json::Permit {
+            slot: *slot,
+            key: name.clone(),
+            holder: lock.value().map(str::to_owned),
+            details: lock.details(),
+            remaining_ms: lock.remaining().and_then(Expiry::millis),
+        };
+        self.0.iter().map(value).collect()
+    }
+}

@@ -1,0 +1,52 @@
+//! What `run` says about other users of its lock's name.
+
+use futures::future::join_all;
+use redquorum::Redlock;
+
+use super::job::Job;
+use crate::client::lock_view::{LockView, State};
+use crate::client::permits::Permits;
+use crate::output::json::Event;
+
+impl Job<'_> {
+    /// Says which lock is in the way.
+    pub async fn announce_wait(&self, redlock: &Redlock) {
+        if self.args.permits.is_some() {
+            let Ok(permits) = Permits::fetch(redlock, &self.args.key).await else { return };
+            let first = permits.0.first().map(|permit| &permit.lock);
+            let state = first.map_or(State::Unknown, LockView::state).name();
+            let holder = first.and_then(LockView::value).map(str::to_owned);
+            let text = format!("waiting for a permit of \"{}\": {}", self.args.key, permits.summary());
+            return self.event(Event::Waiting { state, holder, waiting: permits.waiting() }, &text);
+        }
+        let views = join_all(self.args.keys().map(|key| LockView::fetch(redlock, key))).await;
+        // Of several keys, this process may hold some itself. It waits in the queue of the next one.
+        let views = self.args.keys().zip(views).filter_map(|(key, view)| Some((key, view.ok()?)));
+        let Some((key, found)) =
+            views.max_by_key(|(_, view)| (view.waiting() > 0, view.state() != State::Free))
+        else {
+            return;
+        };
+        let (state, holder) = (found.state().name(), found.value().map(str::to_owned));
+        let text = format!("waiting for lock \"{key}\": {}", found.summary());
+        self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
+    }
+
+    /// Warns if the name is in use both as a lock and as a semaphore. Each side checks after it has acquired, so at least one
+    /// sees the other.
+    pub async fn warn_of_namesake(&self, redlock: &Redlock) {
+        let key = &self.args.key;
+        let is_in_use = match self.args.permits {
+            _ if self.args.quiet && !self.output.json => false,
+            Some(_) => LockView::fetch(redlock, key).await.is_ok_and(|lock| lock.state() == State::Held),
+            None => Permits::fetch(redlock, key).await.is_ok_and(|permits| !permits.is_empty()),
+        };
+        if is_in_use {
+            let text = format!(
+                "warning: \"{key}\" is in use both as a lock and as a semaphore, and these do not exclude each other: give all \
+                 runs --permits, or none"
+            );
+            self.event(Event::Warning, &text);
+        }
+    }
+}
