@@ -1,7 +1,8 @@
 //! The storm's clients on Sentinel groups that fail over again and again.
 //!
-//! Half of the clients ask the Sentinels. The others have a plain address behind a proxy, which leads to the old primary until
-//! the fault is over. `REDQUORUM_STORM_CONFIRM=0` switches confirmation off, and the checker should then find two holders.
+//! Two clients ask the Sentinels. The others have plain addresses: one behind a proxy that leads to the old primary
+//! until the fault is over, and one behind a proxy that switches at once. `REDQUORUM_STORM_CONFIRM=0` turns
+//! confirmation off, and the checker should then find two holders.
 
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
@@ -17,7 +18,7 @@ use super::storm::CLIENTS;
 use super::{TTL, history, ms, seconds};
 
 /// Long enough for a new term to grant locks while the old primary is still in use.
-const LONGEST_FAULT: u64 = 10_000;
+const LONGEST_FAULT: u64 = 12_000;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -59,16 +60,19 @@ fn torture(nodes: usize, length: Duration) {
     let confirm = std::env::var("REDQUORUM_STORM_CONFIRM").unwrap_or_else(|_| "1".to_owned());
     let folder = tempfile::tempdir().expect("a folder");
     let groups: Vec<_> = (0..nodes).map(|_| Group::start(3, 3)).collect();
-    let proxies: Vec<_> = groups.iter().map(|group| Proxy::start(&group[0])).collect();
-    let urls: [Vec<_>; 2] = [
+    let proxies: Vec<_> = groups.iter().map(|group| [(); 2].map(|()| Proxy::start(&group[0]))).collect();
+    let plain =
+        |kind: usize| proxies.iter().map(|pair| format!("{}?confirm={confirm}", pair[kind].url())).collect();
+    let urls: [Vec<_>; 3] = [
         groups.iter().map(|group| format!("{}&confirm={confirm}", group.url())).collect(),
-        proxies.iter().map(|proxy| format!("{}?confirm={confirm}", proxy.url())).collect(),
+        plain(0),
+        plain(1),
     ];
     let start = |place: usize| {
         let mut command = Command::new(std::env::current_exe().expect("this program"));
         command.args(["--exact", "client", "--ignored", "--nocapture"]).stdout(Stdio::null());
         command
-            .env("REDQUORUM_CHILD_NODES", urls[place % 2].join(","))
+            .env("REDQUORUM_CHILD_NODES", urls[place % 3].join(","))
             .env("REDQUORUM_CHILD_FOLDER", folder.path());
         Client(command.spawn().expect("a client"))
     };
@@ -77,9 +81,9 @@ fn torture(nodes: usize, length: Duration) {
     // The groups fail independently, so at times a majority of them does.
     let until = Instant::now() + length;
     let faults: usize = thread::scope(|scope| {
-        let storms = groups.iter().zip(&proxies).zip(0_u64..).map(|((group, proxy), index)| {
+        let storms = groups.iter().zip(&proxies).zip(0_u64..).map(|((group, proxies), index)| {
             scope.spawn(move || {
-                fail_repeatedly(group, proxy, StdRng::seed_from_u64(u64::wrapping_add(seed, index)), until)
+                fail_repeatedly(group, proxies, StdRng::seed_from_u64(u64::wrapping_add(seed, index)), until)
             })
         });
         storms.collect::<Vec<_>>().into_iter().map(|storm| storm.join().expect("no panic")).sum()
@@ -112,7 +116,12 @@ fn torture(nodes: usize, length: Duration) {
 }
 
 /// Returns the number of faults.
-fn fail_repeatedly(group: &Group, proxy: &Proxy, mut random: StdRng, until: Instant) -> usize {
+fn fail_repeatedly(
+    group: &Group,
+    [lagging, prompt]: &[Proxy; 2],
+    mut random: StdRng,
+    until: Instant,
+) -> usize {
     let first = random.random_range(0..FAULTS.len());
     for (count, fault) in FAULTS.into_iter().cycle().skip(first).enumerate() {
         thread::sleep(ms(random.random_range(1_000..LONGEST_FAULT)));
@@ -128,7 +137,14 @@ fn fail_repeatedly(group: &Group, proxy: &Proxy, mut random: StdRng, until: Inst
             Fault::Crash => group[primary].kill9(),
             Fault::ReplicaRestart => group[replica].kill9(),
         }
-        thread::sleep(ms(random.random_range(200..LONGEST_FAULT)));
+        let (end, mut named) = (Instant::now() + ms(random.random_range(200..LONGEST_FAULT)), primary);
+        while Instant::now() < end {
+            if std::mem::replace(&mut named, group.primary()) != named {
+                prompt.leads_to(&group[named]);
+                prompt.reset();
+            }
+            thread::sleep(ms(100));
+        }
         match fault {
             Fault::Partition => group.reconnect(primary),
             Fault::ForcedFailover => {}
@@ -136,7 +152,9 @@ fn fail_repeatedly(group: &Group, proxy: &Proxy, mut random: StdRng, until: Inst
             Fault::Crash => group[primary].restart(),
             Fault::ReplicaRestart => group[replica].restart(),
         }
-        proxy.leads_to(&group[group.reunite()]);
+        let primary = &group[group.reunite()];
+        lagging.leads_to(primary);
+        prompt.leads_to(primary);
     }
     unreachable!("the faults repeat for ever")
 }

@@ -66,6 +66,8 @@ async fn fail_over(fault: Fault, confirm: u8, sentinels: usize, ttl: Duration) -
     if fault == Fault::Freeze {
         tokio::time::sleep(ms(200)).await;
         group[0].thaw();
+        // Commands from its socket buffers may keep the key for one more TTL before the stayer can take it.
+        tokio::time::sleep(ttl).await;
     }
     tokio::time::sleep(TTL).await;
     Run { overlapped: contenders.overlapped(), pause, sync }
@@ -85,11 +87,12 @@ async fn a_forced_failover_gives_one_holder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_primary_is_left_and_grants_nothing_when_it_resumes() {
     assert!(!fail_over(Fault::Freeze, 1, 1, TTL).await.overlapped);
+    assert!(fail_over(Fault::Freeze, 0, 1, TTL).await.overlapped);
 }
 
 /// Prints the figures of `docs/failover.md`. `REDQUORUM_FAILOVER_RUNS` and `REDQUORUM_FAILOVER_TTL` (seconds) set its size.
 #[test]
-#[ignore = "takes a quarter of an hour"]
+#[ignore = "takes several minutes"]
 fn many_failovers() {
     const PARALLEL: usize = 10;
     let setting =
