@@ -67,8 +67,12 @@ fn members_given_as_nodes_are_told_the_groups_address() {
         for args in [&["run", "job", "--", "true"][..], &["nodes"], &["doctor", "--clocks", "10ms"]] {
             let output = run_to_end(cli_with(&urls, args));
             assert!(code(&output) != 0 && text(&output).contains(&address), "{args:?}: {output:?}");
-            assert!(!text(&output).contains("REPLICAOF"), "{args:?}: {output:?}");
         }
+        assert_eq!(
+            Vec::from_iter(diagnose(&urls, &["--no-restart-delay"]).1),
+            ["no-majority", "no-primary"],
+            "one cause, and its effect"
+        );
     }
 }
 

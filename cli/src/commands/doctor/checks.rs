@@ -358,6 +358,9 @@ pub const CHECKS: &[Check] = &[
 ];
 
 fn unexplained_refusals(survey: &Survey) -> Vec<Finding> {
+    if survey.topology_error.is_some() {
+        return Vec::new();
+    }
     let others = CHECKS.iter().filter(|fault| {
         fault.level == Level::Danger && !["refuses-locks", "no-majority"].contains(&fault.name)
     });

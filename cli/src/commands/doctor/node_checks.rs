@@ -27,12 +27,12 @@ fn each(survey: &Survey, check: impl Fn(&Endpoint, &ServerInfo) -> Option<(Strin
     found.collect()
 }
 
-/// Like [`each`], for faults that do not apply to a node whose address names a group.
+/// Like [`each`], for faults that do not apply to a node that is a group, or should be given as one.
 fn each_plain(
     survey: &Survey,
     check: impl Fn(&Endpoint, &ServerInfo) -> Option<(String, Fix)>,
 ) -> Vec<Finding> {
-    unless(each(survey, check), |index| survey.group(index).is_some())
+    unless(each(survey, check), |index| survey.group(index).is_some() || survey.topology_error.is_some())
 }
 
 fn unless(mut findings: Vec<Finding>, is_exempt: impl Fn(usize) -> bool) -> Vec<Finding> {
