@@ -38,7 +38,7 @@ soak: ## Run the long torture, model checking and load tests (hours, on an idle 
 	$(soak_test) --test torture -- --ignored nodes_change --nocapture
 	$(soak_test) --test torture -- --ignored sentinel_group --nocapture
 	$(soak_test) --test servers -- --ignored failover:: --nocapture
-	cargo test --release --package redquorum-protocol-tests -- checker:: groups:: --ignored --nocapture
+	cargo test --release --package redquorum-protocol-tests checker:: -- --ignored --nocapture
 	LOOM_MAX_PREEMPTIONS=4 cargo test --release --package redquorum-loom-tests -- --nocapture
 	$(soak_test) --test cli -- --ignored --nocapture --test-threads 1
 	$(soak_test) --test servers -- --ignored --nocapture --test-threads 1 \

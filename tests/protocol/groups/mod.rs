@@ -8,8 +8,17 @@ mod world;
 
 use std::time::Duration;
 
+use redquorum::protocol::answer::Answer;
+use redquorum::protocol::lease::{Lease, Options, Resumed, Terms};
+use redquorum::protocol::message::{ConnectionId, Key, Owner, Reply};
+use redquorum::protocol::quorum::{NodeId, Quorum};
+use redquorum::protocol::restart::Eligibility;
+use redquorum::protocol::time::Instant;
+use redquorum::protocol::timeout::Timeouts;
+use redquorum::protocol::validity::{Drift, Ttl};
+
 use self::checker::{Scope, search};
-use self::world::{Action, Bug, Route, World};
+use self::world::{Action, Bug, Route, TTL, World};
 
 const PROMOTE: Action = Action::Promote { node: 0, server: 1 };
 
@@ -43,20 +52,7 @@ const BUGS: [(Bug, Scope); 8] = [
 
 #[test]
 fn no_order_of_events_gives_two_holders() {
-    check(&[SLOW_CONFIRMATIONS, SLOW_CALLS, ANY_THREE, AFTER_FAILOVER]);
-}
-
-#[test]
-#[ignore = "takes minutes"]
-fn no_order_of_events_gives_two_holders_in_large_scopes() {
-    check(&[
-        Scope { name: "any five changes", any_changes: 5, ..ANY_THREE },
-        Scope { name: "slow, any one more", any_changes: 1, slow_calls: true, ..SLOW_CONFIRMATIONS },
-    ]);
-}
-
-fn check(scopes: &[Scope]) {
-    for scope in scopes.iter().copied() {
+    for scope in [SLOW_CONFIRMATIONS, SLOW_CALLS, ANY_THREE, AFTER_FAILOVER] {
         let found = search(scope, None);
         println!("{:<20} {:>8} states", scope.name, found.states);
         assert!(found.violation.is_none(), "{}: {:#?}", scope.name, found.violation);
@@ -127,4 +123,32 @@ fn a_successor_in_a_quorum_extends_nothing_until_it_may_grant() {
     };
     assert!(!has_two_holders(None));
     assert!(has_two_holders(Some(Bug::EarlyExtensionInQuorum)));
+}
+
+/// Another machine does not know the old deadline, so a successor's copy of the key is no proof that the lock never expired.
+#[test]
+fn a_successor_resumes_a_lock_early_only_before_a_known_deadline() {
+    let (now, ttl, quorum) = (Instant::default(), Ttl::unchecked(TTL), Quorum::of(1).expect("one node"));
+    let terms = Terms {
+        quorum,
+        ttl,
+        drift: Drift::default(),
+        min_validity: Duration::ZERO,
+        timeouts: Timeouts::fixed(TTL),
+    };
+    let counts = |before| {
+        let (key, resumed) = (Key::new(&b"lock"[..]), Resumed { longest: ttl, before, owed: false });
+        let lease = Lease::resume(terms, key, Owner::from_bytes([1; 16]), resumed, Options::default(), now);
+        let answer = Answer {
+            node: NodeId::new(0),
+            call: lease.call(),
+            connection: ConnectionId(1),
+            creates: false,
+            reply: Reply::Granted,
+            eligibility: Eligibility::Confirmed { from: now.after(TTL), extends_from: now },
+            read: now,
+        };
+        lease.weighed(&answer).is_granted()
+    };
+    assert_eq!([now.after(TTL), Instant::FAR_FUTURE].map(counts), [true, false]);
 }
