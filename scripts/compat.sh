@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 . scripts/tools.sh
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-releases=$cache/releases-$({ rustc --version && cat scripts/compat.sh tests/compat/client.rs; } | cksum | cut -d' ' -f1)
+releases=$cache/releases-$({ rustc --version && cat scripts/compat.sh tests/compat/{client,peer}.rs; } | cksum | cut -d' ' -f1)
 
 # build_release REVISION CLI_PACKAGE_FOLDER SED_SCRIPT_FOR_THE_CLIENT
 build_release() (
@@ -14,15 +14,19 @@ build_release() (
     [ ! -e "$tree/.complete" ] || exit 0
     git cat-file -e "$1" || { echo "revision $1 is missing: run git fetch --unshallow" >&2 && exit 1; }
     mkdir -p "$tree/$2/src/bin"
-    # With fresh timestamps, since both releases share a target directory.
+    # With fresh timestamps, since the releases share a target directory.
     git archive "$1" | tar -xmC "$tree"
     sed "$3" tests/compat/client.rs >"$tree/$2/src/bin/compat-client.rs"
+    [ ! -d "$tree/src/client/primitives" ] || cp tests/compat/peer.rs "$tree/$2/src/bin/compat-peer.rs"
     cd "$tree"
     export CARGO_TARGET_DIR=$cache/releases-target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
     cargo build --locked --all-features --bins --manifest-path "$2/Cargo.toml"
-    cp "$CARGO_TARGET_DIR"/debug/{redquorum,compat-client} .
-    if [ "$1" = b25cb16 ]; then
-        cargo doc --locked --no-deps --all-features
+    for program in redquorum "$2"/src/bin/compat-*.rs; do
+        cp "$CARGO_TARGET_DIR/debug/$(basename "$program" .rs)" .
+    done
+    if [ "$1" != f7bf8af ]; then
+        rm -rf "$CARGO_TARGET_DIR/doc"
+        cargo doc --locked --no-deps --all-features --package redquorum
         cp -r "$CARGO_TARGET_DIR/doc" .
     fi
     touch .complete
@@ -30,12 +34,15 @@ build_release() (
 
 build_release f7bf8af . s/without_restart_delay/no_restart_guard/
 build_release b25cb16 cli ''
+build_release 09c2398 cli ''
 scripts/languages.sh
 
 status=0
 rm -rf "$target/doc/redquorum"
 cargo doc --locked --no-deps --all-features --package redquorum
-python3 tests/compat/api.py "$releases/b25cb16/doc/redquorum" "$target/doc/redquorum" || status=1
+for release in b25cb16 09c2398; do
+    python3 tests/compat/api.py "$releases/$release/doc/redquorum" "$target/doc/redquorum" || status=1
+done
 
 workspace=(--locked --workspace --all-features)
 cargo build "${workspace[@]}" --bins --examples --message-format json-render-diagnostics >"$target/artifacts.json"

@@ -6,7 +6,7 @@ use harness::{Cluster, Port};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::{CURRENT, FIRST, SECOND, redquorum, stdout};
+use crate::{CURRENT, FIRST, SECOND, THIRD, redquorum, stdout};
 
 /// A flag may be hidden from the help, so each is given to the parser.
 #[test]
@@ -14,7 +14,7 @@ use crate::{CURRENT, FIRST, SECOND, redquorum, stdout};
 fn released_flags_are_accepted() {
     let command_line = Regex::new(r"(?m)^  ([a-z]+)  ").expect("a pattern");
     let flag_line = Regex::new(r"(?m)^  (?:(-\w), |    )(--[a-z-]+)( <)?").expect("a pattern");
-    for release in [FIRST, SECOND] {
+    for release in [FIRST, SECOND, THIRD] {
         let (help, mut tried) = (stdout(redquorum(release).arg("--help")), 0);
         for command in command_line.captures_iter(&help).filter(|command| &command[1] != "help") {
             let command = &command[1];
@@ -54,6 +54,7 @@ fn released_configuration_files_are_accepted() {
             SECOND,
             &["no-restart-delay = true", "connect-timeout = '9s'", "reply-timeout = '300ms'", &next_nodes],
         ),
+        (THIRD, &["probe-interval = '1m'", "wait = 20", "restart-delay = 3"]),
     ] {
         let text = format!("nodes = {:?}\nprefix = 'app:'\nttl = '3s'\n{}", cluster.urls(), keys.join("\n"));
         std::fs::write(&file, &text).expect("written");
@@ -89,6 +90,31 @@ fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
 #[test]
 #[ignore = "make compat"]
 fn exit_codes_and_json_fields_remain() {
+    compare_with(SECOND, &[]);
+    compare_with(
+        THIRD,
+        &[
+            ("run -v --also g --reason why f -- true", 0),
+            ("run -v --permits 2 h -- true", 0),
+            ("run -v --shared i -- true", 0),
+            ("run -v --writer i -- true", 0),
+            ("run -v --once today --retention 1h j -- true", 0),
+            ("run -v --once today j -- false", 0),
+            ("run -v --hold-at-least 30s k -- true", 0),
+            ("run --nonblock k -- true", 75),
+            ("run --timeout 0.1 k -- true", 75),
+            ("status k", 0),
+            ("list", 0),
+            ("bench --count 10 --contenders 2", 0),
+            ("revoke --holder none free", 76),
+            ("revoke --holder none k", 75),
+            ("revoke k", 0),
+        ],
+    );
+}
+
+/// Runs the calls that all releases have and `more`, with a release and with the current version.
+fn compare_with(release: &str, more: &[(&str, i32)]) {
     let closed = Port::reserve().expect("a port");
     let unreachable = format!("--nodes redis://127.0.0.1:{} run --wait 0 job -- true", closed.number());
     let cases = [
@@ -114,7 +140,7 @@ fn exit_codes_and_json_fields_remain() {
         ("--config /nonexistent nodes", 78),
         (&unreachable, 69),
     ];
-    let [old, new] = [SECOND, CURRENT].map(|version| {
+    let [old, new] = [release, CURRENT].map(|version| {
         let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().expect("a folder"));
         cluster[0].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
         cluster[0].command(&["CONFIG", "SET", "maxmemory", "1gb"]);
@@ -122,7 +148,7 @@ fn exit_codes_and_json_fields_remain() {
         let config = format!("nodes = {:?}\nno-restart-delay = true\nttl = '60s'", cluster.urls());
         std::fs::write(folder.path().join("config"), config).expect("written");
         let mut found = BTreeSet::new();
-        for (arguments, code) in cases {
+        for &(arguments, code) in cases.iter().chain(more) {
             let mut command = redquorum(version);
             command
                 .current_dir(&folder)

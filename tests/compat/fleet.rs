@@ -6,13 +6,12 @@ use std::process::Command;
 use harness::Cluster;
 use tempfile::NamedTempFile;
 
-use crate::{CURRENT, FIRST, SECOND, folder, redquorum, stdout};
+use crate::{CURRENT, FIRST, SECOND, THIRD, program, redquorum, stdout};
 
 const COUNTER: &str = "{job}:redquorum:fence";
 
 fn client(version: &str, cluster: &Cluster, command: &str, kind: &str, file: &Path) -> Command {
-    let program = if version == CURRENT { "examples/compat-client" } else { "compat-client" };
-    let mut client = Command::new(folder(version).join(program));
+    let mut client = Command::new(program(version, "compat-client"));
     client.args([&cluster.urls().join(","), command, kind]).arg(file);
     client
 }
@@ -20,7 +19,9 @@ fn client(version: &str, cluster: &Cluster, command: &str, kind: &str, file: &Pa
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
 async fn releases_exclude_each_other_and_take_fair_turns() {
-    for (release, kind) in [(FIRST, "plain"), (SECOND, "plain"), (SECOND, "fenced")] {
+    for (release, kind) in
+        [(FIRST, "plain"), (SECOND, "plain"), (SECOND, "fenced"), (THIRD, "plain"), (THIRD, "fenced")]
+    {
         let (cluster, log) = (Cluster::start(5), NamedTempFile::new().expect("a file"));
         let redlock = clients::client(cluster.urls()).await;
         let gate = clients::held_on_all(&redlock, "job").await;
@@ -48,7 +49,9 @@ async fn releases_exclude_each_other_and_take_fair_turns() {
 #[test]
 #[ignore = "make compat"]
 fn lock_parts_resume_in_another_release() {
-    for (from, to) in [(FIRST, CURRENT), (CURRENT, FIRST), (SECOND, CURRENT), (CURRENT, SECOND)] {
+    for (from, to) in
+        [FIRST, SECOND, THIRD].into_iter().flat_map(|release| [(release, CURRENT), (CURRENT, release)])
+    {
         // The first release cannot read the counters of later ones.
         for kind in ["plain", "fenced"].into_iter().filter(|kind| (to, *kind) != (FIRST, "fenced")) {
             let (cluster, parts) = (Cluster::start(5), NamedTempFile::new().expect("a file"));
@@ -64,10 +67,11 @@ fn lock_parts_resume_in_another_release() {
 #[test]
 #[ignore = "make compat"]
 fn tokens_continue_above_the_counters_of_each_release() {
-    for release in [FIRST, SECOND] {
+    for release in [FIRST, SECOND, THIRD] {
         let cluster = Cluster::start(5);
         let run = |version| -> u64 {
-            let flag = if version == SECOND { "--no-restart-delay" } else { "--no-restart-guard" };
+            let flag =
+                if [FIRST, CURRENT].contains(&version) { "--no-restart-guard" } else { "--no-restart-delay" };
             let arguments =
                 [flag, "run", "--ttl", "60s", "--fenced", "job", "--", "printenv", "REDQUORUM_FENCING_TOKEN"];
             let token =
@@ -83,7 +87,7 @@ fn tokens_continue_above_the_counters_of_each_release() {
             }
         }
 
-        let tokens = [ahead, run(release), run(CURRENT), run(CURRENT), run(SECOND)];
+        let tokens = [ahead, run(release), run(CURRENT), run(CURRENT), run(SECOND), run(THIRD)];
 
         assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");
     }

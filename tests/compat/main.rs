@@ -2,6 +2,7 @@
 
 mod cli;
 mod fleet;
+mod peers;
 mod primitives;
 mod source;
 
@@ -10,6 +11,7 @@ use std::process::Command;
 
 const FIRST: &str = "f7bf8af";
 const SECOND: &str = "b25cb16";
+const THIRD: &str = "09c2398";
 const CURRENT: &str = "current";
 
 /// The folder with the programs of a version, and with the sources of a release.
@@ -20,6 +22,11 @@ fn folder(version: &str) -> PathBuf {
         }
         _ => PathBuf::from(std::env::var_os("REDQUORUM_RELEASES").expect("run `make compat`")).join(version),
     }
+}
+
+/// A test program that was built against a version.
+fn program(version: &str, name: &str) -> PathBuf {
+    folder(version).join(if version == CURRENT { "examples" } else { "" }).join(name)
 }
 
 /// The CLI of a version, isolated from the user's configuration.

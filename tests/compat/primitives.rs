@@ -72,7 +72,7 @@ impl Rival {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
-async fn the_last_release_shares_keys_with_every_primitive() {
+async fn the_second_release_shares_keys_with_every_primitive() {
     let cluster = Cluster::start(5);
     Rival::Release { nodes: cluster.urls().join(","), folder: TempDir::new().unwrap() }
         .meets_every_primitive(&cluster)

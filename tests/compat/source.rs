@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::{CURRENT, FIRST, SECOND, folder, stdout};
+use crate::{CURRENT, FIRST, SECOND, THIRD, folder, stdout};
 
 const CRATES: [&str; 11] = [
     "axum",
@@ -57,6 +57,40 @@ fn examples_of_the_second_release_run_unchanged() {
     assert_eq!(run_examples(SECOND, &[]), 11);
 }
 
+#[test]
+#[ignore = "make compat"]
+fn examples_of_the_third_release_run_unchanged() {
+    assert_eq!(run_examples(THIRD, &[]), 14);
+}
+
+/// The README's program with only its addresses replaced, on five new servers that keep closing its connections.
+#[test]
+#[ignore = "make compat"]
+fn the_readme_program_runs_on_real_servers() {
+    let readme = fs::read_to_string(harness::top().join("README.md")).expect("the README");
+    let mut source = readme
+        .split("```")
+        .find_map(|block| block.strip_prefix("rust,no_run"))
+        .expect("a program")
+        .to_owned();
+    let (cluster, scratch) = (harness::Cluster::just_started(5), tempfile::tempdir().expect("a folder"));
+    for (port, server) in (7101..).zip(cluster.iter()) {
+        source = source.replace(&format!("127.0.0.1:{port}"), &server.url());
+    }
+    fs::write(scratch.path().join("main.rs"), source).expect("written");
+    stdout(Command::new("rustc").args(["--edition=2024", "main.rs"]).args(libraries()).current_dir(&scratch));
+
+    let mut program =
+        Command::new(scratch.path().join("main")).current_dir(&scratch).spawn().expect("started");
+    while program.try_wait().expect("a status").is_none() {
+        std::thread::sleep(std::time::Duration::from_millis(1_500));
+        cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+    }
+
+    assert!(program.wait().expect("a status").success());
+    assert!(scratch.path().join("invoice-4711.txt").exists());
+}
+
 /// The exception matches on renamed struct variants, which cannot have an alias.
 #[test]
 #[ignore = "make compat"]
@@ -72,7 +106,13 @@ fn cargo_features_remain() {
         let table = text.split("\n[").find(|table| table.starts_with("features]")).expect("features");
         table.lines().filter_map(|line| Some(line.split_once(" = [")?.0.to_owned())).collect()
     };
-    for (release, manifest) in [(FIRST, "Cargo.toml"), (SECOND, "Cargo.toml"), (SECOND, "cli/Cargo.toml")] {
+    for (release, manifest) in [
+        (FIRST, "Cargo.toml"),
+        (SECOND, "Cargo.toml"),
+        (SECOND, "cli/Cargo.toml"),
+        (THIRD, "Cargo.toml"),
+        (THIRD, "cli/Cargo.toml"),
+    ] {
         let (old, new) =
             (features(&folder(release).join(manifest)), features(&harness::top().join(manifest)));
         assert!(!old.is_empty() && old.iter().all(|feature| new.contains(feature)), "{old:?} became {new:?}");

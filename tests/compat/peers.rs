@@ -1,0 +1,150 @@
+//! Every primitive between the current version and the first release that has them all, in both directions.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use clients::{SOON, until_waiting};
+use harness::{Cluster, eventually};
+
+use crate::{CURRENT, THIRD, program};
+
+const KEY: &str = "pool:slot:0";
+const KINDS: [&str; 6] = ["plain", "multi", "permit", "read", "write", "lead"];
+
+/// A running `peer.rs`.
+struct Peer {
+    version: &'static str,
+    child: Child,
+    replies: BufReader<ChildStdout>,
+}
+
+impl Peer {
+    fn start(version: &'static str, cluster: &Cluster) -> Self {
+        let mut command = Command::new(program(version, "compat-peer"));
+        command.arg(cluster.urls().join(",")).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().expect("started");
+        Self { version, replies: BufReader::new(child.stdout.take().expect("a pipe")), child }
+    }
+
+    fn send(&mut self, command: &str) {
+        writeln!(self.child.stdin.as_ref().expect("a pipe"), "{command}").expect("it runs");
+    }
+
+    fn reply(&mut self) -> String {
+        (&mut self.replies).lines().next().expect("a reply").expect("text")
+    }
+
+    #[track_caller]
+    fn expect(&mut self, command: &str, expected: &str) {
+        self.send(command);
+        assert_eq!(self.reply(), expected, "{}: {command}", self.version);
+    }
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Servers of each of these numbers with a peer of each version, in both orders.
+fn fleets(sizes: &[usize]) -> impl Iterator<Item = (Cluster, Peer, Peer)> {
+    sizes.iter().flat_map(|nodes| {
+        [(THIRD, CURRENT), (CURRENT, THIRD)].into_iter().map(|(one, other)| {
+            let cluster = Cluster::start(*nodes);
+            let peers = (Peer::start(one, &cluster), Peer::start(other, &cluster));
+            (cluster, peers.0, peers.1)
+        })
+    })
+}
+
+/// Waits until no lock is left, on any key: a dropped guard releases in the background.
+async fn until_free(cluster: &Cluster) {
+    let is_lock = |key: &String| !key.contains("redquorum:") || key.ends_with(":gate");
+    eventually(SOON, "no lock is left", || !cluster.iter().any(|server| server.keys().iter().any(is_lock)))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "make compat"]
+async fn each_primitive_excludes_each_and_hands_over() {
+    for (cluster, mut holder, mut rival) in fleets(&[1, 5]) {
+        let observer = clients::client(cluster.urls()).await;
+        for (held, wanted) in KINDS.iter().flat_map(|held| KINDS.map(|wanted| (*held, wanted))) {
+            println!("{} holds {held}, {} wants {wanted}", holder.version, rival.version);
+            holder.expect(&format!("wait {held}"), "held");
+            cluster.key_on_all(KEY, SOON).await;
+            if (held, wanted) == ("read", "read") {
+                rival.expect("try read", "held");
+                holder.expect("release", "released");
+            } else {
+                rival.expect(&format!("try {wanted}"), "refused");
+                rival.send(&format!("wait {wanted}"));
+                match wanted {
+                    // A reader may wait outside the queue, where it cannot be seen.
+                    "read" => tokio::time::sleep(clients::ms(200)).await,
+                    _ => until_waiting(&observer, KEY, 1).await,
+                }
+                holder.expect("release", "released");
+                assert_eq!(rival.reply(), "held");
+            }
+            holder.expect("try plain", "refused");
+            rival.expect("release", "released");
+            until_free(&cluster).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "make compat"]
+async fn permits_are_shared_and_a_waiting_writer_stops_new_readers() {
+    for (cluster, mut one, mut other) in fleets(&[1]) {
+        one.expect("try permit-of-two", "held");
+        other.expect("try permit-of-two", "held");
+        for peer in [&mut one, &mut other] {
+            peer.expect("try permit-of-two", "refused");
+        }
+        one.expect("release", "released");
+        other.expect("release", "released");
+        until_free(&cluster).await;
+
+        one.expect("try read", "held");
+        other.send("wait write");
+        until_waiting(&clients::client(cluster.urls()).await, KEY, 1).await;
+        one.expect("try read", "refused");
+        one.expect("release", "released");
+        assert_eq!(other.reply(), "held");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "make compat"]
+async fn stored_records_are_read_by_the_other_release() {
+    for (cluster, mut writer, mut reader) in fleets(&[1]) {
+        let until_described = async || cluster.key_on_all("{pool:slot:0}:redquorum:holder", SOON).await;
+        writer.expect("once monday", "ran");
+        reader.expect("once monday", "done");
+        reader.expect("once tuesday", "ran");
+        until_free(&cluster).await;
+
+        cluster.command(&["DEL", "{pool:slot:0}:redquorum:holder"]);
+        writer.expect("wait lead", "held");
+        until_described().await;
+        reader.expect("leader", "candidate");
+        writer.expect("release", "released");
+        until_free(&cluster).await;
+
+        writer.expect("wait read", "held");
+        reader.expect("list", "None readers Some(1) revoked false");
+        writer.expect("release", "released");
+        until_free(&cluster).await;
+
+        cluster.command(&["DEL", "{pool:slot:0}:redquorum:holder"]);
+        writer.expect("wait plain", "held");
+        until_described().await;
+        reader.expect("list", "Some(\"about\") readers None revoked false");
+        reader.expect("revoke", "revoked");
+        writer.expect("list", "Some(\"about\") readers None revoked true");
+    }
+}
