@@ -24,31 +24,13 @@ package: ## Package both crates, and take a lock with each outside the checkout
 test-matrix: ## Run the tests against each supported server version
 	@scripts/test.sh matrix
 
-# All of it with the same features, so that nothing is built twice.
-soak_test = cargo test --release --workspace --all-features
-
 .PHONY: test-holders
 test-holders: ## Repeat the mutual exclusion regression tests on each server version (RUNS=50)
 	@scripts/test-holders.sh $(RUNS)
 
 .PHONY: soak
-soak: ## Run the long torture, model checking and load tests (hours, on an idle machine)
-	@scripts/servers.sh matrix >/dev/null
-	$(soak_test) --test torture -- --ignored long_storm --nocapture
-	$(soak_test) --test torture -- --ignored nodes_change --nocapture
-	$(soak_test) --test torture -- --ignored sentinel_group --nocapture
-	$(soak_test) --test servers -- --ignored failover:: --nocapture
-	cargo test --release --package redquorum-protocol-tests checker:: -- --ignored --nocapture
-	LOOM_MAX_PREEMPTIONS=4 cargo test --release --package redquorum-loom-tests -- --nocapture
-	$(soak_test) --test cli -- --ignored --nocapture --test-threads 1
-	$(soak_test) --test servers -- --ignored --nocapture --test-threads 1 \
-		credentials:: renewal:: wall_clock:: crowds:: leftovers:: queue:: max_clients:: resources::
-	REDQUORUM_NO_SCRIPTS_CYCLES=1000 REDQUORUM_NO_SCRIPTS_KEPT=100 $(soak_test) --test servers -- --nocapture locks_do_without_scripts
-	REDQUORUM_STRANGERS=1000 $(soak_test) --test cli -- --nocapture children_of_others a_number_that_is_given
-	REDQUORUM_HOSTILE_SECONDS=60 $(soak_test) --test hostile -- --nocapture --test-threads 1
-	$(soak_test) --test lua -- --ignored --nocapture --test-threads 1 crowd::
-	REDQUORUM_FUZZ=1000000 $(soak_test) --bin redquorum any_file
-	scripts/compose-test.sh "$(soak_test) --test torture -- --ignored containers --nocapture"
+soak: ## Run the long tests (hours, on an idle machine); PERCENT=2 PROFILE=dev for a short run
+	@REDQUORUM_SOAK_PERCENT=$(PERCENT) REDQUORUM_SOAK_PROFILE=$(PROFILE) scripts/soak.sh
 
 bench_arguments = $(if $(QUICK),--quick) $(SECONDS)
 
@@ -63,7 +45,8 @@ bench-peers: ## Compare with other Redlock clients and with etcd; QUICK and SECO
 .PHONY: bench-scripts
 bench-scripts: ## Measure what each operation costs a server, in each supported version
 	@scripts/servers.sh matrix >/dev/null
-	@cargo test --quiet --workspace --all-features --test lua what_operations_cost -- --ignored --nocapture
+	@cargo test --quiet --workspace --all-features --test lua -- --ignored --nocapture --test-threads 1 \
+		what_operations_cost what_a_dead_crowd_costs
 
 .PHONY: bench-docs
 bench-docs: bench-peers ## Run that comparison, and refresh docs/benchmarks.md and its plots

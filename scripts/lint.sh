@@ -63,7 +63,7 @@ check_scripts() {
     need shellcheck
     need ruff
     need actionlint
-    shellcheck --external-sources .ci/run scripts/{bench-peers,compat,image-test,lint,package,test,tools}.sh
+    shellcheck --external-sources .ci/run scripts/{bench-peers,compat,image-test,lint,package,soak,test,tools}.sh
     ruff check --no-cache --extend-select ANN --line-length 120 tests/compat
     actionlint
 }

@@ -39,7 +39,5 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
 
 /// The peak resident size of this process, so the scenario should run alone. NaN without Linux's `/proc`.
 fn peak_megabytes() -> f64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kilobytes = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
-    kilobytes.and_then(|number| number.parse().ok()).unwrap_or(f64::NAN) / 1_024.0
+    redquorum_bench::memory::peak() / 1_048_576.0
 }

@@ -2,6 +2,7 @@
 //!
 //! To add a scenario, write a file with a `run` function and list it in [`SCENARIOS`].
 
+mod capacity;
 mod confirm;
 mod contention;
 mod crowd;
@@ -14,7 +15,7 @@ mod scheduled;
 mod wide_area;
 
 use std::error::Error;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use redquorum_bench::contention::{WORKER, worker};
 use redquorum_bench::nodes;
@@ -24,8 +25,8 @@ type Outcome = Result<(), Box<dyn Error>>;
 type Scenario = fn(&Settings) -> Outcome;
 
 const SCENARIOS: &[(&str, Scenario)] = &[
-    // First, since it reads the peak memory of the process.
     ("crowd", crowd::run),
+    ("capacity", capacity::run),
     ("latency", latency::run),
     ("faults", faults::run),
     ("options", options::run),
@@ -61,14 +62,22 @@ fn run(arguments: Vec<String>) -> Result<(), String> {
     // Cargo adds --bench.
     let arguments = arguments.into_iter().filter(|argument| argument != "--bench");
     let (names, options): (Vec<_>, Vec<_>) = arguments.partition(|it| it.starts_with(char::is_alphabetic));
-    let settings = Settings::read(options.into_iter())?;
+    let settings = Settings::read(options.iter().cloned())?;
     let known: Vec<_> = SCENARIOS.iter().map(|(name, _)| *name).chain(["all"]).collect();
     if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(format!("unknown scenario {name:?}; choose from {}", known.join(", ")));
     }
     let is_chosen =
         |name| names.iter().any(|it| it == name || it == "all") || names.is_empty() && name == "latency";
-    for (name, scenario) in SCENARIOS.iter().filter(|(name, _)| is_chosen(*name)) {
+    let chosen: Vec<_> = SCENARIOS.iter().filter(|(name, _)| is_chosen(*name)).collect();
+    for (name, scenario) in &chosen {
+        // Memory that one scenario freed would hide what the next one takes.
+        if chosen.len() > 1 {
+            let mut alone = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
+            let status = alone.arg(name).args(&options).status().map_err(|error| error.to_string())?;
+            status.success().then_some(()).ok_or(format!("{name} failed"))?;
+            continue;
+        }
         println!("\n{name}, on {}", nodes::version()?);
         scenario(&settings).map_err(|error| format!("{name}: {error}"))?;
     }

@@ -12,6 +12,7 @@ pub mod baseline;
 pub mod contention;
 pub mod locker;
 pub mod measure;
+pub mod memory;
 pub mod nodes;
 pub mod ours;
 pub mod results;

@@ -17,7 +17,7 @@ async fn locks_survive_rotating_passwords() {
 #[tokio::test]
 #[ignore = "full size; part of make soak"]
 async fn locks_survive_rotating_passwords_for_a_minute() {
-    rotate_passwords(60).await;
+    rotate_passwords(harness::soak_size::<u64>(60).max(12)).await;
 }
 
 /// 100 renewed locks survive a new password and killed connections every second.

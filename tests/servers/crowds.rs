@@ -289,7 +289,7 @@ async fn a_crowd_moves_without_a_storm() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes a minute and the whole machine; part of make soak"]
 async fn a_large_crowd_moves_without_a_storm() {
-    crowd(20_000, 5, 1).await;
+    crowd(harness::soak_size(20_000), 5, 1).await;
 }
 
 /// The first in the queue tries once a second to claim a key without an end, whether the queue's node has the key or

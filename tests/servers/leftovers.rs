@@ -69,7 +69,7 @@ async fn a_ghost_after_a_long_freeze_is_cleared() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a figure, for a quiet machine"]
 async fn fifty_ghosts_of_each_kind_are_cleared() {
-    ghosts_are_cleared(50).await;
+    ghosts_are_cleared(harness::soak_size(50)).await;
 }
 
 async fn ghosts_are_cleared(each: usize) {

@@ -23,7 +23,7 @@ async fn a_node_full_of_clients_is_left_in_peace() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a minute"]
 async fn a_minute_full_of_clients() {
-    full_of_clients(20, Duration::from_secs(60)).await;
+    full_of_clients(20, Duration::from_secs(harness::soak_size::<u64>(60).max(10))).await;
 }
 
 async fn full_of_clients(number: u64, time: Duration) {

@@ -192,7 +192,10 @@ async fn a_full_node_keeps_readers_leaders_and_records() {
     let mut leadership = election.campaign("me").await.unwrap();
     let revoked = redlock.acquire("k").await.unwrap();
 
-    let fill = async |_: &_| Ok::<_, ()>(cluster.command(&["CONFIG", "SET", "maxmemory", "1"]));
+    let fill = async |_: &_| {
+        cluster.command(&["CONFIG", "SET", "maxmemory", "1"]);
+        Ok::<_, ()>(())
+    };
     let ran = redlock.lock("job").once("1", TTL, fill).await.unwrap();
     assert!(matches!(ran, Once::Ran { recorded: true, .. }), "{ran:?}");
     assert!(redlock.try_acquire("new").await.is_err());

@@ -330,7 +330,8 @@ async fn holders_are_told_before_the_next_grant() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
 async fn a_thousand_holders_are_told_in_time() {
-    assert!(in_time(lose(1_000).await, 10));
+    let locks = harness::soak_size::<usize>(1_000).max(200);
+    assert!(in_time(lose(locks).await, locks / 100));
 }
 
 mod in_memory {
@@ -375,6 +376,6 @@ mod in_memory {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "full size"]
     async fn a_hundred_thousand_locks_are_kept() {
-        keep(100_000, Duration::from_secs(10)).await;
+        keep(harness::soak_size(100_000), Duration::from_secs(10)).await;
     }
 }

@@ -136,13 +136,13 @@ async fn a_clock_ten_years_ahead_moves_tokens_by_ten_seconds() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a minute"]
 async fn tokens_rise_over_processes_while_nodes_are_wiped_in_full_size() {
-    tokens_rise(10_000, 10, None).await;
+    tokens_rise(harness::soak_size(10_000), 10, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a minute"]
 async fn a_clock_ten_years_ahead_moves_tokens_by_ten_seconds_in_full_size() {
-    tokens_rise(10_000, 10, Some(&faketime().expect("libfaketime is installed"))).await;
+    tokens_rise(harness::soak_size(10_000), 10, Some(&faketime().expect("libfaketime is installed"))).await;
 }
 
 /// Four processes take the same fenced lock until there were `count` holders and `wipes` nodes lost their memory.

@@ -41,7 +41,7 @@ pub fn diagnose(urls: &[String], args: &[&str]) -> (i32, BTreeSet<String>, Value
     }
     let names = findings.iter().filter_map(|finding| Some(finding["fault"].as_str()?.to_owned()));
     let names: BTreeSet<_> = names.collect();
-    assert_agrees(urls, &args, code(&output), &value);
+    assert_agrees(urls, args, code(&output), &value);
     (code(&output), names, value)
 }
 
@@ -148,7 +148,7 @@ fn twenty_good_sets_have_nothing_wrong() {
     let mut programs: Vec<_> = list.lines().filter_map(|line| line.split_once(' ')).collect();
     programs.retain(|(_, program)| std::path::Path::new(program).is_file());
     assert!(programs.len() > 1, "scripts/servers.sh matrix gets different servers");
-    for set in 0..20 {
+    for set in 0..harness::soak_size::<usize>(20).max(2) {
         let is_mixed = set % 2 == 1;
         let program = |node: usize| programs[(set / 2 + if is_mixed { node } else { 0 }) % programs.len()];
         let cluster = Cluster::start_with(if set % 3 == 0 { 5 } else { 3 }, |node| {

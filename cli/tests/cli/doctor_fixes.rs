@@ -178,7 +178,7 @@ fn what_is_offered_works_in_each_shell() {
     let shells = shells();
     assert_eq!(shells.len(), 3, "sh, bash and zsh are needed: {shells:?}");
     let mut fixed = 0;
-    for (_, plant) in plants() {
+    for (_, plant) in plants().take(harness::soak_size(PLANTS.len() as u64)) {
         for shell in &shells {
             for with_file in [false, true] {
                 fix(plant, shell, with_file);

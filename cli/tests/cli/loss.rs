@@ -165,7 +165,7 @@ fn nothing_acts_after_the_validity() {
 #[ignore = "takes minutes; part of make soak"]
 fn nothing_acts_after_the_validity_two_hundred_times() {
     let mut shortest = [Duration::MAX; LOSSES.len()];
-    for round in 0..200 {
+    for round in 0..harness::soak_size::<usize>(200).max(LOSSES.len()) {
         let index = round % LOSSES.len();
         shortest[index] = shortest[index].min(lose(LOSSES[index], round % 2 == 1));
     }

@@ -87,7 +87,7 @@ fn the_first_process_of_a_container_ends_when_asked() {
 #[test]
 #[ignore = "takes minutes; part of make soak"]
 fn the_first_process_of_a_container_ends_five_hundred_times() {
-    the_first_process_ends(500);
+    the_first_process_ends(harness::soak_size(500));
 }
 
 /// Invariant: an orphan that the command did not start, brought into the container from outside, outlives a lost lock.

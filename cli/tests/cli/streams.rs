@@ -99,7 +99,7 @@ fn streams_change_nothing_for_a_lock() {
 #[test]
 #[ignore = "takes minutes; part of make soak"]
 fn streams_change_nothing_for_a_thousand_locks() {
-    streams_change_nothing(1_000);
+    streams_change_nothing(harness::soak_size(1_000));
 }
 
 /// What only looks has its code, too, whatever becomes of standard error.

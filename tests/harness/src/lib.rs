@@ -20,6 +20,7 @@ mod replies;
 mod server;
 mod sharded;
 mod skip;
+mod soak;
 mod stand_in;
 mod tls;
 
@@ -39,6 +40,7 @@ pub use replies::ReplyFramer;
 pub use server::{Server, ServerBuilder, Version, server_binary};
 pub use sharded::Sharded;
 pub use skip::skip;
+pub use soak::soak_size;
 pub use stand_in::{Quirk, StandIn};
 pub use tls::Certificate;
 

@@ -43,7 +43,7 @@ fn search_all(size: Size) {
     let only = std::env::var("REDQUORUM_SCOPE").unwrap_or_default();
     for (scope, must_see) in scopes(size).into_iter().filter(|(scope, _)| scope.name.contains(&only)) {
         let mut world = World::new(scope);
-        let found = search(&mut world, MOST);
+        let found = search(&mut world, if size == Size::Full { crate::soak_size(MOST) } else { MOST });
         assert!(found.violation.is_none(), "{}: {}", scope.name, found.story.join("\n"));
         let Search { states, events, depth, took, exhausted, .. } = found;
         let reached = if exhausted { "all of it," } else { "up to" };

@@ -214,6 +214,11 @@ impl State {
 
 /// The number of states, or a shortest path that breaks exclusion.
 fn search(scope: Scope, bug: Option<Bug>) -> Result<usize, Vec<Event>> {
+    search_up_to(usize::MAX, scope, bug)
+}
+
+/// The same, but it stops after reaching `limit` states.
+fn search_up_to(limit: usize, scope: Scope, bug: Option<Bug>) -> Result<usize, Vec<Event>> {
     let clients = std::array::from_fn(Client::new);
     let mut open = VecDeque::from([State {
         now: Instant::default(),
@@ -235,6 +240,9 @@ fn search(scope: Scope, bug: Option<Bug>) -> Result<usize, Vec<Event>> {
         holders.insert(claims.iter().map(|claim| claim.owner).collect::<Vec<_>>());
         let next = state.events().into_iter().map(|event| state.clone().after(event, bug));
         open.extend(next.filter(|next| reached.insert(next.fingerprint())));
+        if reached.len() >= limit {
+            return Ok(reached.len());
+        }
     }
     assert_eq!(holders.len(), 5, "nobody, each client alone, and both readers must be possible");
     Ok(reached.len())
@@ -251,7 +259,7 @@ fn two_readers_and_a_writer_exclude_each_other_in_every_order() {
 #[ignore = "takes minutes: make soak"]
 fn two_readers_and_a_writer_in_the_full_scopes() {
     for scope in [Scope { restart: true, ..EXTENSION }, Scope { tick: true, ..EXTENSION }] {
-        println!("{scope:?}: {} states", search(scope, None).unwrap());
+        println!("{scope:?}: {} states", search_up_to(crate::soak_limit(), scope, None).unwrap());
     }
 }
 

@@ -54,8 +54,9 @@ async fn a_holder_keeps_its_lock_through_a_planned_failover_and_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes minutes"]
 async fn many_planned_failovers() {
-    let lost = planned_failovers(20).await.expect("a server with cluster-port");
-    println!("locks lost in 20 planned failovers each, with confirm=0 and confirm=1: {lost:?}");
+    let count = harness::soak_size(20);
+    let lost = planned_failovers(count).await.expect("a server with cluster-port");
+    println!("locks lost in {count} planned failovers each, with confirm=0 and confirm=1: {lost:?}");
     assert_eq!(lost, [0, 0]);
 }
 

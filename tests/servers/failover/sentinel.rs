@@ -97,7 +97,8 @@ fn many_failovers() {
     const PARALLEL: usize = 10;
     let setting =
         |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
-    let (count, ttl) = (setting("REDQUORUM_FAILOVER_RUNS", 20), setting("REDQUORUM_FAILOVER_TTL", 3));
+    let (count, ttl) =
+        (setting("REDQUORUM_FAILOVER_RUNS", harness::soak_size(20)), setting("REDQUORUM_FAILOVER_TTL", 3));
     let ttl = Duration::from_secs(ttl as u64);
     for (confirm, fault) in [1, 0].into_iter().flat_map(|confirm| {
         [Fault::Partition, Fault::ForcedFailover, Fault::Freeze, Fault::Crash].map(|fault| (confirm, fault))

@@ -67,7 +67,7 @@ async fn no_key_is_left_after_many_cycles() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
 async fn no_key_is_left_after_100_000_cycles() {
-    cycles_leave_no_key(100_000).await;
+    cycles_leave_no_key(harness::soak_size(100_000)).await;
 }
 
 /// Acquires that are dropped, each at a different moment, leave no key on any node.
@@ -129,7 +129,7 @@ async fn no_key_is_left_by_dropped_acquires() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
 async fn no_key_is_left_by_10_000_dropped_acquires() {
-    dropped_acquires_leave_no_key(10_000).await;
+    dropped_acquires_leave_no_key(harness::soak_size(10_000)).await;
 }
 
 /// How often a server has executed each command that came over a connection. Commands of scripts and of the harness do not

@@ -69,5 +69,5 @@ async fn a_frozen_node_takes_no_memory_over_200_000_cycles() {
     if !alone("resources::frozen_node::a_frozen_node_takes_no_memory_over_200_000_cycles") {
         return;
     }
-    cycle_with_a_frozen_node(200_000).await;
+    cycle_with_a_frozen_node(harness::soak_size(200_000)).await;
 }

@@ -1,0 +1,96 @@
+//! The client's memory for each lock and waiter, and whether a long queue or a simultaneous start slows a hand-over.
+
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use harness::Cluster;
+use redquorum::Redlock;
+use redquorum_bench::memory::resident;
+use redquorum_bench::settings::Settings;
+use redquorum_bench::table::Table;
+
+type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
+
+#[tokio::main(worker_threads = 2)]
+pub async fn run(settings: &Settings) -> crate::Outcome {
+    let (cluster, many) = (Cluster::start(5), if settings.quick { 1_000 } else { 10_000 });
+    let redlock = Redlock::builder().nodes(cluster.urls()).wait_forever().build().await?;
+    let mut table = Table::new(["measure", "result", "goal"]);
+    let mut row =
+        |measure: &str, result: String, goal: &str| table.push([measure, &result, goal].map(str::to_owned));
+
+    // The locks stay held, or the waiters would reuse their memory.
+    let before = resident();
+    let renewed =
+        stream::iter(0..2 * many).map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
+    let guards: Vec<_> = renewed.buffer_unordered(64).try_collect().await?;
+    tokio::time::sleep(Duration::from_secs(if settings.quick { 1 } else { 10 })).await;
+    row(
+        "bytes per auto-renewed lock",
+        format!("{:.0}", (resident() - before) / guards.len() as f64),
+        "≤ 1024",
+    );
+    let (each, turns) = queue(&redlock, "long", many).await?;
+    row("bytes per waiter", format!("{each:.0}"), "≤ 4096");
+    stream::iter(guards).map(|guard| guard.release()).buffer_unordered(64).try_collect::<()>().await?;
+
+    let long = hand_over(turns).await?;
+    let short = hand_over(queue(&redlock, "short", 100).await?.1).await?;
+    row(
+        &format!("hand-over p50, {many} waiters over 100"),
+        format!("{:.2}", long.div_duration_f64(short)),
+        "≤ 2",
+    );
+    let first = first_grant(&cluster, many / 50).await?;
+    row("first grant p99, 32 tasks at the same instant", format!("{first:.1?}"), "≤ 50 ms");
+    println!("{table}");
+    Ok(())
+}
+
+/// A held lock, and the tasks that wait for it. Each returns when it got its turn.
+type Turns = (redquorum::LockGuard, Vec<tokio::task::JoinHandle<Result<Instant, redquorum::Error>>>);
+
+fn take_turn(redlock: &Redlock, key: &str) -> tokio::task::JoinHandle<Result<Instant, redquorum::Error>> {
+    let request = redlock.lock(key).into_future();
+    tokio::spawn(async move {
+        let (guard, granted) = (request.await?, Instant::now());
+        // Boxed, so that it does not count as memory for waiting.
+        Box::pin(guard.release()).await?;
+        Ok(granted)
+    })
+}
+
+/// Queues this many waiters behind a holder. Also returns the bytes that each takes.
+async fn queue(redlock: &Redlock, key: &str, waiters: usize) -> Fallible<(f64, Turns)> {
+    let (holder, before) = (redlock.lock(key).keep_alive().await?, resident());
+    let tasks = (0..waiters).map(|_| take_turn(redlock, key)).collect();
+    while (redlock.inspect(key).await?.waiting() as usize) < waiters {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(((resident() - before) / waiters as f64, (holder, tasks)))
+}
+
+/// The median time from one grant to the next, over the first thousand.
+async fn hand_over((holder, tasks): Turns) -> Fallible<Duration> {
+    holder.release().await?;
+    let mut grants = try_join_all(tasks).await?.into_iter().collect::<Result<Vec<_>, _>>()?;
+    grants.sort();
+    let mut gaps: Vec<_> = grants.windows(2).take(1_000).map(|pair| pair[1] - pair[0]).collect();
+    gaps.sort();
+    Ok(gaps[gaps.len() / 2])
+}
+
+/// The 99th percentile of the time until one of 32 tasks in four clients has a new key that all ask for at once.
+async fn first_grant(cluster: &Cluster, rounds: usize) -> Fallible<Duration> {
+    let clients = try_join_all((0..4).map(|_| Redlock::builder().nodes(cluster.urls()).build())).await?;
+    let mut times = Vec::new();
+    for round in 0..rounds {
+        let (key, began) = (format!("start:{round}"), Instant::now());
+        let tasks = clients.iter().cycle().take(32).map(|client| take_turn(client, &key));
+        let grants = try_join_all(tasks).await?.into_iter().collect::<Result<Vec<_>, _>>()?;
+        times.extend(grants.into_iter().min().map(|first| first - began));
+    }
+    times.sort();
+    Ok(times[(times.len() * 99).div_ceil(100) - 1])
+}

@@ -1,0 +1,74 @@
+#!/usr/bin/env bash
+# The long tests. Every step runs, and the summary lists each. `scripts/soak.sh storm loom` runs only the named steps.
+#
+#   REDQUORUM_SOAK_PERCENT   the share of each step's duration or number of rounds, from 1 to 100 (default)
+#   REDQUORUM_SOAK_PROFILE   cargo's profile: release (default), or dev to reuse the build of `make test`
+
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
+
+export REDQUORUM_SOAK_PERCENT=${REDQUORUM_SOAK_PERCENT:-100}
+profile=${REDQUORUM_SOAK_PROFILE:-release}
+if [[ ! $REDQUORUM_SOAK_PERCENT =~ ^(100|[1-9][0-9]?)$ ]]; then
+    echo "the percentage must be a whole number from 1 to 100, not '$REDQUORUM_SOAK_PERCENT'" >&2
+    exit 2
+fi
+
+# scaled FULL LEAST: the share of FULL, but at least LEAST.
+scaled() {
+    local share=$(($1 * REDQUORUM_SOAK_PERCENT / 100))
+    echo $((share > $2 ? share : $2))
+}
+
+# Always with the same packages and features, so that nothing is built twice. A filter that matches no test is an error.
+tests() {
+    cargo test --locked --profile "$profile" --workspace --all-features "$@" --nocapture --test-threads 1 2>&1 | tee "$log"
+    grep -q '^test result: ok. [1-9]' "$log"
+}
+
+# A storm needs about a minute to inject every kind of fault.
+step_storm() { REDQUORUM_STORM_SECONDS=$(scaled 3600 90) tests --test torture -- --ignored long_storm; }
+step_reconfiguration() { REDQUORUM_STORM_SECONDS=$(scaled 600 90) tests --test torture -- --ignored nodes_change; }
+step_sentinel() { REDQUORUM_STORM_SECONDS=$(scaled 600 30) tests --test torture -- --ignored sentinel_group; }
+step_failover() { tests --test servers -- --ignored failover::; }
+step_checker() { tests --test protocol -- --ignored checker::; }
+step_loom() { LOOM_MAX_PREEMPTIONS=$(scaled 4 3) tests --test loom --; }
+step_cli() { tests --test cli -- --ignored; }
+step_servers() {
+    tests --test servers -- --ignored credentials:: renewal:: wall_clock:: crowds:: leftovers:: queue:: max_clients:: resources::
+}
+step_no_scripts() {
+    REDQUORUM_NO_SCRIPTS_CYCLES=$(scaled 1000 30) REDQUORUM_NO_SCRIPTS_KEPT=$(scaled 100 20) \
+        tests --test servers -- locks_do_without_scripts
+}
+step_signals() { REDQUORUM_STRANGERS=$(scaled 1000 20) tests --test cli -- children_of_others a_number_that_is_given; }
+step_hostile() { REDQUORUM_HOSTILE_SECONDS=$(scaled 60 2) tests --test hostile --; }
+step_lua() { tests --test lua -- --ignored crowd::; }
+step_config_files() { REDQUORUM_FUZZ=$(scaled 1000000 20000) tests --bin redquorum -- any_file; }
+step_containers() {
+    REDQUORUM_STORM_SECONDS=$(scaled 60 30) scripts/compose-test.sh \
+        "cargo test --locked --profile $profile --workspace --all-features --test torture -- --ignored containers --nocapture"
+}
+
+[ $# != 0 ] || set -- storm reconfiguration sentinel failover checker loom cli servers no_scripts signals hostile lua \
+    config_files containers
+scripts/servers.sh matrix >/dev/null
+scripts/faketime.sh >/dev/null
+export REDQUORUM_SKIP_LOG=$PWD/target/soak-skipped.txt
+: >"$REDQUORUM_SKIP_LOG"
+
+summary='' status=0
+for step; do
+    printf '\n== %s\n' "$step"
+    SECONDS=0 log=target/soak-$step.log
+    # Not the condition of an `if`, which would disable `set -e`.
+    (set -e && "step_$step")
+    case $? in
+    0) result=ok ;;
+    *) result=FAILED status=1 ;;
+    esac
+    summary+="$result $step ($SECONDS s)"$'\n'
+done
+printf '\n== summary: %s %% of the full length, profile %s\n%s' "$REDQUORUM_SOAK_PERCENT" "$profile" "$summary"
+sort -u "$REDQUORUM_SKIP_LOG"
+[ "$status" = 0 ]
