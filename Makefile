@@ -35,7 +35,7 @@ soak: ## Run the long tests (hours, on an idle machine); PERCENT=2 PROFILE=dev f
 bench_arguments = $(if $(QUICK),--quick) $(SECONDS)
 
 .PHONY: bench
-bench: ## Run all benchmark scenarios; QUICK=1 for a short run, SECONDS=2 for a longer one
+bench: ## Run all benchmark scenarios; QUICK=1 for a short run, SECONDS=5 for rounds longer than 2 s
 	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo bench --package redquorum-bench -- all $(bench_arguments)
 
 .PHONY: bench-peers

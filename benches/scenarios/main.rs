@@ -7,7 +7,9 @@ mod confirm;
 mod contention;
 mod crowd;
 mod faults;
+mod idle;
 mod latency;
+mod open_loop;
 mod options;
 mod primitives;
 mod scaling;
@@ -28,6 +30,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("crowd", crowd::run),
     ("capacity", capacity::run),
     ("latency", latency::run),
+    ("open-loop", open_loop::run),
+    ("idle", idle::run),
     ("faults", faults::run),
     ("options", options::run),
     ("confirm", confirm::run),

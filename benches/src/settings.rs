@@ -44,12 +44,7 @@ impl Settings {
     }
 
     const fn full() -> Self {
-        Self {
-            section: Duration::from_millis(600),
-            rounds: 5,
-            contention: Duration::from_secs(5),
-            quick: false,
-        }
+        Self { section: Duration::from_secs(2), rounds: 5, contention: Duration::from_secs(5), quick: false }
     }
 
     const fn quick() -> Self {

@@ -57,6 +57,14 @@ pub fn ignore_termination() {
     IGNORES_TERMINATION.store(true, Ordering::Relaxed);
 }
 
+/// The flag that asks the work to finish early, if it has one.
+static WIND_DOWN: OnceLock<&AtomicBool> = OnceLock::new();
+
+/// From now on a signal sets `flag` and waits for the work, which must then end soon. The exit code is still the signal's.
+pub fn wind_down_on_termination(flag: &'static AtomicBool) {
+    let _ = WIND_DOWN.set(flag);
+}
+
 /// Does a command's work unless a signal asks to end before it is done: then its code is that of the signal, as a shell counts
 /// it. Signals that were ignored when the tool was started stay ignored.
 pub async fn until_terminated(work: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
@@ -88,6 +96,10 @@ pub async fn until_terminated(work: impl Future<Output = Result<u8, Failure>>) -
     };
     if IGNORES_TERMINATION.load(Ordering::Relaxed) {
         return work.await;
+    }
+    if let Some(flag) = WIND_DOWN.get() {
+        flag.store(true, Ordering::Relaxed);
+        (&mut work).await?;
     }
     drop(work);
     ctrl_c::ended_work(signal);

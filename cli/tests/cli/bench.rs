@@ -1,10 +1,35 @@
 //! `bench`: what it measures and reports.
 
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
 use regex::Regex;
 use serde_json::Value;
 
 use crate::support::*;
-use harness::Cluster;
+use harness::{Cluster, Mode, Proxy, Server};
+
+#[track_caller]
+fn number(value: &Value) -> f64 {
+    value.as_f64().unwrap_or_else(|| panic!("no number: {value}"))
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+fn has_bench_keys(server: &Server) -> bool {
+    server.keys().iter().any(|key| key.contains("bench"))
+}
+
+/// The result of `bench --rate`, checked against the schema.
+#[track_caller]
+fn load_result(output: &std::process::Output, expected: i32) -> Value {
+    assert_eq!(code(output), expected, "{output:?}");
+    let value = serde_json::from_slice(&output.stdout).expect("JSON");
+    crate::schema::assert_as("bench_rate", &value);
+    value
+}
 
 /// A benchmark measures each node, the quorum, contention and one slow node, and leaves nothing behind.
 #[test]
@@ -15,7 +40,6 @@ fn bench_measures_and_draws() {
     let output = run_to_end(cli(&cluster, &[&args[..], &[page.to_str().expect("a path")]].concat()));
     assert_eq!(code(&output), 0, "{output:?}");
     let value: Value = serde_json::from_str(&out(&output)).expect("JSON");
-    let number = |value: &Value| value.as_f64().unwrap_or_else(|| panic!("no number: {value}"));
 
     let one = &value["one_client"];
     assert_eq!((&one["failed"], &one["quorum"]["count"]), (&0.into(), &40.into()), "{value:#}");
@@ -24,7 +48,8 @@ fn bench_measures_and_draws() {
             && number(&one["quorum"]["p90_ms"]) >= number(&one["quorum"]["p50_ms"])
     );
     let slowed = &value["one_node_slowed"];
-    assert!(number(&slowed["nodes"][2]["p50_ms"]) >= 30.0, "{value:#}");
+    let node = (0..3).find(|node| value["slowed_node"] == format!("n{}", node + 1)).expect("a node");
+    assert!(number(&slowed["nodes"][node]["p50_ms"]) >= 30.0, "{value:#}");
     assert_eq!(slowed["quorum"]["count"], 40, "{value:#}");
     let contended = &value["contended"];
     assert_eq!((&contended["shares"], &contended["failed"]), (&serde_json::json!([20, 20]), &0.into()));
@@ -36,11 +61,11 @@ fn bench_measures_and_draws() {
         assert!(!drawn.contains(outside), "the page needs nothing else: {outside}");
     }
     for server in cluster.iter() {
-        eventually("no lock is left", || !server.keys().iter().any(|key| key.contains("bench")));
+        eventually("no lock is left", || !has_bench_keys(server));
     }
 
     let shown = run_to_end(cli(&cluster, &["bench", "--count", "20"]));
-    assert!(out(&shown).contains("hand-over") && out(&shown).contains("n3 slowed by 50 ms"), "{shown:?}");
+    assert!(out(&shown).contains("hand-over") && out(&shown).contains(" slowed by 50 ms"), "{shown:?}");
     assert!(out(&shown).lines().all(|line| line.chars().count() <= 80), "{}", out(&shown));
 }
 
@@ -53,7 +78,8 @@ fn bench_ends_where_each_lock_needs_the_slow_node() {
 
     assert_eq!(code(&output), 0, "{output:?}");
 
-    let message = Regex::new("n2 slowed by 50 ms: ([0-9]+) locks in [0-9.]+ s, not 300").expect("a pattern");
+    let message =
+        Regex::new("n[12] slowed by 50 ms: ([0-9]+) locks in [0-9.]+ s, not 300").expect("a pattern");
     let shown = out(&output);
     let count = message.captures(&shown).and_then(|found| found[1].parse::<u32>().ok());
     assert!(count.is_some_and(|count| (1..300).contains(&count)), "{shown}");
@@ -71,13 +97,14 @@ fn bench_shows_each_node_or_says_why_not() {
     };
 
     let shown = bench(&cluster, "300ms");
-    let slow = Regex::new(r"(?m)^n3 127\.0\.0\.1:[0-9]+ +[0-9]{3} ms").expect("a pattern");
+    let slow = Regex::new(r"(?m)^n[1-3] 127\.0\.0\.1:[0-9]+ +[0-9]{3} ms").expect("a pattern");
     assert!(slow.is_match(&shown) && !shown.contains("in time"), "{shown}");
 
     cluster[0].kill9();
     let shown = bench(&cluster, "10ms");
-    for part in ["one client", "n3 slowed by 10 ms"] {
-        assert!(shown.contains(&format!("{part}: n1 voted in time for 0 of 10 locks")), "{shown}");
+    for part in ["one client", "n[23] slowed by 10 ms"] {
+        let line = Regex::new(&format!("{part}: n1 voted in time for 0 of 10 locks")).expect("a pattern");
+        assert!(line.is_match(&shown), "{shown}");
     }
 }
 
@@ -87,4 +114,142 @@ fn an_unwritable_page_is_refused_before_measuring() {
     let output = run_to_end(cli(&cluster, &["bench", "--html", "/nonexistent/bench.html"]));
     assert!(code(&output) == 71 && err(&output).contains("bench.html"), "{output:?}");
     assert!(!cluster[0].exists("redquorum:node"), "it connected");
+}
+
+/// The node that is slowed is one that the quorum needs, and the prediction uses the next one.
+#[test]
+fn what_if_finds_the_nodes_that_matter() {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let proxies = cluster.proxies();
+    proxies[1].replies(Mode::Delay(Duration::from_millis(100)));
+    proxies[2].replies(Mode::Delay(Duration::from_millis(300)));
+    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
+    let mut command =
+        cli_with(&urls, &words("--json bench --count 10 --contenders 2 --slow 10ms --csv c --html h"));
+    command.current_dir(scratch.dir());
+
+    let output = run_to_end(command);
+
+    assert_eq!(code(&output), 0, "{output:?}");
+    let value: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let what_if = &value["what_if"];
+    let median = |node: usize| number(&what_if["without_each"][node]["quorum"]["p50_ms"]);
+    assert!(median(0) >= 300.0 && median(1) >= 300.0 && median(2) < median(1), "{what_if:#}");
+    assert!(number(&what_if["deciding_votes"][1]) > 5.0 && value["slowed_node"] == "n2", "{value:#}");
+    assert_eq!(what_if["without_worst_pair"]["quorum"]["missing"], 10);
+    assert!(number(&what_if["suggested_ttl_ms"]) >= 1_500.0, "{what_if:#}");
+    assert_eq!(scratch.read("c").lines().filter(|row| row.starts_with("one_client,")).count(), 10);
+    assert!(scratch.read("h").contains("<td>without n3</td>"));
+}
+
+/// A closed loop would send one request into each stall. Here every request that was due during it waits.
+#[test]
+fn open_loop_shows_a_frozen_majority() {
+    let cluster = Cluster::start(3);
+    // So few that the stall also holds back requests, whose wait must count.
+    let mut bench = spawn(cli(&cluster, &words("--json bench --rate 200 --duration 3s --in-flight 10")));
+    while !bench.ends_within(Duration::from_millis(500)) {
+        cluster[..2].iter().for_each(Server::freeze);
+        std::thread::sleep(Duration::from_millis(500));
+        cluster[..2].iter().for_each(Server::thaw);
+    }
+
+    let rate = &load_result(&bench.end(), 0)["rates"][0];
+    assert!(number(&rate["latency"]["p99_ms"]) >= 300.0 && number(&rate["held_back"]) > 50.0, "{rate:#}");
+    assert!(number(&rate["latency"]["p90_ms"]) >= 200.0, "{rate:#}");
+    let failures = rate["failures"].as_object().expect("failures").values();
+    assert_eq!(number(&rate["latency"]["count"]) + failures.map(number).sum::<f64>(), 600.0);
+}
+
+/// Each rate has its figures in the text, in JSON, on the page and in the CSV file.
+#[test]
+fn several_rates_are_reported_in_every_form() {
+    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let bench = |line: &str| {
+        let mut command = cli(&cluster, &words(line));
+        command.current_dir(scratch.dir());
+        run_to_end(command)
+    };
+
+    let value = load_result(&bench("--json bench --rate 40,10 --duration 1s --wait 1m --csv c --html h"), 0);
+
+    let (csv, page) = (scratch.read("c"), scratch.read("h"));
+    assert!(
+        csv.starts_with("part,scheduled_ms,started_ms,latency_ms,outcome,n1_ms,n2_ms,n3_ms\nrate_10,0.000,"),
+        "{csv}"
+    );
+    for (step, rate) in value["rates"].as_array().expect("rates").iter().zip([10, 40]) {
+        assert_eq!(
+            (&step["per_second"], &step["latency"]["count"]),
+            (&rate.into(), &rate.into()),
+            "{step:#}"
+        );
+        let intervals = step["timeline"].as_array().expect("a timeline").iter();
+        assert_eq!(intervals.map(|interval| number(&interval["granted"])).sum::<f64>(), f64::from(rate));
+        assert_eq!(
+            csv.lines().filter(|row| row.starts_with(&format!("rate_{rate},"))).count(),
+            rate as usize
+        );
+        assert!(page.contains(&format!("<h3>{rate} requests a second</h3>")));
+    }
+    assert!(page.contains("aria-label=\"latency against load\"") && page.contains("<td>without n1</td>"));
+    assert!(value["cleaned_up"] == true && !cluster.iter().any(has_bench_keys));
+
+    let shown = out(&bench("bench --rate 10 --duration 200ms"));
+    assert!(shown.contains("what if, 10/s") && shown.contains("Shortest safe TTL"), "{shown}");
+    assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
+}
+
+#[test]
+fn failures_are_counted_by_kind_and_sustain_no_rate() {
+    let cluster = Cluster::start(3);
+    let bench = spawn(cli(&cluster, &words("--json bench --rate 50 --duration 5s --wait 0")));
+    eventually("it measures", || cluster[0].commandstats("set") > 20);
+    cluster.command(&["CONFIG", "SET", "maxmemory", "1"]);
+
+    let value = load_result(&bench.end(), 0);
+
+    let rate = &value["rates"][0];
+    assert!(
+        number(&rate["failures"]["no_quorum"]) > 0.0 && number(&rate["achieved_per_second"]) < 50.0,
+        "{rate:#}"
+    );
+    assert!(value["highest_sustained_per_second"].is_null() && rate["what_if"]["suggested_ttl_ms"].is_null());
+}
+
+/// With requests in flight on every node.
+#[test]
+fn ctrl_c_reports_what_was_measured_and_leaves_no_key() {
+    let cluster = Cluster::start(3);
+    let proxies = cluster.proxies();
+    proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(Duration::from_millis(100))));
+    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
+    let bench = spawn(cli_with(&urls, &words("--json bench --rate 50,60 --duration 1h")));
+    eventually("it has released locks", || cluster[0].commandstats("set") > 60);
+
+    bench.signal(Signal::SIGINT);
+
+    let value = load_result(&bench.end(), 130);
+    assert!(value["interrupted"] == true && value["rates"][1].is_null(), "{value:#}");
+    assert!(number(&value["rates"][0]["latency"]["count"]) > 0.0, "{value:#}");
+    assert!(!cluster.iter().any(has_bench_keys));
+}
+
+#[test]
+fn absurd_rates_and_durations_are_refused_with_the_limit() {
+    let many = format!("--rate {}", (1..=21).map(|rate| rate.to_string()).collect::<Vec<_>>().join(","));
+    for (flags, limit) in [
+        ("--rate 0", "from 1 to 1000000"),
+        ("--rate -5", "from 1 to 1000000"),
+        ("--rate 10,99999999999", "from 1 to 1000000"),
+        ("--rate 10 --duration 0", "from 100ms to 24h"),
+        ("--rate 10 --duration 25h", "from 100ms to 24h"),
+        ("--rate 1000000 --duration 24h", "at most 2000000"),
+        (&many, "at most 20"),
+        ("--duration 5s", "--rate"),
+        ("--rate 10 --count 10", "--count"),
+    ] {
+        let output = run_to_end(cli_without_nodes(&[&["bench"], &words(flags)[..]].concat()));
+        assert!(code(&output) == 64 && err(&output).contains(limit), "{flags}: {output:?}");
+    }
 }

@@ -3,10 +3,15 @@
 
 use std::fmt::Write as _;
 
+use redquorum::NodeStatus;
+
+use super::load::Load;
 use super::measure::{HOLD, Uncontended};
-use super::plot::{both, escaped, ridges, shares, timeline};
+use super::plot::{CURVES, against_load, both, escaped, ridges, shares, timeline};
 use super::results::{Measured, shortfalls};
 use super::series::{PERCENTILES, Series, tail};
+use super::step::Step;
+use super::what_if::WhatIf;
 use crate::output::format::{time, timestamp};
 
 const STYLE: &str = "
@@ -37,7 +42,12 @@ svg { display: block; width: 100%; height: auto; overflow: visible; font: 13px s
 .mark { stroke: var(--node); stroke-width: 2.4; stroke-linecap: round; } .mark.marked { stroke: var(--accent); }
 .mark.p99 { stroke-width: 1.4; stroke-dasharray: 2 3; }
 .dots { fill: none; stroke-linecap: round; stroke-width: 3; stroke: var(--node); opacity: .5; }
+.dots.few { stroke-width: 5; opacity: .7; }
 .dots.accent { stroke: var(--accent); } .dots.good { stroke: var(--good); }
+.curve { color: var(--node); stroke: currentColor; stroke-width: 2; fill: none; stroke-linejoin: round; }
+.curve.accent { color: var(--accent); } .curve.good { color: var(--good); }
+.point { fill: currentColor; } .point.hollow { fill: var(--card); }
+h3 { font-size: 15px; margin: 18px 0 2px; } .scroll + p { margin: 14px 0 0; }
 .bar { fill: var(--node); } .value { fill: var(--faint); font-variant-numeric: tabular-nums; }
 .key { display: inline-block; width: 10px; height: 10px; border-radius: 50%; margin: 0 5px 0 2px; background: var(--node); }
 .entry { white-space: nowrap; margin-right: 14px; }
@@ -52,12 +62,22 @@ footer { color: var(--faint); font-size: 14px; margin-top: 24px; }
 @media (max-width: 640px) { main { padding: 22px 12px 40px; } h1 { font-size: 24px; } section { padding: 16px 14px; }
   .cards { grid-template-columns: 1fr 1fr; gap: 8px; } .card { padding: 11px 12px; } .card b { font-size: 21px; }
   .card:last-child:nth-child(odd) { grid-column: 1 / -1; } .wide { display: none; } .narrow { display: block; }
-  table { font-size: 12px; } th, td { padding: 5px 0 5px 4px; } td:first-child { white-space: normal; overflow-wrap: anywhere; } }
+  table { font-size: 12px; } th, td { padding: 5px 0 5px 4px; } td:first-child, th { white-space: normal; } }
 ";
 
 /// The whole page.
 pub fn page(measured: &Measured) -> String {
-    let Measured { nodes, count: asked, uncontended, slowed, slowed_by, contended, contenders } = measured;
+    let Measured {
+        nodes,
+        count: asked,
+        uncontended,
+        what_if,
+        slowed,
+        slowed_node,
+        slowed_by,
+        contended,
+        contenders,
+    } = measured;
     let count = nodes.len();
     let needed = count / 2 + 1;
     let mut body = format!(
@@ -76,11 +96,7 @@ pub fn page(measured: &Measured) -> String {
     if let Some(slowed) = slowed {
         cards.push((time(slowed.quorum.percentile(50.0)), "median with one slow node"));
     }
-    body += "<div class=\"cards\">";
-    for (value, meaning) in cards {
-        let _ = write!(body, "<div class=\"card\"><b>{value}</b><span>{meaning}</span></div>");
-    }
-    body += "</div>";
+    add_cards(&mut body, cards);
 
     section(
         &mut body,
@@ -89,26 +105,28 @@ pub fn page(measured: &Measured) -> String {
          marks the 99th percentile. Time is on a log scale and height on a square-root scale, which keeps outliers visible.",
         &spread(uncontended),
     );
+    if let Some(what_if) = what_if {
+        add_what_if(&mut body, "What if a node is lost", what_if);
+    }
     if let Some(slowed) = slowed {
         let text = format!(
-            "The same with n{count} answering {} later, behind a proxy. {}",
+            "The reply latency with n{slowed_node}, the node that matters most, {} slower behind a proxy. {}",
             time(*slowed_by),
             match count {
                 0..=2 => "Every node is needed here, so that the lock waits for it.",
-                _ => "The lock does not wait for it: enough of the others answer before.",
+                _ => "The lock waits for it only if too few of the others reply before it.",
             }
         );
         section(&mut body, "With one slow node", &text, &spread(slowed));
     }
     let mut series = vec![(&uncontended.quorum, "accent")];
-    let mut legend =
-        "<span class=\"entry\"><span class=\"key accent\"></span>one client alone</span>".to_owned();
+    let mut legend = legend_entry("accent", "one client alone");
     if let Some(slowed) = slowed {
         series.push((&slowed.quorum, ""));
-        legend += " <span class=\"entry\"><span class=\"key\"></span>with one slow node</span>";
+        legend += &legend_entry("", "with one slow node");
     }
     series.push((&contended.gaps, "good"));
-    legend += " <span class=\"entry\"><span class=\"key good\"></span>hand-over under contention</span>";
+    legend += &legend_entry("good", "hand-over under contention");
     section(
         &mut body,
         "Latency over time",
@@ -136,6 +154,104 @@ pub fn page(measured: &Measured) -> String {
         );
     }
     section(&mut body, "In numbers", "", &numbers(measured));
+    document(body, nodes)
+}
+
+/// The page of an open-loop run.
+pub fn load_page(load: &Load) -> String {
+    let Load { nodes, duration, steps, .. } = load;
+    let mut body = format!(
+        "<h1>Load on {} nodes</h1><p>The quorum is {}. Requests started on a schedule, for {} at each rate, and latency counts \
+         from the scheduled start. Measured on {}.</p>",
+        nodes.len(),
+        nodes.len() / 2 + 1,
+        time(*duration),
+        timestamp().split('T').next().unwrap_or_default()
+    );
+    let highest = load.highest().map_or("none".to_owned(), |step| format!("{}/s", step.rate()));
+    let mut cards = vec![(highest, "highest sustained rate".to_owned())];
+    if let Some(step) = load.highest().or(steps.first()) {
+        let card =
+            |name, percentile| (tail(&step.latency, percentile), format!("{name} at {}/s", step.rate()));
+        let slow =
+            if step.latency.has(99.0) { card("99th percentile", 99.0) } else { card("slowest", 100.0) };
+        cards.extend([card("median", 50.0), slow]);
+    }
+    cards.extend(
+        load.what_if().and_then(|(_, what_if)| Some((time(what_if.ttl?), "shortest safe TTL".to_owned()))),
+    );
+    add_cards(&mut body, cards);
+
+    let mut text =
+        "A rate is sustained if every request was granted and 95 % of it were achieved.".to_owned();
+    let mut content = String::new();
+    if steps.len() > 1 {
+        text += " Hollow points were not. Both axes have a log scale. ";
+        text.extend(CURVES.map(|(name, _, class)| legend_entry(class, name)));
+        let points: Vec<_> =
+            steps.iter().map(|step| (step.rate(), step.is_sustained(), &step.latency)).collect();
+        content = both(|size| against_load(&points, size));
+    }
+    content += &table(&Step::head(), steps.iter().map(Step::row));
+    let notes: Vec<_> = load.notes().iter().map(|note| escaped(note)).collect();
+    if !notes.is_empty() {
+        content += &format!("<p>{}</p>", notes.join("<br>"));
+    }
+    section(&mut body, "Latency against load", &text, &content);
+
+    let plot = |step: &Step| {
+        let drawn = both(|size| timeline(&[(&step.latency, ""), (&step.failed, "accent")], size));
+        format!("<h3>{} requests a second</h3>{drawn}", step.rate())
+    };
+    let text = format!(
+        "Each dot is a request at its scheduled start; of many close ones, the slowest. {}{}",
+        legend_entry("", "granted"),
+        legend_entry("accent", "not granted")
+    );
+    section(&mut body, "Latency over time", &text, &steps.iter().map(plot).collect::<String>());
+    if let Some((rate, what_if)) = load.what_if() {
+        add_what_if(&mut body, &format!("What if a node is lost, at {rate}/s"), what_if);
+    }
+    document(body, nodes)
+}
+
+fn add_cards(body: &mut String, cards: Vec<(String, impl std::fmt::Display)>) {
+    *body += "<div class=\"cards\">";
+    for (value, meaning) in cards {
+        let _ = write!(body, "<div class=\"card\"><b>{value}</b><span>{meaning}</span></div>");
+    }
+    *body += "</div>";
+}
+
+fn add_what_if(body: &mut String, title: &str, what_if: &WhatIf) {
+    let text = "The time to a quorum if the same rounds had lacked each node, or the worst pair. A node casts the deciding vote \
+        when its grant completes the quorum.";
+    let rows = table(&WhatIf::HEAD, what_if.rows().into_iter().map(Vec::from));
+    section(body, title, text, &format!("{rows}<p>{}</p>", escaped(&what_if.advice())));
+}
+
+fn legend_entry(class: &str, name: &str) -> String {
+    format!("<span class=\"entry\"><span class=\"key {class}\"></span>{name}</span> ")
+}
+
+/// A row whose first cell is "quorum" stands out.
+fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let mut table = "<div class=\"scroll\"><table><tr>".to_owned();
+    table.extend(head.iter().map(|name| format!("<th>{name}</th>")));
+    for row in rows {
+        table += if row.first().is_some_and(|name| name == "quorum") {
+            "</tr><tr class=\"marked\">"
+        } else {
+            "</tr><tr>"
+        };
+        table.extend(row.iter().map(|text| format!("<td>{}</td>", escaped(text))));
+    }
+    table + "</tr></table></div>"
+}
+
+/// The body with its footer, in a whole document.
+fn document(mut body: String, nodes: &[NodeStatus]) -> String {
+    let count = nodes.len();
     let servers = nodes.iter().enumerate().map(|(index, node)| {
         let (server, persistence) = (node.version.as_deref().unwrap_or("unknown"), node.persistence.as_ref());
         let persistence = persistence.map(|persistence| format!(", {persistence}")).unwrap_or_default();
@@ -164,27 +280,15 @@ fn spread(uncontended: &Uncontended) -> String {
 }
 
 fn numbers(measured: &Measured) -> String {
-    let mut table = "<div class=\"scroll\"><table><tr><th></th>".to_owned();
-    for (name, _) in PERCENTILES {
-        let _ = write!(table, "<th>{name}</th>");
-    }
-    table += "<th>max</th></tr>";
-    let mut row = |name: String, series: &Series| {
-        let class = if series.name == "quorum" { " class=\"marked\"" } else { "" };
-        let _ = write!(table, "<tr{class}><td>{}</td>", escaped(&name));
-        for (_, percentile) in PERCENTILES {
-            let _ = write!(table, "<td>{}</td>", tail(series, percentile));
-        }
-        let _ = write!(table, "<td>{}</td></tr>", tail(series, 100.0));
-    };
     let Measured { uncontended, slowed, contended, .. } = measured;
-    for series in uncontended.nodes.iter().chain([&uncontended.quorum, &uncontended.release]) {
-        row(series.name.clone(), series);
-    }
-    if let Some(slowed) = slowed {
-        row("quorum, one node slowed".to_owned(), &slowed.quorum);
-    }
-    row("wait, contended".to_owned(), &contended.wait);
-    row("hand-over".to_owned(), &contended.gaps);
-    table + "</table></div>"
+    let first = uncontended.nodes.iter().chain([&uncontended.quorum, &uncontended.release]);
+    let named = first
+        .map(|series| (series.name.as_str(), series))
+        .chain(slowed.iter().map(|slowed| ("quorum, one node slowed", &slowed.quorum)))
+        .chain([("wait, contended", &contended.wait), ("hand-over", &contended.gaps)]);
+    let row = |(name, series): (&str, &Series)| {
+        let percentiles = PERCENTILES.iter().map(|(_, percentile)| *percentile).chain([100.0]);
+        [name.to_owned()].into_iter().chain(percentiles.map(|percentile| tail(series, percentile))).collect()
+    };
+    table(&[&[""][..], &PERCENTILES.map(|(name, _)| name), &["max"]].concat(), named.map(row))
 }

@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use redquorum::{LockGuard, Outcome, Redlock, RedlockBuilder};
+use redquorum::{LockGuard, Redlock, RedlockBuilder};
 
+use super::sample::{GRANTED, Sample, failure_kind, is_complete, votes};
 use super::series::Series;
 use crate::client::nodes::try_all_nodes;
 use crate::exit::Failure;
@@ -24,6 +25,7 @@ pub struct Uncontended {
     pub nodes: Vec<Series>,
     pub quorum: Series,
     pub release: Series,
+    pub samples: Vec<Sample>,
     /// Acquires that failed.
     pub failed: u64,
     pub last_error: Option<String>,
@@ -70,7 +72,7 @@ pub struct Pace {
 /// A lock that is held until all nodes have answered, or the time for that is over.
 struct Open {
     guard: LockGuard,
-    at: Duration,
+    sample: Sample,
     until: Instant,
 }
 
@@ -84,6 +86,7 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
         nodes,
         quorum: Series::new("quorum"),
         release: Series::new("release"),
+        samples: Vec::new(),
         failed: 0,
         last_error: None,
         took: Duration::ZERO,
@@ -99,11 +102,13 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
         let at = began.elapsed();
         match redlock.try_acquire(&key).await {
             Ok(guard) => {
-                measured.quorum.add(at, began.elapsed() - at);
-                open.push_back(Open { guard, at, until: Instant::now() + STRAGGLERS + pace.slowed_by });
+                let sample = Sample::new(at, began.elapsed(), GRANTED);
+                measured.quorum.add(at, sample.latency());
+                open.push_back(Open { guard, sample, until: Instant::now() + STRAGGLERS + pace.slowed_by });
             }
             Err(error) => {
                 measured.failed += 1;
+                measured.samples.push(Sample::new(at, began.elapsed(), failure_kind(&error)));
                 measured.last_error = Some(error.to_string());
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
@@ -118,12 +123,13 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
         measured.end(left, began).await;
     }
     measured.took = began.elapsed();
+    measured.samples.sort_by_key(|sample| sample.started);
     measured
 }
 
 impl Open {
     fn is_answered(&self) -> bool {
-        self.guard.report().nodes().iter().all(|node| node.outcome != Outcome::Pending)
+        is_complete(&self.guard.report())
     }
 }
 
@@ -138,12 +144,14 @@ impl Uncontended {
         while !open.is_answered() && Instant::now() < open.until {
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
-        for (node, series) in open.guard.report().nodes().iter().zip(&mut self.nodes) {
-            match node.outcome {
-                Outcome::Granted => series.add(open.at, node.elapsed),
-                _ => series.missing += 1,
+        let sample = Sample { votes: votes(&open.guard.report()), ..open.sample };
+        for (vote, series) in sample.votes.iter().zip(&mut self.nodes) {
+            match vote {
+                Some(took) => series.add(sample.started, *took),
+                None => series.missing += 1,
             }
         }
+        self.samples.push(sample);
         let asked = began.elapsed();
         if open.guard.release().await.is_ok() {
             self.release.add(asked, began.elapsed() - asked);

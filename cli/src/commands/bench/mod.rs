@@ -2,10 +2,15 @@
 
 mod delay_proxy;
 mod html;
+mod load;
 mod measure;
+mod open_loop;
 mod plot;
 mod results;
+mod sample;
 mod series;
+mod step;
+mod what_if;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -13,7 +18,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use redis::ConnectionAddr;
-use redquorum::RedlockBuilder;
+use redquorum::{Redlock, RedlockBuilder};
 
 use crate::client::nodes::NodeProbe;
 use crate::config::Config;
@@ -25,20 +30,24 @@ use crate::output::format::{millis, time, wrap};
 use crate::output::style::{Tone, width};
 use crate::output::table::{Table, cell};
 use crate::output::{Output, json};
+use load::LoadArgs;
 use measure::{Pace, Uncontended};
 use results::{Measured, shortfalls};
 use series::{PERCENTILES, Series, tail};
+use what_if::WhatIf;
 
 /// Measures locks on these nodes.
 ///
-/// It measures acquiring and releasing, contention and hand-over, then the same with one node slowed down by a proxy in this
-/// process. It uses keys of its own, which it takes back. The servers are left alone.
+/// By default it measures one request after the other, contention and hand-over, and then slows down the node that matters
+/// most, by a proxy in this process. That last part ends after 5 s, or after twice the time of the first.
 ///
-/// Takes some seconds with near nodes. The part with the slow node ends after 5 s, or after twice the time of the first part.
-/// It then says how many locks it measured.
+/// With --rate, requests start on a schedule instead, and latency counts from the scheduled start. That shows outages and
+/// overload. Ctrl-C then reports what was measured.
+///
+/// Both predict the latency without each node and suggest a TTL. It uses keys of its own, and leaves none behind.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
-    after_help = "Examples:\n  redquorum bench\n  redquorum bench --count 5000 --contenders 16 --html bench.html\n  redquorum bench --json > bench.json"
+    after_help = "Examples:\n  redquorum bench\n  redquorum bench --count 5000 --contenders 16 --html bench.html\n  redquorum bench --rate 200 --duration 1m --csv samples.csv\n  redquorum bench --rate 1000,2000,4000,8000 --html load.html\n  redquorum bench --json > bench.json"
 )]
 pub struct Args {
     /// How many times a lock is acquired and released, for each part
@@ -56,6 +65,13 @@ pub struct Args {
     /// Writes plots to this self-contained HTML file
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
+
+    /// Writes every request, with each node's time, to this CSV file
+    #[arg(long, value_name = "FILE")]
+    pub csv: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub load: LoadArgs,
 }
 
 /// The part with one slow node takes no longer than this, or than twice the first part. If every lock needs that node, all of
@@ -66,26 +82,64 @@ const SLOW_PART: Duration = Duration::from_secs(5);
 const CONNECTING: Duration = Duration::from_secs(5);
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
-    let config = Config::find(global)?;
-    let page = args.html.as_deref().map(|path| AtomicFile::new(path, ANYONE)).transpose()?;
+    let (schedules, config) = (args.load.schedules()?, Config::find(global)?);
+    let create =
+        |path: &Option<PathBuf>| path.as_deref().map(|path| AtomicFile::new(path, ANYONE)).transpose();
+    let (page, samples) = (create(&args.html)?, create(&args.csv)?);
+    let write = |file: Option<AtomicFile>, text: &dyn Fn() -> String| {
+        file.map_or(Ok(()), |file| file.finish(text().as_bytes()))
+    };
     let key = format!("redquorum-bench:{:016x}", rand::random::<u64>());
     let redlock = config.builder().build().await?;
     // One lock before the first that is measured: scripts are loaded, and what cannot work is told.
     redlock.lock(&key).await?.release().await.map_err(Failure::from)?;
 
+    if schedules.is_empty() {
+        let measured = closed_loop(&redlock, &config, &key, args, output).await?;
+        write(page, &|| html::page(&measured))?;
+        write(samples, &|| measured.csv())?;
+        if output.json { output.value(&value(&measured)) } else { show(output, &measured) }?;
+    } else {
+        let load = load::measure(&redlock, &key, &schedules, output).await?;
+        let parts = || load.steps.iter().map(|step| (format!("rate_{}", step.rate()), &step.run.samples[..]));
+        write(page, &|| html::load_page(&load))?;
+        write(samples, &|| sample::csv(load.nodes.len(), parts()))?;
+        if output.json { output.value(&load.value()) } else { load.show(output) }?;
+    }
+    for (what, file) in [("Plots", &args.html), ("Samples", &args.csv)] {
+        if let (Some(file), false) = (file, output.json) {
+            output.line(format!("{what} written to {}", file.display()))?;
+        }
+    }
+    Ok(exit::OK)
+}
+
+/// Measures one client, contenders, and one client with a slow node. Closes the client.
+async fn closed_loop(
+    redlock: &Redlock,
+    config: &Config,
+    key: &str,
+    args: &Args,
+    output: &Output,
+) -> Result<Measured, Failure> {
     let bar = bar(output, u64::from(args.count) * 3);
     bar.set_message("one client");
     let pace = Pace { count: args.count, limit: None, slowed_by: Duration::ZERO };
-    let uncontended = measure::uncontended(&redlock, &key, pace, &bar).await;
+    let uncontended = measure::uncontended(redlock, key, pace, &bar).await;
     let limit = SLOW_PART.max(uncontended.took * 2);
     bar.set_message(format!("{} contenders", args.contenders));
-    let contended = measure::contended(&config.builder(), &key, args.count, args.contenders, &bar).await?;
+    let contended = measure::contended(&config.builder(), key, args.count, args.contenders, &bar).await?;
     bar.set_message("one node slowed");
-    let slowed = match slowed(&config, args).await? {
-        Some(builder) => {
+    let what_if = WhatIf::of(&redlock.nodes(), &uncontended.samples);
+    let candidates =
+        what_if.as_ref().map_or_else(|| (0..config.nodes.len()).collect(), WhatIf::by_importance);
+    let mut slowed_node = 0;
+    let slowed = match slowed(config, args, &candidates).await? {
+        Some((node, builder)) => {
+            slowed_node = node + 1;
             let slow = builder.build().await?;
             let pace = Pace { limit: Some(limit), slowed_by: args.slow, ..pace };
-            let mut measured = measure::uncontended(&slow, &key, pace, &bar).await;
+            let mut measured = measure::uncontended(&slow, key, pace, &bar).await;
             slow.close(Duration::from_secs(1)).await;
             // The proxy's address would not tell which node it is.
             for (series, named) in measured.nodes.iter_mut().zip(&uncontended.nodes) {
@@ -98,24 +152,17 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     bar.finish_and_clear();
     let nodes = redlock.nodes();
     redlock.close(Duration::from_secs(1)).await;
-    let measured = Measured {
+    Ok(Measured {
         nodes,
         count: args.count,
         uncontended,
+        what_if,
         slowed,
+        slowed_node,
         slowed_by: args.slow,
         contended,
         contenders: args.contenders,
-    };
-
-    if let Some(page) = page {
-        page.finish(html::page(&measured).as_bytes())?;
-    }
-    match output.json {
-        true => output.value(&value(&measured))?,
-        false => show(output, &measured, args)?,
-    }
-    Ok(exit::OK)
+    })
 }
 
 fn bar(output: &Output, length: u64) -> ProgressBar {
@@ -126,24 +173,32 @@ fn bar(output: &Output, length: u64) -> ProgressBar {
     ProgressBar::new(length).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
-/// A builder of a client whose last node answers later; `None` if that cannot be.
-async fn slowed(config: &Config, args: &Args) -> Result<Option<RedlockBuilder>, Failure> {
-    let Some((last, others)) = config.nodes.split_last().filter(|(_, others)| !others.is_empty()) else {
+/// The first of `candidates` that a proxy can slow down, and a builder of a client that reaches it through one.
+async fn slowed(
+    config: &Config,
+    args: &Args,
+    candidates: &[usize],
+) -> Result<Option<(usize, RedlockBuilder)>, Failure> {
+    let over_tcp = |node: &usize| {
+        let info = config.nodes.get(*node).filter(|node| !node.is_group())?.connection_info()?;
+        let ConnectionAddr::Tcp(host, port) = info.addr() else { return None };
+        Some((*node, format!("{host}:{port}"), info))
+    };
+    let Some((node, target, info)) = candidates.iter().find_map(over_tcp).filter(|_| config.nodes.len() > 1)
+    else {
         return Ok(None);
     };
-    let Some(info) = last.connection_info().filter(|_| !last.is_group()) else { return Ok(None) };
-    let ConnectionAddr::Tcp(host, port) = info.addr() else { return Ok(None) };
-    let port = delay_proxy::start(format!("{host}:{port}"), args.slow).await?;
-    let slow = info.clone().set_addr(ConnectionAddr::Tcp("127.0.0.1".to_owned(), port));
+    let port = delay_proxy::start(target, args.slow).await?;
+    let slow = info.set_addr(ConnectionAddr::Tcp("127.0.0.1".to_owned(), port));
     let mut settings = config.settings();
     if let Some(timeout) = config.connect_timeout {
         // The proxy delays the handshake, too.
         settings = settings.connect_timeout(timeout + (args.slow * 10).min(CONNECTING));
     }
-    Ok(Some(settings.nodes(others).node(slow)))
+    Ok(Some((node, settings.nodes(&config.nodes[..node]).node(slow).nodes(&config.nodes[node + 1..]))))
 }
 
-fn show(output: &Output, measured: &Measured, args: &Args) -> Result<(), Failure> {
+fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
     let needed = measured.nodes.len() / 2 + 1;
     output.line(format!(
         "{} nodes, quorum {needed}; {} locks in each part\n",
@@ -171,24 +226,33 @@ fn show(output: &Output, measured: &Measured, args: &Args) -> Result<(), Failure
     let first = rows(&measured.uncontended);
     part("one client", &first.iter().collect::<Vec<_>>(), "quorum")?;
     if let Some(slowed) = &measured.slowed {
-        let title = format!("n{} slowed by {}", measured.nodes.len(), time(measured.slowed_by));
+        let title = format!("n{} slowed by {}", measured.slowed_node, time(measured.slowed_by));
         part(&title, &rows(slowed).iter().collect::<Vec<_>>(), "quorum")?;
     }
     let contended = &measured.contended;
     part(&format!("{} contenders", measured.contenders), &[&contended.wait, &contended.gaps], "hand-over")?;
     output.line(format!("{:.0} locks a second, each held {}", contended.rate(), time(measure::HOLD)))?;
     output.line(format!("fairness {:.3} (1 is even)", contended.fairness()))?;
-    for text in shortfalls(measured) {
-        let lines = wrap(&text, usize::from(width()));
-        lines.iter().try_for_each(|line| output.line(output.paint(Tone::Bad, line)))?;
-    }
+    shortfalls(measured).iter().try_for_each(|text| show_wrapped(output, Tone::Bad, text))?;
     if measured.slowed.is_none() {
-        output.line("No node was slowed down: that takes two nodes, the last of them at redis://")?;
+        output.line("No node was slowed down: that takes two nodes, one of them at redis://")?;
     }
-    match &args.html {
-        Some(file) => output.line(format!("Plots written to {}", file.display())),
-        None => Ok(()),
+    measured.what_if.iter().try_for_each(|what_if| show_what_if(output, "what if", what_if))
+}
+
+fn show_what_if(output: &Output, title: &str, what_if: &WhatIf) -> Result<(), Failure> {
+    let mut table = Table::new(&[&[title], &WhatIf::HEAD[1..]].concat());
+    for row in what_if.rows() {
+        table.row(row.map(|text| cell(Tone::Plain, text)));
     }
+    output.line("")?;
+    output.show(&table)?;
+    output.line("")?;
+    show_wrapped(output, Tone::Plain, &what_if.advice())
+}
+
+fn show_wrapped(output: &Output, tone: Tone, text: &str) -> Result<(), Failure> {
+    wrap(text, usize::from(width())).iter().try_for_each(|line| output.line(output.paint(tone, line)))
 }
 
 /// All of it for machines.
@@ -207,6 +271,8 @@ pub fn value(measured: &Measured) -> json::Bench {
         one_client: uncontended(&measured.uncontended),
         one_node_slowed: measured.slowed.as_ref().map(uncontended),
         slowed_by_ms: millis(measured.slowed_by),
+        slowed_node: measured.slowed.as_ref().map(|_| format!("n{}", measured.slowed_node)),
+        what_if: measured.what_if.as_ref().map(WhatIf::value),
         contended: json::Contended {
             contenders: measured.contenders,
             per_second: (contended.rate() * 10.0).round() / 10.0,

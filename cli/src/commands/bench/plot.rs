@@ -57,6 +57,23 @@ impl Axis {
         self.from + part.clamp(0.0, 1.0) * (self.to - self.from)
     }
 
+    /// The horizontal lines and the labels of a vertical axis.
+    fn grid(&self, left: f64, size: Size) -> String {
+        let mut svg = String::new();
+        for tick in self.ticks(26.0) {
+            let y = self.at(tick);
+            let _ = write!(
+                svg,
+                "<path class=\"grid\" d=\"M{left:.1} {y:.1}H{:.1}\"/><text class=\"tick side\" x=\"{:.1}\" y=\"{:.1}\">{}</text>",
+                size.width - EDGE,
+                left - 8.0,
+                y + 4.0,
+                label(tick)
+            );
+        }
+        svg
+    }
+
     /// 1, 2 and 5 in each decade, or 1 alone if that would be too many.
     fn ticks(&self, room_for: f64) -> Vec<f64> {
         let decades = (self.most - self.least) / std::f64::consts::LN_10;
@@ -205,17 +222,7 @@ pub fn timeline(series: &[(&Series, &str)], size: Size) -> String {
         .fold(0.1, f64::max);
     let x = |at: Duration| left + at.as_secs_f64() / end * (size.width - EDGE - left);
     let mut svg = open(size, height, "the times, one after the other");
-    for tick in axis.ticks(26.0) {
-        let y = axis.at(tick);
-        let _ = write!(
-            svg,
-            "<path class=\"grid\" d=\"M{left:.1} {y:.1}H{:.1}\"/><text class=\"tick side\" x=\"{:.1}\" y=\"{:.1}\">{}</text>",
-            size.width - EDGE,
-            left - 8.0,
-            y + 4.0,
-            label(tick)
-        );
-    }
+    svg += &axis.grid(left, size);
     let step = round_step(end, if narrow { 3.0 } else { 6.0 });
     for tick in 0..=(end / step) as u32 {
         let seconds = step * f64::from(tick);
@@ -236,7 +243,50 @@ pub fn timeline(series: &[(&Series, &str)], size: Size) -> String {
                 let _ = write!(path, "M{:.1} {:.1}h0", x(*at), axis.at(took.as_secs_f64()));
             }
         }
-        let _ = write!(svg, "<path class=\"dots {class}\" d=\"{path}\"/>");
+        let few = if series.len() < POINTS / 3 { " few" } else { "" };
+        let _ = write!(svg, "<path class=\"dots {class}{few}\" d=\"{path}\"/>");
+    }
+    svg + "</svg>"
+}
+
+/// The percentiles of [`against_load`], with their names and classes.
+pub const CURVES: [(&str, f64, &str); 3] =
+    [("p50", 50.0, "good"), ("p99", 99.0, "accent"), ("max", 100.0, "")];
+
+/// Latency at each rate, both on log scales. `steps` has the rate, whether it was sustained, and its times, the lowest first.
+pub fn against_load(steps: &[(u32, bool, &Series)], size: Size) -> String {
+    let (left, height) = if size.names < 100.0 { (46.0, 240.0) } else { (64.0, 280.0) };
+    let axis = Axis::new(steps.iter().map(|(.., series)| *series), height - 28.0, 10.0);
+    let [lowest, highest] =
+        [steps.first(), steps.last()].map(|step| step.map_or(0.0, |step| f64::from(step.0).ln()));
+    let (from, to) = (left + 24.0, size.width - EDGE - 24.0);
+    let x = |rate: u32| from + (f64::from(rate).ln() - lowest) / (highest - lowest).max(1e-9) * (to - from);
+    let mut svg = open(size, height, "latency against load") + &axis.grid(left, size);
+    let mut labelled = f64::MIN;
+    for (rate, ..) in steps {
+        if x(*rate) - labelled >= 54.0 {
+            labelled = x(*rate);
+            let _ = write!(
+                svg,
+                "<text class=\"tick\" x=\"{labelled:.1}\" y=\"{:.1}\">{rate}/s</text>",
+                height - 8.0
+            );
+        }
+    }
+    for (name, percentile, class) in CURVES.into_iter().rev() {
+        let (mut line, mut points) = (String::new(), String::new());
+        for (rate, is_sustained, series) in steps.iter().filter(|(.., series)| series.has(percentile)) {
+            let took = series.percentile(percentile);
+            let (x, y, hollow) =
+                (x(*rate), axis.at(took.as_secs_f64()), if *is_sustained { "" } else { " hollow" });
+            let _ = write!(line, "{x:.1},{y:.1} ");
+            let _ = write!(
+                points,
+                "<circle class=\"point{hollow}\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"4\"><title>{rate}/s: {name} {}</title></circle>",
+                time(took)
+            );
+        }
+        let _ = write!(svg, "<g class=\"curve {class}\"><polyline points=\"{line}\"/>{points}</g>");
     }
     svg + "</svg>"
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use redquorum::NodeStatus;
 
 use super::measure::{Contended, Uncontended};
+use super::sample::{GRANTED, Sample, csv};
+use super::what_if::WhatIf;
 use crate::output::format::time;
 
 /// All that was measured.
@@ -13,18 +15,37 @@ pub struct Measured {
     /// How many locks were asked for in each part.
     pub count: u32,
     pub uncontended: Uncontended,
-    /// With the last node slowed down. `None` if it is the only one, or not reached by plain TCP.
+    pub what_if: Option<WhatIf>,
+    /// With one node slowed down. `None` if there is only one, or none is reached by plain TCP.
     pub slowed: Option<Uncontended>,
+    /// Which node that is, counted from one.
+    pub slowed_node: usize,
     pub slowed_by: Duration,
     pub contended: Contended,
     pub contenders: u32,
+}
+
+impl Measured {
+    /// Every acquire as CSV. Of the contenders only the granted ones were timed.
+    pub fn csv(&self) -> String {
+        let waits = self.contended.wait.points.iter();
+        let contended: Vec<_> =
+            waits.map(|(held, wait)| Sample::new(*held - *wait, *held, GRANTED)).collect();
+        let slowed = self.slowed.as_ref().map_or(&[][..], |slowed| &slowed.samples);
+        let parts = [
+            ("one_client", &self.uncontended.samples[..]),
+            ("contended", &contended),
+            ("one_node_slowed", slowed),
+        ];
+        csv(self.nodes.len(), parts.map(|(name, samples)| (name.to_owned(), samples)))
+    }
 }
 
 /// What of a part is not as it was asked for: fewer locks, locks that failed, votes that did not come.
 pub fn shortfalls(measured: &Measured) -> Vec<String> {
     let mut told = Vec::new();
     let slowed_by = time(measured.slowed_by);
-    let slow = format!("n{} slowed by {slowed_by}", measured.nodes.len());
+    let slow = format!("n{} slowed by {slowed_by}", measured.slowed_node);
     let parts = [("one client", Some(&measured.uncontended)), (&slow, measured.slowed.as_ref())];
     for (part, uncontended) in parts.into_iter().filter_map(|(part, uncontended)| Some((part, uncontended?)))
     {

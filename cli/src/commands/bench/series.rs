@@ -44,7 +44,7 @@ impl Series {
     }
 
     /// Whether there are enough times for this percentile not to be the longest of them.
-    fn has(&self, percentile: f64) -> bool {
+    pub fn has(&self, percentile: f64) -> bool {
         self.len() > 0 && (percentile >= 100.0 || self.rank(percentile) + 1 < self.len())
     }
 

@@ -239,7 +239,11 @@ pub struct Bench {
     pub one_client: Uncontended,
     pub one_node_slowed: Option<Uncontended>,
     pub slowed_by_ms: f64,
+    /// The node that was slowed, such as n3.
+    pub slowed_node: Option<String>,
     pub contended: Contended,
+    /// From the rounds of `one_client`.
+    pub what_if: Option<super::load::WhatIf>,
 }
 
 /// One client without contention.

@@ -5,6 +5,7 @@ use schemars::transform::RecursiveTransform;
 use serde_json::{Value, json};
 
 use super::events::{Envelope, Event};
+use super::load::BenchRate;
 use super::results::{Bench, Check, Doctor, List, Nodes, Revoke, Setting, Status, Step};
 
 /// One definition for each command, and one named `event_NAME` for each event.
@@ -28,6 +29,7 @@ pub fn schema() -> Value {
         ("doctor", generator.subschema_for::<Doctor>()),
         ("doctor_list", generator.subschema_for::<Vec<Check>>()),
         ("bench", generator.subschema_for::<Bench>()),
+        ("bench_rate", generator.subschema_for::<BenchRate>()),
         ("config", generator.subschema_for::<Vec<Setting>>()),
     ];
     generator.subschema_for::<Envelope<'_>>();

@@ -1,0 +1,57 @@
+//! What idle clients with default settings cost one node. Each node of a quorum has the same cost.
+
+use std::time::{Duration, Instant};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use harness::Server;
+use redquorum::Redlock;
+use redquorum_bench::settings::Settings;
+use redquorum_bench::table::Table;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// A whole number of probe intervals.
+const WINDOW: Duration = Duration::from_secs(30);
+
+#[tokio::main]
+pub async fn run(settings: &Settings) -> crate::Outcome {
+    let (count, window) = if settings.quick { (50, WINDOW / 6) } else { (1_000, WINDOW) };
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
+    let title = format!("{count} idle clients");
+    let mut table =
+        Table::new([&title, "commands/s", "KB/s in and out", "% of a core", "KB of memory per client"]);
+    for (name, server) in
+        [("no persistence", Server::builder()), ("fsync on every write", Server::builder().aof())]
+    {
+        let server = server.start();
+        let empty = number(&server, "memory", "used_memory");
+        let connecting = stream::iter(0..count).map(|_| Redlock::connect(server.url()));
+        let clients: Vec<_> = connecting.buffer_unordered(8).try_collect().await?;
+        // Until the server has shrunk the buffers of the handshakes.
+        tokio::time::sleep(window / 3).await;
+
+        let (before, began) = (totals(&server), Instant::now());
+        tokio::time::sleep(window).await;
+        let (after, seconds) = (totals(&server), began.elapsed().as_secs_f64());
+
+        let [commands, bytes, cpu] = std::array::from_fn(|index| (after[index] - before[index]) / seconds);
+        let memory = (number(&server, "memory", "used_memory") - empty) / clients.len() as f64;
+        let figures = [commands, bytes / 1e3, cpu * 100.0, memory / 1e3].map(|figure| format!("{figure:.1}"));
+        table.push([name.to_owned()].into_iter().chain(figures));
+    }
+    println!("{table}");
+    Ok(())
+}
+
+/// The server's commands, network bytes and CPU seconds so far.
+fn totals(server: &Server) -> [f64; 3] {
+    [
+        number(server, "stats", "total_commands_processed"),
+        number(server, "stats", "total_net_input_bytes") + number(server, "stats", "total_net_output_bytes"),
+        number(server, "cpu", "used_cpu_sys") + number(server, "cpu", "used_cpu_user"),
+    ]
+}
+
+fn number(server: &Server, section: &str, field: &str) -> f64 {
+    server.info(section, field).and_then(|value| value.parse().ok()).unwrap_or(f64::NAN)
+}

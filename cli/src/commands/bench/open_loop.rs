@@ -1,0 +1,193 @@
+//! Open-loop load: requests start on a fixed schedule, whether or not earlier ones have finished.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use redquorum::Redlock;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+use super::sample::{GRANTED, INTERRUPTED, NOT_STARTED, Sample, failure_kind, is_complete, votes};
+use super::series::Series;
+use crate::config::duration::Wait;
+
+/// How long after the end of the schedule a late request may still start.
+const CATCH_UP: Duration = Duration::from_secs(1);
+
+/// How long a lock is held for the replies that its quorum did not need.
+const STRAGGLERS: Duration = Duration::from_millis(500);
+
+/// How often waits check for a signal.
+const TICK: Duration = Duration::from_millis(50);
+
+/// One rate, for a time.
+#[derive(Clone, Copy, Debug)]
+pub struct Schedule {
+    /// Requests a second.
+    pub rate: u32,
+    pub duration: Duration,
+    pub max_in_flight: u32,
+    /// How long a request may retry, from its scheduled start.
+    pub wait: Wait,
+}
+
+impl Schedule {
+    /// The number of requests that are due before the end.
+    pub fn requests(&self) -> u64 {
+        u64::try_from((self.duration.as_nanos() * u128::from(self.rate)).div_ceil(1_000_000_000))
+            .unwrap_or(u64::MAX)
+    }
+
+    fn due(&self, request: u64) -> Duration {
+        Duration::from_secs(request) / self.rate
+    }
+}
+
+/// What happened at one rate.
+pub struct Run {
+    pub schedule: Schedule,
+    /// In the order of the schedule.
+    pub samples: Vec<Sample>,
+    /// How late each request started, apart from waits for the limit on requests in flight.
+    pub lag: Series,
+    /// Requests that the limit delayed.
+    pub held_back: u64,
+    pub failed_releases: u64,
+    /// When a signal ended it.
+    pub interrupted: Option<Duration>,
+}
+
+/// What the pacer and the requests share.
+struct Shared {
+    redlock: Redlock,
+    key: String,
+    schedule: Schedule,
+    began: Instant,
+    room: Arc<Semaphore>,
+    stop: watch::Sender<bool>,
+    samples: Mutex<Vec<Sample>>,
+    failed_releases: AtomicU64,
+}
+
+/// Runs a schedule to its end, or until `must_end` is set. Each request has a key of its own, which begins with `key`.
+/// `progress` gets the time so far.
+pub async fn run(
+    redlock: &Redlock,
+    key: String,
+    schedule: Schedule,
+    must_end: &AtomicBool,
+    mut progress: impl FnMut(Duration),
+) -> std::io::Result<Run> {
+    let shared = Arc::new(Shared {
+        redlock: redlock.clone(),
+        key,
+        schedule,
+        began: Instant::now(),
+        room: Arc::new(Semaphore::new(schedule.max_in_flight as usize)),
+        stop: watch::Sender::new(false),
+        samples: Mutex::default(),
+        failed_releases: AtomicU64::new(0),
+    });
+    let (pacer, runtime) = (shared.clone(), Handle::current());
+    let finished = async {
+        // On a thread, because the runtime's timers would add up to a millisecond to every latency.
+        let paced = tokio::task::spawn_blocking(move || pacer.pace(&runtime)).await;
+        drop(shared.room.acquire_many(schedule.max_in_flight).await);
+        paced
+    };
+    tokio::pin!(finished);
+    let mut interrupted = None;
+    let (lag, held_back) = loop {
+        if let Ok(paced) = tokio::time::timeout(TICK, &mut finished).await {
+            break paced?;
+        }
+        progress(shared.began.elapsed());
+        if must_end.load(Ordering::Relaxed) && !shared.stop.send_replace(true) {
+            interrupted = Some(shared.began.elapsed());
+        }
+    };
+    let mut samples = std::mem::take(&mut *shared.samples.lock().unwrap_or_else(PoisonError::into_inner));
+    samples.sort_unstable_by_key(|sample| sample.scheduled);
+    let failed_releases = shared.failed_releases.load(Ordering::Relaxed);
+    Ok(Run { schedule, samples, lag, held_back, failed_releases, interrupted })
+}
+
+impl Shared {
+    /// Starts each request when it is due. Returns how late it was, and how many requests had to wait for room.
+    fn pace(self: &Arc<Self>, runtime: &Handle) -> (Series, u64) {
+        let (mut lag, mut held_back) = (Series::new("start lag"), 0);
+        // When the last wait for room ended. Requests that were due before it are late for that reason.
+        let mut unblocked = Duration::ZERO;
+        for number in 0..self.schedule.requests() {
+            let due = self.schedule.due(number);
+            while let Some(left) = due.checked_sub(self.began.elapsed()).filter(|_| !self.is_stopped()) {
+                std::thread::sleep(left.min(TICK));
+            }
+            let mut permit = None;
+            while permit.is_none()
+                && !self.is_stopped()
+                && self.began.elapsed() < self.schedule.duration + CATCH_UP
+            {
+                permit = self.room.clone().try_acquire_owned().ok().or_else(|| {
+                    let waited = runtime.block_on(async {
+                        tokio::time::timeout(TICK, self.room.clone().acquire_owned()).await
+                    });
+                    unblocked = self.began.elapsed();
+                    waited.ok()?.ok()
+                });
+            }
+            if self.is_stopped() {
+                break;
+            }
+            let now = self.began.elapsed();
+            held_back += u64::from(due < unblocked);
+            lag.add(due, now.saturating_sub(due.max(unblocked)));
+            match permit {
+                Some(permit) => drop(runtime.spawn(self.clone().request(number, permit))),
+                None => self.record(Sample { scheduled: due, ..Sample::new(now, now, NOT_STARTED) }),
+            }
+        }
+        (lag, held_back)
+    }
+
+    /// One acquire and its release.
+    async fn request(self: Arc<Self>, number: u64, _permit: OwnedSemaphorePermit) {
+        let (scheduled, started) = (self.schedule.due(number), self.began.elapsed());
+        let request = self.redlock.lock(format!("{}:{number}", self.key));
+        let mut stop = self.stop.subscribe();
+        let acquired = tokio::select! {
+            biased;
+            acquired = self.schedule.wait.of(request, self.began + scheduled) => acquired.map_err(|error| failure_kind(&error)),
+            () = async { drop(stop.wait_for(|stop| *stop).await) } => Err(INTERRUPTED),
+        };
+        let outcome = acquired.as_ref().map_or_else(|kind| *kind, |_| GRANTED);
+        let mut sample = Sample { scheduled, ..Sample::new(started, self.began.elapsed(), outcome) };
+        if let Ok(guard) = acquired {
+            // Waiting for slow nodes must not take the room of new requests.
+            let may_wait = || {
+                self.room.available_permits() >= self.schedule.max_in_flight as usize / 2
+                    && !self.is_stopped()
+            };
+            let (mut pause, mut waited) = (Duration::from_millis(1), Duration::ZERO);
+            while !is_complete(&guard.report()) && waited < STRAGGLERS && may_wait() {
+                tokio::time::sleep(pause).await;
+                (waited, pause) = (waited + pause, TICK.min(2 * pause));
+            }
+            let report = guard.report();
+            if is_complete(&report) || waited >= STRAGGLERS {
+                sample.votes = votes(&report);
+            }
+            self.failed_releases.fetch_add(u64::from(guard.release().await.is_err()), Ordering::Relaxed);
+        }
+        self.record(sample);
+    }
+
+    fn is_stopped(&self) -> bool {
+        *self.stop.borrow()
+    }
+
+    fn record(&self, sample: Sample) {
+        self.samples.lock().unwrap_or_else(PoisonError::into_inner).push(sample);
+    }
+}

@@ -1,0 +1,81 @@
+//! One request as it was measured, and the CSV form of many.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use redquorum::{AcquireError, Outcome, Report};
+
+/// The outcome of a request that got its lock.
+pub const GRANTED: &str = "granted";
+/// The outcome of a request that found no room among those in flight before its part ended.
+pub const NOT_STARTED: &str = "not_started";
+/// The outcome of a request that a signal ended.
+pub const INTERRUPTED: &str = "interrupted";
+
+/// One acquire. Moments count from the start of its part.
+#[derive(Clone, Debug)]
+pub struct Sample {
+    pub scheduled: Duration,
+    pub started: Duration,
+    pub ended: Duration,
+    /// [`GRANTED`], or the kind of failure.
+    pub outcome: &'static str,
+    /// For each node, the time from the start of the successful round to its grant. Empty if that was not measured.
+    pub votes: Box<[Option<Duration>]>,
+}
+
+impl Sample {
+    /// A request that began when it was due.
+    pub fn new(started: Duration, ended: Duration, outcome: &'static str) -> Self {
+        Self { scheduled: started, started, ended, outcome, votes: Box::default() }
+    }
+
+    /// From the scheduled start, so that a stall counts for every request that it delayed.
+    pub fn latency(&self) -> Duration {
+        self.ended.saturating_sub(self.scheduled)
+    }
+}
+
+/// When each node granted, if it has.
+pub fn votes(report: &Report) -> Box<[Option<Duration>]> {
+    report.nodes().iter().map(|node| (node.outcome == Outcome::Granted).then_some(node.elapsed)).collect()
+}
+
+/// Whether every node has replied, or will not.
+pub fn is_complete(report: &Report) -> bool {
+    report.nodes().iter().all(|node| node.outcome != Outcome::Pending)
+}
+
+/// The kind of a failure, named as in the library's metrics.
+pub fn failure_kind(error: &AcquireError) -> &'static str {
+    match error {
+        AcquireError::TimedOut { last, .. } => failure_kind(last),
+        AcquireError::Held { .. } => "contended",
+        AcquireError::NoQuorum { .. } => "no_quorum",
+        AcquireError::NodesTooYoung { .. } => "too_young",
+        AcquireError::TooSlow { .. } => "too_late",
+        _ => "other",
+    }
+}
+
+/// A header, and one row for each sample of these named parts. Times are in milliseconds.
+pub fn csv<'a>(nodes: usize, parts: impl IntoIterator<Item = (String, &'a [Sample])>) -> String {
+    let millis = |time: Duration| format!("{:.3}", time.as_secs_f64() * 1e3);
+    let mut text = "part,scheduled_ms,started_ms,latency_ms,outcome".to_owned();
+    (1..=nodes).for_each(|node| _ = write!(text, ",n{node}_ms"));
+    for (part, samples) in parts {
+        for sample in samples {
+            let [scheduled, started, latency] =
+                [sample.scheduled, sample.started, sample.latency()].map(millis);
+            let _ = write!(text, "\n{part},{scheduled},{started},{latency},{}", sample.outcome);
+            for node in 0..nodes {
+                let _ = write!(
+                    text,
+                    ",{}",
+                    sample.votes.get(node).copied().flatten().map(millis).unwrap_or_default()
+                );
+            }
+        }
+    }
+    text + "\n"
+}

@@ -1,0 +1,188 @@
+//! The figures of an open-loop run at one rate, and the verdict on it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use redquorum::NodeStatus;
+
+use super::open_loop::Run;
+use super::sample::{GRANTED, INTERRUPTED, Sample};
+use super::series::{PERCENTILES, Series, tail};
+use super::what_if::WhatIf;
+use crate::output::format::{millis, time};
+use crate::output::json;
+
+/// A rate is sustained if nothing failed and this share of it was achieved.
+const MIN_ACHIEVED_SHARE: f64 = 0.95;
+
+/// The client fell behind if more than one request in a hundred started this late without waiting for room.
+const MAX_LAG: Duration = Duration::from_millis(10);
+
+/// The most intervals of a timeline in JSON.
+const INTERVALS: usize = 100;
+
+pub struct Step {
+    pub run: Run,
+    /// Of the granted requests.
+    pub latency: Series,
+    /// How long the failed requests took to fail.
+    pub failed: Series,
+    pub failures: BTreeMap<&'static str, u64>,
+    /// Grants a second.
+    pub achieved: f64,
+    pub what_if: Option<WhatIf>,
+}
+
+impl Step {
+    pub fn of(run: Run, nodes: &[NodeStatus]) -> Self {
+        let (mut latency, mut failed, mut failures) =
+            (Series::new("latency"), Series::new("failed"), BTreeMap::new());
+        for sample in &run.samples {
+            if sample.outcome == GRANTED {
+                latency.add(sample.scheduled, sample.latency());
+            } else {
+                failed.add(sample.scheduled, sample.latency());
+                *failures.entry(sample.outcome).or_default() += 1;
+            }
+        }
+        // A backlog lengthens the run. The time that even the quickest request takes does not.
+        let last = latency.points.iter().map(|(at, took)| *at + *took).max().unwrap_or_default();
+        let planned = run.interrupted.map_or(run.schedule.duration, |at| at.min(run.schedule.duration));
+        let achieved = latency.len() as f64 / planned.max(last.saturating_sub(latency.least())).as_secs_f64();
+        Self { what_if: WhatIf::of(nodes, &run.samples), run, latency, failed, failures, achieved }
+    }
+
+    pub fn rate(&self) -> u32 {
+        self.run.schedule.rate
+    }
+
+    pub fn is_sustained(&self) -> bool {
+        self.run.interrupted.is_none()
+            && self.failures.is_empty()
+            && self.achieved >= MIN_ACHIEVED_SHARE * f64::from(self.rate())
+    }
+
+    fn is_client_behind(&self) -> bool {
+        self.run.lag.percentile(99.0) > MAX_LAG
+    }
+
+    pub fn head() -> Vec<&'static str> {
+        let percentiles = PERCENTILES.map(|(name, _)| name);
+        [&["rate", "achieved"][..], &percentiles, &["max", "failed", "sustained"]].concat()
+    }
+
+    /// The cells under [`Self::head`].
+    pub fn row(&self) -> Vec<String> {
+        let latencies = PERCENTILES.iter().map(|(_, percentile)| *percentile).chain([100.0]);
+        let failed = self.failed.len() as u64 - self.failures.get(INTERRUPTED).unwrap_or(&0);
+        let verdict = if self.run.interrupted.is_some() {
+            "-"
+        } else if self.is_sustained() {
+            "yes"
+        } else {
+            "no"
+        };
+        [format!("{}/s", self.rate()), format!("{:.0}/s", self.achieved)]
+            .into_iter()
+            .chain(latencies.map(|percentile| tail(&self.latency, percentile)))
+            .chain([failed.to_string(), verdict.to_owned()])
+            .collect()
+    }
+
+    /// What the row does not show: kinds of failure, and what held the load back.
+    pub fn notes(&self) -> Vec<String> {
+        let Run { schedule, held_back, failed_releases, interrupted, lag, .. } = &self.run;
+        let kinds: Vec<_> = self.failures.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+        let notes = [
+            interrupted.map(|at| format!("interrupted after {}", time(at))),
+            (!kinds.is_empty()).then(|| format!("not granted: {}", kinds.join(", "))),
+            (*failed_releases > 0).then(|| format!("{failed_releases} releases failed")),
+            (*held_back > 0).then(|| {
+                format!("{held_back} requests were delayed by --in-flight {}", schedule.max_in_flight)
+            }),
+            self.is_client_behind().then(|| {
+                format!(
+                    "this client fell behind: 1 % of the requests started {} late or more",
+                    time(lag.percentile(99.0))
+                )
+            }),
+        ];
+        notes.into_iter().flatten().map(|note| format!("{}/s: {note}", self.rate())).collect()
+    }
+
+    pub fn value(&self) -> json::Rate {
+        let interval = |samples: &[Sample]| {
+            let mut granted = Series::new("");
+            for sample in samples.iter().filter(|sample| sample.outcome == GRANTED) {
+                granted.add(sample.scheduled, sample.latency());
+            }
+            let figure = |percentile| (granted.len() > 0).then(|| millis(granted.percentile(percentile)));
+            json::Interval {
+                start_ms: samples.first().map_or(0.0, |sample| millis(sample.scheduled)),
+                granted: granted.len(),
+                failed: samples.len() - granted.len(),
+                p50_ms: figure(50.0),
+                max_ms: figure(100.0),
+            }
+        };
+        let samples = &self.run.samples;
+        json::Rate {
+            per_second: self.rate(),
+            achieved_per_second: (self.achieved * 10.0).round() / 10.0,
+            sustained: self.is_sustained(),
+            latency: self.latency.value(),
+            failures: self.failures.clone(),
+            failed_releases: self.run.failed_releases,
+            held_back: self.run.held_back,
+            start_lag: self.run.lag.value(),
+            client_behind: self.is_client_behind(),
+            timeline: samples.chunks(samples.len().div_ceil(INTERVALS).max(1)).map(interval).collect(),
+            what_if: self.what_if.as_ref().map(WhatIf::value),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::bench::open_loop::Schedule;
+    use crate::config::duration::Wait;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    /// A second at 100 requests a second, with the latency, start lag and outcome of each.
+    fn step(request: impl Fn(u64) -> (u64, u64, &'static str)) -> Step {
+        let schedule = Schedule { rate: 100, duration: ms(1_000), max_in_flight: 1_000, wait: Wait::No };
+        let (mut samples, mut lag) = (Vec::new(), Series::new(""));
+        for number in 0..schedule.requests() {
+            let (scheduled, (latency, late, outcome)) = (ms(10 * number), request(number));
+            samples.push(Sample {
+                scheduled,
+                ..Sample::new(scheduled + ms(late), scheduled + ms(latency), outcome)
+            });
+            lag.add(scheduled, ms(late));
+        }
+        Step::of(Run { schedule, samples, lag, held_back: 0, failed_releases: 0, interrupted: None }, &[])
+    }
+
+    #[test]
+    fn distance_is_sustained_but_a_backlog_or_a_failure_is_not() {
+        let distant = step(|_| (300, 0, GRANTED));
+        assert!(distant.is_sustained() && distant.achieved == 100.0 && distant.notes().is_empty());
+
+        let backlog = step(|number| (10 * number, 0, GRANTED));
+        assert!(!backlog.is_sustained() && (50.0..51.0).contains(&backlog.achieved), "{}", backlog.achieved);
+
+        let failing = step(|number| (1, 0, if number == 7 { "no_quorum" } else { GRANTED }));
+        assert!(!failing.is_sustained());
+        assert_eq!(failing.notes(), ["100/s: not granted: 1 no_quorum"]);
+    }
+
+    #[test]
+    fn late_starts_count_as_latency_and_are_blamed_on_the_client() {
+        let late = step(|number| if number < 5 { (51, 50, GRANTED) } else { (1, 0, GRANTED) });
+        assert!(late.is_client_behind() && late.latency.percentile(99.0) == ms(51));
+    }
+}

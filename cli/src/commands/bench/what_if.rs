@@ -1,0 +1,237 @@
+//! What the quorum's latency would have been without some nodes, from the time of each node's grant in the same rounds.
+
+use std::time::Duration;
+
+use redquorum::NodeStatus;
+
+use super::sample::{GRANTED, INTERRUPTED, Sample};
+use super::series::{Series, tail};
+use crate::client::nodes::lists;
+use crate::output::format::{millis, time};
+use crate::output::json;
+
+/// The most rounds that are replayed for each pair of nodes. Of more, an even selection is taken.
+const MAX_PAIR_ROUNDS: usize = 5_000;
+
+/// A renewal begins after a third of the TTL. Two thirds of five rounds, less the drift allowance, are time for three.
+const ROUNDS_PER_TTL: u32 = 5;
+
+/// Below this, scheduling delays matter more than the nodes.
+const MIN_TTL: Duration = Duration::from_millis(100);
+
+pub const TTL_RULE: &str = "5 times the slowest acquire, measured or predicted without any one node, and at least 100 ms, \
+    which leaves a renewal time for three such rounds. Add your process's longest pause";
+
+/// The same rounds without some nodes.
+pub struct Scenario {
+    /// Counted from zero.
+    pub without: Vec<usize>,
+    /// Its `missing` are the rounds that would have had no quorum.
+    pub quorum: Series,
+}
+
+pub struct WhatIf {
+    pub all: Scenario,
+    pub without_each: Vec<Scenario>,
+    pub worst_pair: Option<Scenario>,
+    /// For each node, the rounds in which its grant completed the quorum.
+    pub deciding: Vec<u64>,
+    /// `None` if an acquire failed: then the tail is unknown.
+    pub ttl: Option<Duration>,
+}
+
+/// The grants of one round with their nodes, the earliest first.
+type Round = Vec<(Duration, usize)>;
+
+impl WhatIf {
+    /// `None` if no round has the nodes' times.
+    pub fn of(nodes: &[NodeStatus], samples: &[Sample]) -> Option<Self> {
+        let lists = lists(0..nodes.len(), |node| nodes[node].list);
+        Self::of_lists(nodes.len(), &lists.into_iter().map(|(_, list)| list).collect::<Vec<_>>(), samples)
+    }
+
+    fn of_lists(nodes: usize, lists: &[Vec<usize>], samples: &[Sample]) -> Option<Self> {
+        let round = |sample: &Sample| {
+            let grants = sample.votes.iter().enumerate().filter_map(|(node, vote)| Some(((*vote)?, node)));
+            let mut round: Round = grants.collect();
+            round.sort_unstable();
+            round
+        };
+        let rounds: Vec<_> = samples.iter().filter(|sample| !sample.votes.is_empty()).map(round).collect();
+        if rounds.is_empty() {
+            return None;
+        }
+        let replay =
+            |without: Vec<usize>, step: usize| Scenario::of(lists, without, rounds.iter().step_by(step));
+        let without_each: Vec<_> = (0..nodes).map(|node| replay(vec![node], 1)).collect();
+        let pairs = (0..nodes).flat_map(|second| (0..second).map(move |first| vec![first, second]));
+        let worst_pair =
+            pairs.map(|pair| replay(pair, rounds.len().div_ceil(MAX_PAIR_ROUNDS))).max_by_key(Scenario::harm);
+        let mut deciding = vec![0; nodes];
+        for (_, node) in rounds.iter().filter_map(|round| deciding_vote(lists, &[], round)) {
+            deciding[node] += 1;
+        }
+        let granted = samples.iter().filter(|sample| sample.outcome == GRANTED);
+        let measured = granted.map(|sample| sample.ended.saturating_sub(sample.started));
+        let slowest = measured.chain(without_each.iter().map(|scenario| scenario.quorum.most())).max();
+        let none_failed = samples.iter().all(|sample| [GRANTED, INTERRUPTED].contains(&sample.outcome));
+        Some(Self {
+            all: replay(Vec::new(), 1),
+            without_each,
+            worst_pair: worst_pair.map(|pair| replay(pair.without, 1)),
+            deciding,
+            ttl: slowest.filter(|_| none_failed).map(shortest_ttl),
+        })
+    }
+
+    /// All nodes, the one whose loss would harm the quorum most first. Of equals, the one that decided more rounds.
+    pub fn by_importance(&self) -> Vec<usize> {
+        let mut nodes: Vec<_> = (0..self.deciding.len()).collect();
+        nodes.sort_by_cached_key(|node| {
+            std::cmp::Reverse((self.without_each[*node].harm(), self.deciding[*node]))
+        });
+        nodes
+    }
+
+    pub const HEAD: [&str; 6] = ["what if", "p50", "p99", "max", "no quorum", "deciding vote"];
+
+    /// The rows under [`Self::HEAD`].
+    pub fn rows(&self) -> Vec<[String; 6]> {
+        let rounds = self.all.quorum.len() as u64 + self.all.quorum.missing;
+        let share = |count: u64| match 100.0 * count as f64 / rounds as f64 {
+            percent if count > 0 && percent < 1.0 => "< 1 %".to_owned(),
+            percent => format!("{percent:.0} %"),
+        };
+        let row = |Scenario { without, quorum }: &Scenario| {
+            let deciding = if let [node] = without[..] { share(self.deciding[node]) } else { String::new() };
+            let [p50, p99, max] = [50.0, 99.0, 100.0].map(|percentile| tail(quorum, percentile));
+            [quorum.name.clone(), p50, p99, max, share(quorum.missing), deciding]
+        };
+        [&self.all].into_iter().chain(&self.without_each).chain(&self.worst_pair).map(row).collect()
+    }
+
+    /// The suggested TTL with its rule, as a sentence.
+    pub fn advice(&self) -> String {
+        match self.ttl {
+            Some(ttl) => format!("Shortest safe TTL: {}. That is {TTL_RULE}.", time(ttl)),
+            None => "No TTL is suggested, because acquires failed.".to_owned(),
+        }
+    }
+
+    pub fn value(&self) -> json::WhatIf {
+        let scenario = |scenario: &Scenario| json::Scenario {
+            without: scenario.without.iter().map(|node| format!("n{}", node + 1)).collect(),
+            quorum: scenario.quorum.value(),
+        };
+        json::WhatIf {
+            all_nodes: self.all.quorum.value(),
+            without_each: self.without_each.iter().map(scenario).collect(),
+            without_worst_pair: self.worst_pair.as_ref().map(scenario),
+            deciding_votes: self.deciding.clone(),
+            suggested_ttl_ms: self.ttl.map(millis),
+            ttl_rule: TTL_RULE,
+        }
+    }
+}
+
+impl Scenario {
+    fn of<'a>(lists: &[Vec<usize>], without: Vec<usize>, rounds: impl Iterator<Item = &'a Round>) -> Self {
+        let mut quorum = Series::new(match without[..] {
+            [node] => format!("without n{}", node + 1),
+            [first, second] => format!("without n{}, n{}", first + 1, second + 1),
+            _ => "all nodes".to_owned(),
+        });
+        for round in rounds {
+            match deciding_vote(lists, &without, round) {
+                Some((took, _)) => quorum.add(Duration::ZERO, took),
+                None => quorum.missing += 1,
+            }
+        }
+        Self { without, quorum }
+    }
+
+    /// Orders scenarios: lost quorums first, then the median, then the tail.
+    fn harm(&self) -> (u64, Duration, Duration) {
+        (self.quorum.missing, self.quorum.percentile(50.0), self.quorum.percentile(99.0))
+    }
+}
+
+/// The grant that completes a majority of every list.
+fn deciding_vote(lists: &[Vec<usize>], without: &[usize], round: &Round) -> Option<(Duration, usize)> {
+    lists.iter().try_fold((Duration::ZERO, 0), |latest, list| {
+        let mut grants = round.iter().filter(|(_, node)| list.contains(node) && !without.contains(node));
+        Some(latest.max(*grants.nth(list.len() / 2)?))
+    })
+}
+
+/// Rounded up to what is displayed: 10 ms, or 100 ms from 900 ms on.
+fn shortest_ttl(slowest: Duration) -> Duration {
+    let micros = (slowest * ROUNDS_PER_TTL).max(MIN_TTL).as_micros() as u64;
+    Duration::from_micros(micros.next_multiple_of(if micros > 900_000 { 100_000 } else { 10_000 }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    /// Rounds with these times in milliseconds; 0 is no grant.
+    fn what_if(lists: &[Vec<usize>], rounds: &[&[u64]]) -> WhatIf {
+        let sample = |times: &&[u64]| Sample {
+            votes: times.iter().map(|time| (*time > 0).then_some(ms(*time))).collect(),
+            ..Sample::new(ms(0), ms(1), GRANTED)
+        };
+        WhatIf::of_lists(rounds[0].len(), lists, &rounds.iter().map(sample).collect::<Vec<_>>())
+            .expect("rounds")
+    }
+
+    fn medians(scenarios: &[Scenario]) -> Vec<u128> {
+        scenarios.iter().map(|scenario| scenario.quorum.percentile(50.0).as_millis()).collect()
+    }
+
+    #[test]
+    fn only_the_nodes_of_the_quorum_matter() {
+        let found = what_if(&[(0..5).collect()], &[&[150, 2, 70, 30, 110]]);
+
+        assert_eq!(found.all.quorum.most(), ms(70));
+        assert_eq!(medians(&found.without_each), [70, 110, 110, 110, 70]);
+        assert_eq!(medians(found.worst_pair.as_slice()), [150]);
+        assert_eq!((&found.deciding[..], found.by_importance()[0]), (&[0, 0, 1, 0, 0][..], 2));
+        assert_eq!(found.ttl, Some(ms(550)));
+    }
+
+    /// Each node's median is 1 ms, but no round has two such nodes to spare.
+    #[test]
+    fn times_are_combined_within_a_round() {
+        let found = what_if(&[(0..3).collect()], &[&[9, 1, 1], &[1, 9, 1], &[1, 1, 9]]);
+        assert_eq!(medians(&found.without_each), [9, 9, 9]);
+    }
+
+    #[test]
+    fn a_dead_node_leaves_none_to_spare() {
+        let found = what_if(&[(0..3).collect()], &[&[1, 2, 0]]);
+        let missing: Vec<_> = found.without_each.iter().map(|scenario| scenario.quorum.missing).collect();
+        assert_eq!((missing, found.by_importance()), (vec![1, 1, 0], vec![1, 0, 2]));
+    }
+
+    #[test]
+    fn two_lists_need_a_majority_each() {
+        let found = what_if(&[vec![0, 1, 2], vec![2, 3, 4]], &[&[1, 2, 3, 40, 50]]);
+        assert_eq!(
+            (found.all.quorum.most(), medians(&found.without_each)),
+            (ms(40), vec![40, 40, 50, 50, 40])
+        );
+    }
+
+    #[test]
+    fn a_failure_leaves_the_ttl_open() {
+        let granted = Sample { votes: [Some(ms(1))].into(), ..Sample::new(ms(0), ms(1), GRANTED) };
+        let ttl = |other| {
+            WhatIf::of_lists(1, &[vec![0]], &[granted.clone(), Sample::new(ms(0), ms(9), other)])?.ttl
+        };
+        assert_eq!((ttl(INTERRUPTED), ttl("no_quorum")), (Some(MIN_TTL), None));
+    }
+}

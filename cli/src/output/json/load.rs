@@ -1,0 +1,82 @@
+//! The parts of `bench --json` for open-loop load and for what-if. Doc comments become the descriptions in the schema.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::results::{Node, Series};
+
+/// The result of `bench --rate`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "bench_rate")]
+pub struct BenchRate {
+    pub nodes: Vec<Node>,
+    pub needed: usize,
+    /// For each rate.
+    pub duration_ms: f64,
+    /// The lowest first.
+    pub rates: Vec<Rate>,
+    pub highest_sustained_per_second: Option<u32>,
+    /// A signal ended the run early.
+    pub interrupted: bool,
+    /// Every node confirmed that no key is left.
+    pub cleaned_up: bool,
+}
+
+/// Open-loop load at one rate.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "rate")]
+pub struct Rate {
+    pub per_second: u32,
+    pub achieved_per_second: f64,
+    /// It ran to its end, every request was granted, and 95 % of the rate were achieved.
+    pub sustained: bool,
+    /// Of the granted requests, from their scheduled start.
+    pub latency: Series,
+    /// The other requests by kind: no_quorum, too_young, too_late, contended, not_started, interrupted or other.
+    pub failures: BTreeMap<&'static str, u64>,
+    pub failed_releases: u64,
+    /// Requests that `--in-flight` delayed.
+    pub held_back: u64,
+    /// How late requests started, apart from that delay.
+    pub start_lag: Series,
+    /// The 99th percentile of that lag exceeds 10 ms.
+    pub client_behind: bool,
+    pub timeline: Vec<Interval>,
+    pub what_if: Option<WhatIf>,
+}
+
+/// The requests that were scheduled from `start_ms` until the next interval.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "interval")]
+pub struct Interval {
+    pub start_ms: f64,
+    pub granted: usize,
+    pub failed: usize,
+    pub p50_ms: Option<f64>,
+    pub max_ms: Option<f64>,
+}
+
+/// The time to a quorum, computed from each node's grant in the successful rounds.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "what_if")]
+pub struct WhatIf {
+    pub all_nodes: Series,
+    pub without_each: Vec<Scenario>,
+    pub without_worst_pair: Option<Scenario>,
+    /// For each node, the rounds in which its grant completed the quorum.
+    pub deciding_votes: Vec<u64>,
+    /// Null if an acquire failed.
+    pub suggested_ttl_ms: Option<f64>,
+    pub ttl_rule: &'static str,
+}
+
+/// The same rounds without some nodes.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "scenario")]
+pub struct Scenario {
+    pub without: Vec<String>,
+    /// Its `missing` are the rounds that would have had no quorum.
+    pub quorum: Series,
+}
