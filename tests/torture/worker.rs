@@ -32,7 +32,6 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
         .ttl(TTL)
         .max_ttl(TTL)
         .reply_timeout(REPLY_TIMEOUT)
-        .connect_timeout(ms(300))
         .lazy();
     // The restart delay is on, since nodes forget in a storm. It can be switched off, to show that the checker then finds
     // violations.
