@@ -21,8 +21,8 @@ impl Redlock {
     /// The slots of the semaphore `name` that any node has, with their numbers. Those with a [`holder`](Inspection::holder)
     /// are the permits in use, and each reports the waiters of the whole semaphore.
     ///
-    /// It is empty if no node replies. Without scripts, and on Redis Cluster unless `name` has a hash tag, it finds only the slots before the first free one. Dropping the future
-    /// changes nothing.
+    /// The result is empty if no node replies. Without scripts, or on Redis Cluster if `name` has no hash tag, it has only
+    /// the slots before the first free one. Dropping the future changes nothing.
     ///
     /// # Errors
     ///

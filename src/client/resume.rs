@@ -156,7 +156,7 @@ impl ResumeRequest {
             let retention = shared.config.retention();
             let token = parts.fencing_token().map(FencingToken::as_u64);
             // A forged token would exhaust the key's counters on all nodes.
-            if shared.most_expected().is_some_and(|most| token.is_some_and(|token| token > most)) {
+            if shared.max_plausible().is_some_and(|most| token.is_some_and(|token| token > most)) {
                 return Err(InvalidRequest::TokenTooHigh.into());
             }
             let carry = parts.fencing_token().map(|token| Carry { token, retention });

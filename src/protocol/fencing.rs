@@ -189,7 +189,7 @@ pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
 ///
 /// A higher counter may still be genuine, if other clients know clocks that are further ahead. Then a quorum has such
 /// counters, and every later quorum includes one of them.
-pub fn most_expected(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Quorum) -> Option<u64> {
+pub fn max_plausible(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Quorum) -> Option<u64> {
     let (mut highest, mut second) = (None, None);
     for time in nodes.into_iter().map(Some) {
         (highest, second) = (highest.max(time), second.max(highest.min(time)));
@@ -237,7 +237,7 @@ pub struct Fencing {
 impl Fencing {
     /// Starts the token state for an acquire that began at `started`. With [`Fence::Carry`] the token is already fixed.
     ///
-    /// `near` comes from [`is_near`], and `expected` from [`most_expected`].
+    /// `near` comes from [`is_near`], and `expected` from [`max_plausible`].
     pub fn new(fence: Fence, near: bool, expected: Option<u64>, started: Instant) -> Self {
         let (candidate, retention, highest) = match fence {
             Fence::Advance { candidate, retention } => (candidate, retention, 0),
@@ -382,12 +382,12 @@ mod tests {
     #[test]
     fn clocks_explain_numbers_up_to_eleven_seconds_ahead() {
         let (three, bound) = (Quorum::of(3).unwrap(), Some(NOW + 11_000_000));
-        assert_eq!(most_expected(NOW, [5, NOW, 7], three), bound);
-        assert_eq!(most_expected(NOW, [END, 5], three), bound, "one node is ahead");
-        assert_eq!(most_expected(5, [NOW, END, 7], three), bound, "and the client is behind");
-        assert_eq!(most_expected(END, [5, NOW], three), bound, "the client is ahead");
-        assert_eq!(most_expected(5, [NOW], Quorum::of(1).unwrap()), bound);
-        assert_eq!(most_expected(NOW, [], three), None);
+        assert_eq!(max_plausible(NOW, [5, NOW, 7], three), bound);
+        assert_eq!(max_plausible(NOW, [END, 5], three), bound, "one node is ahead");
+        assert_eq!(max_plausible(5, [NOW, END, 7], three), bound, "and the client is behind");
+        assert_eq!(max_plausible(END, [5, NOW], three), bound, "the client is ahead");
+        assert_eq!(max_plausible(5, [NOW], Quorum::of(1).unwrap()), bound);
+        assert_eq!(max_plausible(NOW, [], three), None);
         let fencing = Fencing::new(advance(NOW), true, bound, Instant::default());
         assert!(!fencing.has_doubted());
     }

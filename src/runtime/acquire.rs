@@ -44,7 +44,7 @@ pub(crate) fn acquire(
             let timer = host.timer(request);
             tokio::select! {
                 biased;
-                () = shared.no_use.cancelled(), if request.is_waiting() => host.interrupt(),
+                () = shared.stop_waiting.cancelled(), if request.is_waiting() => host.interrupt(),
                 () = poll_fn(|cx| host.poll_input(request, cx)) => {}
                 () = timer.wait(&shared.clock) => host.handle_timeouts(request),
             }

@@ -193,7 +193,7 @@ impl<'a> RequestHost<'a> {
 
     fn report_place(&mut self, key: &Key, place: &Place) {
         let (shared, now) = (self.shared, self.now());
-        shared.note_life(key, place.holder.as_ref());
+        shared.check_holder_ttl(key, place.holder.as_ref());
         if place.entered {
             metrics::queue_position(place.before.saturating_add(1));
         }
@@ -279,7 +279,7 @@ impl Host for RequestHost<'_> {
 
     fn fencing(&mut self) -> Options {
         let (candidate, retention) = (self.shared.candidate(), self.shared.config.retention());
-        let (near, expected) = (self.shared.is_near(candidate), self.shared.most_expected());
+        let (near, expected) = (self.shared.is_near(candidate), self.shared.max_plausible());
         Options { fence: Some(Fence::Advance { candidate, retention }), near, expected, ..Options::default() }
     }
 
@@ -362,7 +362,7 @@ impl Host for RequestHost<'_> {
             }
             Observation::QueueLeft => self.waiting = None,
             Observation::Availability(availability) => {
-                self.shared.tell_of_young_nodes(availability, self.now())
+                self.shared.log_restart_delay_wait(availability, self.now())
             }
             Observation::QueueEntered(_) => {}
         }

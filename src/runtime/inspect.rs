@@ -13,7 +13,7 @@ pub(crate) async fn inspect(shared: &Shared, key: &Key) -> Vec<Reply> {
     let replies = Broadcast::inspect(shared, key).all().await;
     for reply in &replies {
         if let Reply::Found(Found { holder, .. }) = reply {
-            shared.note_life(key, holder.as_ref());
+            shared.check_holder_ttl(key, holder.as_ref());
         }
     }
     replies

@@ -25,7 +25,7 @@ pub(crate) async fn first_connections(shared: &Shared) {
     let attempts = shared.nodes.iter().map(async |node| {
         let _ = node.state().wait_for(|state| *state != State::Connecting).await;
     });
-    shared.no_use.run_until_cancelled(join_all(attempts)).await;
+    shared.stop_waiting.run_until_cancelled(join_all(attempts)).await;
 }
 
 /// Sends a batch, and returns the replies to each of its calls.

@@ -53,7 +53,7 @@ pub(crate) struct Shared {
     /// Cancelled when this epoch takes no new locks, because the client is closing or has changed its nodes.
     pub(crate) closing: CancellationToken,
     /// Cancelled with `closing`, and also when the client's runtime ends.
-    pub(crate) no_use: CancellationToken,
+    pub(crate) stop_waiting: CancellationToken,
     /// Whether a newer epoch has replaced this one.
     pub(crate) replaced: AtomicBool,
     /// Stops the background tasks.
@@ -128,9 +128,9 @@ impl Shared {
     }
 
     /// The highest plausible fencing counter.
-    pub(crate) fn most_expected(&self) -> Option<u64> {
+    pub(crate) fn max_plausible(&self) -> Option<u64> {
         let wall = self.wall_micros();
-        fencing::most_expected(wall, self.node_table.all_times(wall, self.clock.now()), self.quorum)
+        fencing::max_plausible(wall, self.node_table.all_times(wall, self.clock.now()), self.quorum)
     }
 
     /// Whether the client is closing, so that a lock that was just acquired must be undone. If the epoch was only
@@ -188,7 +188,7 @@ impl Shared {
 
     /// Warns once if another holder's remaining TTL exceeds the restart delay. That is the only evidence that a client
     /// gets of other clients' TTLs.
-    pub(crate) fn note_life(&self, key: &Key, holder: Option<&Holder>) {
+    pub(crate) fn check_holder_ttl(&self, key: &Key, holder: Option<&Holder>) {
         let (Some(delay), Some(remaining)) = (self.delay, holder.and_then(|holder| holder.remaining)) else {
             return;
         };
@@ -205,7 +205,7 @@ impl Shared {
     }
 
     /// Logs that acquires wait for the restart delay, once per outage.
-    pub(crate) fn tell_of_young_nodes(&self, availability: Availability, now: Instant) {
+    pub(crate) fn log_restart_delay_wait(&self, availability: Availability, now: Instant) {
         let waits = availability != Availability::Open;
         if !waits || self.waits_for_young_nodes.swap(waits, Ordering::Relaxed) {
             return self.waits_for_young_nodes.store(waits, Ordering::Relaxed);

@@ -120,9 +120,9 @@ pub(crate) fn start(
         wakeups.clone(),
     );
     spawn(&ends, janitor_task);
-    let no_use = closing.child_token();
+    let stop_waiting = closing.child_token();
     // Dropped with the task, if the runtime ends.
-    let alive = no_use.clone().drop_guard();
+    let alive = stop_waiting.clone().drop_guard();
     spawn(&ends, overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
     let (renewal, orders) = Renewal::channel();
     spawn(&ends, renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
@@ -137,7 +137,7 @@ pub(crate) fn start(
         alarm: Arc::new(Alarm::new(clock.clone())),
         clock,
         closing,
-        no_use,
+        stop_waiting,
         replaced: AtomicBool::new(false),
         shutdown,
         leases: AtomicUsize::new(0),

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::protocol::wait_queue::rank::worst_of_late;
+use crate::protocol::wait_queue::rank::decaying_max;
 
 /// A decaying maximum of round trips, in nanoseconds.
 #[derive(Debug, Default)]
@@ -12,7 +12,7 @@ pub(crate) struct WorstRoundTrip(AtomicU64);
 impl WorstRoundTrip {
     /// Adds a sample. Of two concurrent samples one may be lost, which is harmless.
     pub(crate) fn note(&self, round_trip: Duration) {
-        let worst = worst_of_late(self.worst(), round_trip);
+        let worst = decaying_max(self.worst(), round_trip);
         self.0.store(u64::try_from(worst.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 

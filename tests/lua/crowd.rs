@@ -8,7 +8,7 @@ use harness::Server;
 use redis::{Connection, Pipeline, Value};
 use redquorum::protocol::message::{ClientId, Key, Operation, Owner, Reply};
 use redquorum::protocol::validity::Ttl;
-use redquorum::protocol::wait_queue::rank::MOST_PASSED;
+use redquorum::protocol::wait_queue::rank::MAX_SKIPPED_ENTRIES;
 use redquorum::testing::{script_command, script_reply};
 
 use crate::history::{channel, client, helper, keys, owner};
@@ -132,20 +132,24 @@ fn pass_over(crowd: Crowd, size: u64) -> Figures {
             Reply::Granted,
             "{crowd:?}: the key is free, and all that were passed over were dead"
         );
-        let mut before = size - MOST_PASSED;
+        let mut before = size - MAX_SKIPPED_ENTRIES;
         loop {
             match ask(&mut connection, &look(&key, waiter, waiters_client)) {
                 Reply::Queued(place) => {
                     let left = u64::from(place.before);
                     assert!(place.unfinished && place.holder.is_none(), "{place:?}");
-                    assert_eq!(left, before - MOST_PASSED, "{crowd:?}: each look passes over so many");
+                    assert_eq!(
+                        left,
+                        before - MAX_SKIPPED_ENTRIES,
+                        "{crowd:?}: each look passes over so many"
+                    );
                     before = left;
                 }
                 Reply::Voted => break,
                 other => panic!("{other:?}"),
             }
         }
-        assert!(before <= MOST_PASSED, "{before} dead entries were passed over at once");
+        assert!(before <= MAX_SKIPPED_ENTRIES, "{before} dead entries were passed over at once");
         over.store(true, Ordering::SeqCst);
         pings.join().expect("pings")
     });
@@ -166,12 +170,12 @@ fn pass_over(crowd: Crowd, size: u64) -> Figures {
     Figures { middle: of(50), longest: of(100), ping }
 }
 
-/// However many dead entries stand before a waiter, no script passes over more than [`MOST_PASSED`] of them, and the waiter
+/// However many dead entries stand before a waiter, no script passes over more than [`MAX_SKIPPED_ENTRIES`] of them, and the waiter
 /// gets its turn.
 #[test]
 fn a_dead_crowd_is_passed_over_in_parts() {
     for crowd in [Crowd::Silent, Crowd::Deaf] {
-        pass_over(crowd, 12 * MOST_PASSED + 7);
+        pass_over(crowd, 12 * MAX_SKIPPED_ENTRIES + 7);
     }
 }
 

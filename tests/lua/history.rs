@@ -34,7 +34,7 @@ const READ_WHOLE: u64 = 850;
 const MOST: u64 = 3;
 
 /// The most dead entries that are passed over at a time in these histories.
-const MOST_PASSED: u64 = 2;
+const MAX_SKIPPED_ENTRIES: u64 = 2;
 
 /// The time at which all histories begin: microseconds since 1970, in the last millisecond of a second.
 const BEGINNING: u64 = 1_800_000_000_999_456;
@@ -242,7 +242,7 @@ impl Drawing {
     fn new(seed: u64, compares: bool) -> Self {
         let mut store = Store::default();
         store.set_most_queued(MOST);
-        store.set_most_passed(MOST_PASSED);
+        store.set_most_passed(MAX_SKIPPED_ENTRIES);
         LISTENING.iter().for_each(|byte| store.subscribe(client(*byte)));
         let history = History { steps: Vec::new(), scripts: BTreeSet::new(), wake_ups: Vec::new() };
         Self {
@@ -582,7 +582,7 @@ impl Drawing {
             *most = MOST.to_string().into_bytes();
         }
         if let Operation::HandOver { .. } | Operation::Queue { .. } = operation {
-            *words.last_mut().expect("an argument") = MOST_PASSED.to_string().into_bytes();
+            *words.last_mut().expect("an argument") = MAX_SKIPPED_ENTRIES.to_string().into_bytes();
         }
         self.history.scripts.insert(words[1].clone());
         let staging = unusual.map_or_else(Staging::default, |unusual| unusual.staging(&operation));

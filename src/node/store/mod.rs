@@ -20,7 +20,7 @@ use crate::protocol::message::{
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MOST_PASSED};
+use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
 pub use self::queue::{QueueRecord, WakeUp};
 
@@ -50,7 +50,7 @@ impl Default for Store {
             subscribers: BTreeMap::new(),
             may_publish: true,
             most_queued: MAX_QUEUED_WAITERS,
-            most_passed: MOST_PASSED,
+            most_passed: MAX_SKIPPED_ENTRIES,
             wake_ups: Vec::new(),
         }
     }

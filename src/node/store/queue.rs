@@ -416,7 +416,7 @@ impl Store {
         self.most_queued = most;
     }
 
-    /// Overrides [`MOST_PASSED`](crate::protocol::wait_queue::rank::MOST_PASSED), for tests.
+    /// Overrides [`MAX_SKIPPED_ENTRIES`](crate::protocol::wait_queue::rank::MAX_SKIPPED_ENTRIES), for tests.
     pub fn set_most_passed(&mut self, most: u64) {
         self.most_passed = most;
     }

@@ -106,7 +106,7 @@ pub struct Options {
     /// Whether the first fenced attempt may use plain commands instead of a script. See
     /// [`is_near`](crate::protocol::fencing::is_near).
     pub near: bool,
-    /// The highest plausible counter. See [`most_expected`](crate::protocol::fencing::most_expected).
+    /// The highest plausible counter. See [`max_plausible`](crate::protocol::fencing::max_plausible).
     pub expected: Option<u64>,
 }
 

@@ -17,7 +17,7 @@ pub const MAX_QUEUED_WAITERS: u64 = 100_000;
 
 /// The most dead entries that one poll or release skips. Each blocks the server for 10 to 25 µs. The next poll
 /// continues.
-pub const MOST_PASSED: u64 = 50;
+pub const MAX_SKIPPED_ENTRIES: u64 = 50;
 
 /// A hash of a node's marker, which identifies it to all clients however they spell its address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -198,7 +198,7 @@ pub fn hand_over(worst_round_trip: Duration, ttl: Ttl) -> Ttl {
 }
 
 /// Updates a decaying maximum of round trips. An outlier fades after about twenty samples.
-pub fn worst_of_late(before: Duration, round_trip: Duration) -> Duration {
+pub fn decaying_max(before: Duration, round_trip: Duration) -> Duration {
     round_trip.max(before - before / 8)
 }
 
@@ -230,8 +230,8 @@ mod tests {
     #[test]
     fn a_bad_round_trip_is_forgotten_slowly() {
         let millis = Duration::from_millis;
-        assert_eq!(worst_of_late(millis(800), millis(900)), millis(900));
-        assert_eq!(worst_of_late(millis(800), millis(1)), millis(700));
+        assert_eq!(decaying_max(millis(800), millis(900)), millis(900));
+        assert_eq!(decaying_max(millis(800), millis(1)), millis(700));
     }
 
     /// The order in which a client lists the nodes does not matter.

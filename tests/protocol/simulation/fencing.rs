@@ -162,7 +162,7 @@ impl World {
         // The node that forges counters reports a time to match, unless the client's clock may be wrong as well.
         let lie = self.fencing.liar.and(self.fencing.tame).map(|_| END);
         let expected =
-            fencing::most_expected(wall, met.iter().copied().chain(lie), self.plan.quorums[client]);
+            fencing::max_plausible(wall, met.iter().copied().chain(lie), self.plan.quorums[client]);
         let expected = expected.filter(|_| self.broken != Some(Bug::AnyNumberCounts));
         let mut candidate = fencing::candidate(wall, met.iter().copied());
         if candidate < wall {

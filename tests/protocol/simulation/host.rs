@@ -391,7 +391,7 @@ impl Host for Actor<'_> {
             }
             (Observation::PollReplied(took), _) => {
                 let pace = &mut self.world.clients[self.client].pace;
-                *pace = rank::worst_of_late(*pace, took);
+                *pace = rank::decaying_max(*pace, took);
             }
             (Observation::QueueUnavailable(..), _) => self.world.counters.add(Seen::NoQueue),
             (Observation::QueueLeft, Some(number)) => self.leave(number),

@@ -10,7 +10,7 @@ use crate::node::redis::names;
 use crate::protocol::fencing::{Carry, Fence};
 use crate::protocol::message::{Extension, Operation, Owner, OwnerHex};
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MOST_PASSED};
+use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
 /// Commands on keys up to this length need no second allocation.
 const SHORT_KEY: usize = 64;
@@ -172,7 +172,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
                 names::with_queue(key, prefix, |line, lives| _ = cmd.arg(line).arg(lives));
             }
             cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(hand_over.as_millis());
-            cmd.arg(&names::channels(prefix)[..]).arg(MOST_PASSED).arg(slot.map(u32::from));
+            cmd.arg(&names::channels(prefix)[..]).arg(MAX_SKIPPED_ENTRIES).arg(slot.map(u32::from));
         }
         Operation::Queue { key, owner: waiter, client, polls, rename_from, score, hand_over } => {
             match Semaphore::of_waiter(key, *waiter) {
@@ -193,7 +193,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             cmd.arg(hand_over.as_millis())
                 .arg(MAX_QUEUED_WAITERS)
                 .arg(&names::channels(prefix)[..])
-                .arg(MOST_PASSED);
+                .arg(MAX_SKIPPED_ENTRIES);
         }
         Operation::Reader { key, action, .. } => primitives::encode_reader(cmd, key, owner, action, prefix),
         Operation::Auxiliary { key, request } => primitives::encode(cmd, key, request, prefix),
