@@ -116,6 +116,44 @@ async fn repairs_do_not_prolong_a_period() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shorter_retention_shortens_no_record() {
+    let (_cluster, [redlock]) = start().await;
+    let brief = |period| redlock.lock("job").once_per(period, ms(5_000));
+    let _ = run(job(&redlock, "done"), true).await;
+    let _ = run(job(&redlock, "failed"), false).await;
+    assert!(matches!(run(brief("done").again(), true).await, Ok(Once::Ran { output: 2, .. })));
+    assert!(run(brief("failed"), false).await.is_err());
+    let _ = run(brief("other"), true).await;
+
+    sleep(DAY - ms(60_000)).await;
+    assert_eq!(redlock.history("job").await.unwrap().len(), 3);
+    assert_eq!(run(brief("done"), true).await.unwrap(), Once::AlreadyDone);
+    let refused = brief("failed").attempts(2).begin().await;
+    assert!(matches!(refused, Err(AcquireError::AttemptsExhausted { attempts: 2, .. })), "{refused:?}");
+
+    sleep(ms(120_000)).await;
+    assert_eq!(redlock.history("job").await.unwrap(), []);
+    assert!(matches!(run(brief("done"), true).await, Ok(Once::Ran { output: 1, .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn used_up_attempts_are_reported_while_another_period_runs() {
+    let (_cluster, [redlock]) = start().await;
+    let limited = |period, limit| job(&redlock, period).attempts(limit);
+    assert!(run(limited("failed", 1), false).await.is_err());
+    drop(limited("crashed", 1).begin().await.unwrap());
+    let _running = limited("running", 1).begin().await.unwrap();
+
+    for period in ["failed", "crashed"] {
+        let refused = limited(period, 1).begin().await;
+        assert!(matches!(refused, Err(AcquireError::AttemptsExhausted { attempts: 1, .. })), "{refused:?}");
+    }
+    for (period, limit) in [("failed", 2), ("running", 1)] {
+        assert!(matches!(limited(period, limit).begin().await, Ok(OnceStart::InProgress)), "{period}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_history_has_the_last_attempt_of_ten_periods() {
     let (cluster, [redlock]) = start().await;
     assert_eq!(redlock.history("job").await.unwrap(), []);

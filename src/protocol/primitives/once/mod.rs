@@ -1,8 +1,8 @@
 //! Running a job once per period: a lock, and for each period a count of its attempts and a record of its success.
 //!
 //! Both are read and written under the lock. A write that a quorum confirmed while the lock was valid precedes the next
-//! holder's read of a quorum, and the two quorums share a node. Only a success may also be read without the lock, because
-//! it is never taken back.
+//! holder's read of a quorum, and the two quorums share a node. Only a success and used-up attempts may also be read
+//! without the lock, because they are never taken back.
 
 mod history;
 mod records;
@@ -123,6 +123,8 @@ pub struct Job {
     /// When the current read was sent.
     sent: Instant,
     history: History,
+    /// When the records that were read under the lock expire. No write brings that forward.
+    expiries: Vec<(Key, Instant)>,
     run: Run,
 }
 
@@ -154,6 +156,7 @@ impl Job {
             state: State::Before(Step::Connect),
             sent: Instant::default(),
             history: History::default(),
+            expiries: Vec::new(),
         }
     }
 
@@ -187,6 +190,10 @@ impl Job {
         };
         match self.state.clone() {
             State::Before(step) => step,
+            State::Peeking(held @ Step::End(End::InProgress)) => self
+                .skip_if_done(&reading, context)
+                .or_else(|| self.skip_if_exhausted(&reading, context))
+                .unwrap_or(held),
             State::Peeking(otherwise) => self.skip_if_done(&reading, context).unwrap_or(otherwise),
             State::Reading { is_retry } => self.decide(&reading, is_retry, context),
             State::Starting { .. } if is_confirmed && !context.validity.is_zero() => self.start(context),
@@ -232,6 +239,16 @@ impl Job {
         (!self.terms.again).then(|| self.send_before(Step::End(End::AlreadyDone), repair, Until::Replied))
     }
 
+    /// While another client has the lock, the last attempt may still succeed, unless it has failed or a later run has begun.
+    fn skip_if_exhausted(&self, reading: &Reading<'_>, context: Context) -> Option<Step> {
+        let (limit, attempts, history) = (self.terms.max_attempts?, reading.attempts(), reading.history());
+        let (position, last) =
+            history.runs().iter().enumerate().find(|(_, run)| run.period == self.terms.period)?;
+        let has_failed = last.ended.as_ref().map_or(position > 0, |(_, result)| result.is_err());
+        (attempts >= limit && last.attempt == attempts && has_failed && is_read(context.quorum, reading.done))
+            .then(|| Step::End(End::Exhausted { attempts, last: Some(last.clone()) }))
+    }
+
     fn decide(&mut self, reading: &Reading<'_>, is_retry: bool, context: Context) -> Step {
         if let Some(step) = self.skip_if_done(reading, context) {
             return step;
@@ -250,6 +267,7 @@ impl Job {
         }
         let attempts = reading.attempts();
         self.history = reading.history();
+        self.expiries = reading.expiries(&self.keys, context.now);
         if !self.terms.again && limit.is_some_and(|limit| attempts >= limit) {
             let last = self.history.runs().iter().find(|run| run.period == self.terms.period).cloned();
             let repair = reading.repair_count(&self.keys).into_iter().collect();
@@ -312,7 +330,10 @@ impl Job {
     }
 
     fn write(&self, key: &Key, value: &str, context: Context) -> Call {
-        let request = Auxiliary::WriteRecord { value: value.as_bytes().into(), ttl: self.terms.retention };
+        let expiry = self.expiries.iter().find(|(record, _)| record == key);
+        let left = expiry.map_or(Duration::ZERO, |(_, at)| at.since(context.now));
+        let ttl = Ttl::unchecked(left.max(self.terms.retention.duration()));
+        let request = Auxiliary::WriteRecord { value: value.as_bytes().into(), ttl };
         Call { nodes: context.quorum.all(), key: key.clone(), request }
     }
 }

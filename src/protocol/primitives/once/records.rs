@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::history::{History, Run};
+use crate::protocol::fencing::Retention;
 use crate::protocol::message::{
     ATTEMPTS_SUFFIX, Auxiliary, DONE_SUFFIX, Data, HISTORY_SUFFIX, Key, Reply, auxiliary_key,
 };
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::quorum::{NodeSet, Quorum};
+use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
 /// The longest period id, in bytes.
@@ -69,6 +71,7 @@ impl Keys {
             (&self.attempts, Auxiliary::ReadRecord),
             (&self.attempts, Auxiliary::ReadTtl),
             (&self.history, Auxiliary::ReadLongRecord),
+            (&self.history, Auxiliary::ReadTtl),
         ];
         requests.map(|(key, request)| Call { nodes, key: key.clone(), request }).into()
     }
@@ -136,15 +139,16 @@ pub(super) struct Reading<'a> {
     pub(super) counts: &'a [Reply],
     count_ttls: &'a [Reply],
     histories: &'a [Reply],
+    history_ttls: &'a [Reply],
     /// The time since the read was sent, by which the TTLs may have shrunk.
     age: Duration,
 }
 
 impl<'a> Reading<'a> {
     pub(super) fn new(replies: &'a [Vec<Reply>], age: Duration) -> Self {
-        let [done, done_ttls, counts, count_ttls, histories] =
+        let [done, done_ttls, counts, count_ttls, histories, history_ttls] =
             std::array::from_fn(|call| replies.get(call).map_or(&[][..], Vec::as_slice));
-        Self { done, done_ttls, counts, count_ttls, histories, age }
+        Self { done, done_ttls, counts, count_ttls, histories, history_ttls, age }
     }
 
     /// The highest count on any node.
@@ -159,6 +163,19 @@ impl<'a> Reading<'a> {
 
     pub(super) fn history(&self) -> History {
         History::merge(self.histories)
+    }
+
+    /// When the last copy of each existing record expires.
+    pub(super) fn expiries(&self, keys: &Keys, now: Instant) -> Vec<(Key, Instant)> {
+        let ttl = |reply: &Reply| if let Reply::Data(Data::Ttl(ttl)) = reply { Some(*ttl) } else { None };
+        let expiry = |(key, replies): (&Key, &[Reply])| {
+            let longest = replies.iter().filter_map(ttl).max()?;
+            Some((key.clone(), now.after(longest.min(Retention::LONGEST))))
+        };
+        [(&keys.done, self.done_ttls), (&keys.attempts, self.count_ttls), (&keys.history, self.history_ttls)]
+            .into_iter()
+            .filter_map(expiry)
+            .collect()
     }
 
     /// Copies the success to the nodes that lack it.
