@@ -168,14 +168,13 @@ fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duratio
     Option::deserialize(deserializer)?.map(Written::parse).transpose()
 }
 
-/// As any duration, except that `M` may well mean months here.
+/// As any duration. `M` means minutes, which gets a warning here because the writer may have meant months.
 fn retention<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-    match Option::deserialize(deserializer)? {
-        Some(Written::Text(text))
-            if text.split(|sign: char| !sign.is_alphabetic()).any(|unit| unit == "M") =>
-        {
-            Err(D::Error::custom("`M` is ambiguous: write `m` for minutes, or `month`"))
-        }
-        written => written.map(Written::parse).transpose(),
+    let written = Option::deserialize(deserializer)?;
+    if let Some(Written::Text(text)) = &written
+        && text.split(|sign: char| !sign.is_alphabetic()).any(|unit| unit == "M")
+    {
+        tracing::warn!("`M` in fencing_retention is read as minutes: write `m` for minutes, or `month`");
     }
+    written.map(Written::parse).transpose()
 }

@@ -65,14 +65,15 @@ fn settings_configure_the_builder() {
         assert_eq!(format!("{:?}", settings.builder()), format!("{expected:?}"));
         assert!(!format!("{settings:?}").contains("Zebra"));
     }
-    for wrong in [
-        json!({ "tll": 1 }),
-        json!({ "ttl": -1 }),
-        json!({ "fencing_retention": "1M" }),
-        json!({ "nodes": "redis://:Zebra/@a" }),
-    ] {
+    for wrong in [json!({ "tll": 1 }), json!({ "ttl": -1 }), json!({ "nodes": "redis://:Zebra/@a" })] {
         assert!(!serde_json::from_value::<Settings>(wrong).unwrap_err().to_string().contains("Zebra"));
     }
+}
+
+#[test]
+fn a_retention_with_a_capital_m_is_read_as_minutes() {
+    let settings: Settings = serde_json::from_value(json!({ "fencing_retention": "1M" })).unwrap();
+    assert_eq!(settings.fencing_retention, Some(Duration::from_secs(60)));
 }
 
 #[test]
