@@ -129,9 +129,11 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
         AcquireError::NoQuorum { .. }
         | AcquireError::PeriodUnknown { .. }
         | AcquireError::StartUnrecorded { .. } => (NO_QUORUM, "no_quorum", CHECK_NODES),
-        AcquireError::AttemptsExhausted { .. } => {
-            (EXHAUSTED, "attempts_exhausted", "check what that attempt did; --again runs the job once more")
-        }
+        AcquireError::AttemptsExhausted { .. } => (
+            EXHAUSTED,
+            "attempts_exhausted",
+            "check what that attempt did; --again runs the job once more (name a past period with --once)",
+        ),
         // The message has the cure.
         AcquireError::NodesTooYoung { report, .. } if report.hint().is_some() => {
             (NO_QUORUM, "too_young", CHECK_NODES)
@@ -154,7 +156,7 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
             (NO_QUORUM, "tokens_exhausted", "`redquorum doctor` checks the counter {KEY}:redquorum:fence")
         }
         AcquireError::Invalid(InvalidRequest::MinHoldTooLong { .. }) => {
-            (USAGE, "usage", "raise --ttl, or use --once, which needs no long TTL")
+            (USAGE, "usage", "raise --ttl, or use --once or --every, which need no long TTL")
         }
         AcquireError::Invalid(_) => (USAGE, "usage", "see `redquorum help run`"),
         _ => (SYSTEM, "system", "try again"),

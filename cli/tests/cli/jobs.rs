@@ -41,6 +41,54 @@ fn a_stopped_job_stays_due_unless_its_exit_code_is_trusted() {
 }
 
 #[test]
+fn quiet_does_not_hide_that_a_job_may_run_again() {
+    let cluster = Cluster::start(1);
+    let running = holding(&cluster, "-q --once 1 job");
+    running.signal(Signal::SIGTERM);
+    let stopped = running.end();
+    assert!(err(&stopped).contains("is not recorded as done"), "{stopped:?}");
+
+    let script = "trap 'exit 0' TERM; echo started >&2; while :; do sleep 0.05; done";
+    let flags =
+        ["run", "-q", "--ttl", "3s", "--once", "1", "--trust-exit-code", "other", "--", "sh", "-c", script];
+    let mut running = spawn(cli(&cluster, &flags));
+    running.wait_for_stderr("started");
+    cluster.command(&["ACL", "SETUSER", "default", "-set"]);
+    running.signal(Signal::SIGTERM);
+    let unrecorded = running.end();
+    assert!(err(&unrecorded).contains("too few nodes recorded the job"), "{unrecorded:?}");
+}
+
+#[test]
+fn a_limited_job_says_that_a_signal_came_before_its_command() {
+    let cluster = Cluster::start(1);
+    let _holder = holding(&cluster, "job");
+    let mut waiter = spawn(cli(&cluster, &["run", "--once", "1", "--attempts", "1", "job", "--", "true"]));
+    waiter.wait_for_stderr("waiting");
+    waiter.signal(Signal::SIGTERM);
+    let stopped = waiter.end();
+    assert!(code(&stopped) == 143 && err(&stopped).contains("before its command started"), "{stopped:?}");
+}
+
+#[test]
+fn used_up_attempts_are_an_error_while_the_lock_is_held() {
+    let cluster = Cluster::start(1);
+    call(&cluster, "run --once 1 --attempts 1 job -- false", 1);
+    let _holder = holding(&cluster, "--once 2 job");
+    call(&cluster, "run --once 1 --attempts 1 --nonblock -E 0 job -- true", 79);
+}
+
+#[test]
+fn again_keeps_the_longer_retention() {
+    let cluster = Cluster::start(1);
+    call(&cluster, "run --once 1 --retention 90d job -- true", 0);
+    call(&cluster, "run --once 1 --again job -- true", 0);
+    for key in [DONE, "{job}:31:redquorum:attempts", "{job}:redquorum:history"] {
+        assert!(cluster[0].pttl(key) > Some(Duration::from_secs(89 * 86_400)), "{key}");
+    }
+}
+
+#[test]
 fn a_crashed_attempt_counts_until_again_repeats_it() {
     let cluster = Cluster::start(3);
     let crashing = holding(&cluster, "--ttl 3s --once 1 --attempts 1 job");

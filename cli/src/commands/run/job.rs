@@ -29,8 +29,13 @@ impl Job<'_> {
     /// Reports an event. `--quiet` suppresses the text form.
     pub fn event(&self, event: Event, text: &str) {
         if self.output.json || !self.args.quiet {
-            self.output.remark(&event, Some(&self.args.key), text);
+            self.alert(event, text);
         }
+    }
+
+    /// Reports an event that `--quiet` must not hide.
+    pub fn alert(&self, event: Event, text: &str) {
+        self.output.remark(&event, Some(&self.args.key), text);
     }
 
     /// Reports a routine event, only with `--json` or `--verbose`.

@@ -291,7 +291,7 @@ impl Job<'_> {
         match stopped {
             Stopped::By(signal) => {
                 ctrl_c::ended_work(signal);
-                self.progress(Event::Stopped { signal: signal.as_str() }, "stopped by a signal");
+                self.report_stopped(signal);
                 Ok(exit::SIGNALLED.saturating_add(signal as u8))
             }
             Stopped::Failed(failure) if failure.code == exit::HELD => {

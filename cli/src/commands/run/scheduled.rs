@@ -24,6 +24,20 @@ impl Job<'_> {
         self.event(Event::AlreadyDone { period: id.clone(), run: run.as_ref().map(history::value) }, &text);
     }
 
+    /// Reports a signal that came before the command started. The request it cancelled may have recorded an attempt.
+    pub fn report_stopped(&self, signal: Signal) {
+        let event = Event::Stopped { signal: signal.as_str() };
+        let Some((Period { id, .. }, _)) = self.period.as_ref().zip(self.args.attempts) else {
+            return self.progress(event, "stopped by a signal");
+        };
+        let text = format!(
+            "job \"{}\" got {signal} before its command started; if an attempt for \"{id}\" was already recorded, it \
+             counts, and --again overrides the limit",
+            self.args.key
+        );
+        self.alert(event, &text);
+    }
+
     /// The exit code of `run`, and the attempt's result, for a command that ended with `code`.
     ///
     /// Many programs exit with 0 when they are asked to stop, so after a `stop` signal that code proves no success.
@@ -36,7 +50,7 @@ impl Job<'_> {
         if code == exit::OK {
             text += "; if the command finishes its work on that signal, add --trust-exit-code";
         }
-        self.event(Event::Interrupted { period: id.clone(), signal: signal.as_str() }, &text);
+        self.alert(Event::Interrupted { period: id.clone(), signal: signal.as_str() }, &text);
         let code = if code == exit::OK { exit::SIGNALLED.saturating_add(signal as u8) } else { code };
         (code, Err(format!("stopped by {signal}")))
     }
@@ -45,7 +59,7 @@ impl Job<'_> {
         match result {
             Ok(()) if guard.mark_done().await => {}
             Ok(()) => {
-                self.event(Event::Unrecorded, "too few nodes recorded the job as done: it may run again")
+                self.alert(Event::Unrecorded, "too few nodes recorded the job as done: it may run again")
             }
             Err(reason) => guard.mark_failed(reason).await,
         }
