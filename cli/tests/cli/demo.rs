@@ -58,7 +58,7 @@ fn demo_ends_well_in_memory() {
 /// The same on real servers, with faults made by the demo's own proxies.
 #[test]
 fn demo_ends_well_on_servers() {
-    let cluster = Cluster::start(5);
+    let cluster = Cluster::just_started(5);
     assert_all_well(&demo(&cluster.urls()));
     for server in cluster.iter() {
         assert_eq!(server.keys(), [""; 0], "the demo leaves nothing behind");
@@ -71,7 +71,7 @@ fn demo_skips_what_needs_scripts() {
     let Some(program) = server_where(|version| version.at_least((8, 4), (8, 1))) else {
         return harness::skip("needs Redis 8.4 or Valkey 8.1");
     };
-    let cluster = Cluster::start_with(3, |_| Server::builder().binary(&program));
+    let cluster = Cluster::start_with(3, |_| Server::builder().binary(&program).just_started());
     for denying in [1, 3] {
         for server in cluster.iter().take(denying) {
             server.command(&["ACL", "SETUSER", "default", "-@scripting"]);
