@@ -122,8 +122,7 @@ fn fail_repeatedly(
     mut random: StdRng,
     until: Instant,
 ) -> usize {
-    let first = random.random_range(0..FAULTS.len());
-    for (count, fault) in FAULTS.into_iter().cycle().skip(first).enumerate() {
+    for (count, fault) in FAULTS.into_iter().cycle().enumerate() {
         thread::sleep(ms(random.random_range(1_000..LONGEST_FAULT)));
         if Instant::now() >= until {
             return count;
@@ -137,7 +136,10 @@ fn fail_repeatedly(
             Fault::Crash => group[primary].kill9(),
             Fault::ReplicaRestart => group[replica].kill9(),
         }
-        let (end, mut named) = (Instant::now() + ms(random.random_range(200..LONGEST_FAULT)), primary);
+        // The first fault is a long partition. Later, a client without confirmation takes returning primaries for a load
+        // balancer and stops voting, which would hide the overlaps that `confirm=0` is meant to show.
+        let length = if count == 0 { LONGEST_FAULT } else { random.random_range(200..LONGEST_FAULT) };
+        let (end, mut named) = (Instant::now() + ms(length), primary);
         while Instant::now() < end {
             if std::mem::replace(&mut named, group.primary()) != named {
                 prompt.leads_to(&group[named]);
