@@ -4,13 +4,15 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use harness::{Mode, Proxy, eventually};
+use redquorum::Redlock;
 use redquorum_bench::measure::{Entrant, compare};
-use redquorum_bench::ours::{How, Ours};
+use redquorum_bench::ours::Ours;
 use redquorum_bench::results::{OURS, Round, ratio};
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table;
 
 const ONE_WAY: Duration = Duration::from_millis(1);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client confirms once a second, so a shorter round could miss the cost altogether.
 const MIN_SECTION: Duration = Duration::from_secs(2);
@@ -26,12 +28,12 @@ pub fn run(settings: &Settings) -> crate::Outcome {
             replica.command(&["REPLICAOF", "127.0.0.1", &link.port().to_string()]);
         }
         links.borrow_mut().push(link);
-        eventually(Duration::from_secs(60), "the replicas are in sync", || primary.synced_replicas() == 2)
-            .await;
+        eventually(SETUP_TIMEOUT, "the replicas are in sync", || primary.synced_replicas() == 2).await;
         let mut entrants = Vec::new();
         for query in ["confirm=0", "confirm=1"] {
-            let client = Ours::connect(&[format!("{}?{query}", primary.url())], How::Plain).await?;
-            entrants.push(Entrant::new(OURS, query, 1, client));
+            let client = Redlock::connect(format!("{}?{query}", primary.url())).await?;
+            eventually(SETUP_TIMEOUT, "the group's first term is old enough", || client.has_quorum()).await;
+            entrants.push(Entrant::new(OURS, query, 1, Ours::from(client)));
         }
         Ok(entrants)
     })?;
