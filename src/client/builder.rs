@@ -324,7 +324,7 @@ impl RedlockBuilder {
     /// Lets every node vote immediately, even if it may have lost data.
     ///
     /// Use it only in tests on freshly started or flushed nodes. In production, one node that restarts empty could then
-    /// give a lock to a second holder.
+    /// give a lock to a second holder. So could a failover, even with `confirm`.
     pub fn without_restart_delay(mut self) -> Self {
         self.config.delay = Delay::Off;
         self
