@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use redquorum::{JobResult, JobRun};
 
+use super::lock_view::{LockView, State};
 use crate::output::format::time;
 use crate::output::json;
 use crate::output::style::Tone;
@@ -31,14 +32,21 @@ pub fn value(run: &JobRun) -> json::JobRun {
     }
 }
 
-/// One row for each period. While the job's lock `is_held`, the newest may still get its result.
-pub fn table(runs: &[JobRun], is_held: bool) -> Table {
+/// Whether the lock may be this run's. A runner is the start of its request's metadata, on one line.
+fn may_hold(run: &JobRun, lock: &LockView) -> bool {
+    let holder = lock.details();
+    let is_runner = |metadata: String| metadata.replace(['\t', '\n'], " ").starts_with(&run.runner);
+    lock.state() == State::Held && !holder.revoked && holder.metadata.is_none_or(is_runner)
+}
+
+/// One row for each period. The newest may still get its result, if it holds the job's `lock`.
+pub fn table(runs: &[JobRun], lock: &LockView) -> Table {
     let mut table = Table::new(&["period", "started", "took", "attempts", "result", "runner"]);
     for (index, run) in runs.iter().enumerate() {
         let result = match &run.result {
             JobResult::Succeeded => cell(Tone::Good, "succeeded"),
             JobResult::Failed(reason) => cell(Tone::Bad, if reason.is_empty() { "failed" } else { reason }),
-            _ if is_held && index == 0 => plain("running"),
+            _ if index == 0 && may_hold(run, lock) => plain("running"),
             _ => cell(Tone::Warning, "no result"),
         };
         let took = run.ended_at.and_then(|end| end.duration_since(run.started_at).ok());

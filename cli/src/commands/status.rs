@@ -66,7 +66,7 @@ impl Named {
         }
         if let Some(runs) = history.as_ref().filter(|runs| !runs.is_empty()) {
             output.line("")?;
-            output.show_records(&history::table(runs, lock.state() == State::Held))?;
+            output.show_records(&history::table(runs, lock))?;
         }
         Ok(())
     }

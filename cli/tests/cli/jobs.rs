@@ -5,7 +5,7 @@ use std::time::Duration;
 use harness::{Cluster, Mode, Proxy};
 use nix::sys::signal::Signal;
 
-use crate::primitives::{call, holding, json};
+use crate::primitives::{call, holding, json, stop};
 use crate::schema::assert_events;
 use crate::support::*;
 
@@ -98,6 +98,9 @@ fn a_crashed_attempt_counts_until_again_repeats_it() {
     let refused = call(&cluster, "run -q -E 0 --once 1 --attempts 1 job -- echo ran", 79);
     let said = format!("no attempt left: attempt 1 by pid {} on", crashing.pid());
     assert!(err(&refused).contains(&said) && out(&refused).is_empty(), "{refused:?}");
+    let stranger = holding(&cluster, "job");
+    eventually("it is not shown as running", || out(&call(&cluster, "status job", 0)).contains("no result"));
+    stop(stranger);
     call(&cluster, "run --once 1 --attempts 2 job -- false", 1);
     assert_eq!(out(&call(&cluster, "run --once 1 --attempts 2 --again job -- echo ran", 0)), "ran\n");
     assert_eq!(out(&call(&cluster, "run --once 1 --again job -- echo ran", 0)), "ran\n");
