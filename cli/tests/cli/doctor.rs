@@ -163,7 +163,7 @@ fn twenty_good_sets_have_nothing_wrong() {
             2 => (cluster.urls(), &["--prefix", "it's *:"]),
             _ => (cluster.urls(), &[]),
         };
-        let mut used = cli_without_nodes(&["--no-restart-delay"]);
+        let mut used = cli_without_nodes(&[]);
         used.args(prefix)
             .args(["run", "--fenced", "job", "--", "true"])
             .env("REDQUORUM_NODES", urls.join(","));
