@@ -70,7 +70,8 @@ async fn until_free(cluster: &Cluster) {
 #[ignore = "make compat"]
 async fn each_primitive_excludes_each_and_hands_over() {
     for (cluster, mut holder, mut rival) in fleets(&[1, 5]) {
-        let observer = clients::client(cluster.urls()).await;
+        let is_queued =
+            || cluster.iter().any(|server| server.keys().iter().any(|key| key.ends_with(":line")));
         for (held, wanted) in KINDS.iter().flat_map(|held| KINDS.map(|wanted| (*held, wanted))) {
             println!("{} holds {held}, {} wants {wanted}", holder.version, rival.version);
             holder.expect(&format!("wait {held}"), "held");
@@ -84,7 +85,7 @@ async fn each_primitive_excludes_each_and_hands_over() {
                 match wanted {
                     // A reader may wait outside the queue, where it cannot be seen.
                     "read" => tokio::time::sleep(clients::ms(200)).await,
-                    _ => until_waiting(&observer, KEY, 1).await,
+                    _ => eventually(SOON, "the rival is in some queue", is_queued).await,
                 }
                 holder.expect("release", "released");
                 assert_eq!(rival.reply(), "held");
