@@ -62,7 +62,7 @@ footer { color: var(--faint); font-size: 14px; margin-top: 24px; }
 @media (max-width: 640px) { main { padding: 22px 12px 40px; } h1 { font-size: 24px; } section { padding: 16px 14px; }
   .cards { grid-template-columns: 1fr 1fr; gap: 8px; } .card { padding: 11px 12px; } .card b { font-size: 21px; }
   .card:last-child:nth-child(odd) { grid-column: 1 / -1; } .wide { display: none; } .narrow { display: block; }
-  table { font-size: 12px; } th, td { padding: 5px 0 5px 4px; } td:first-child, th { white-space: normal; } }
+  table { font-size: 12px; } th, td { padding: 5px 0 5px 10px; } td:first-child, th { white-space: normal; } }
 ";
 
 /// The whole page.
