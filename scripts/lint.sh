@@ -32,6 +32,10 @@ check_features() {
     for feature in "" $(sed -nE '/^\[features/,/^\[dep/ s/^([a-z-]+) = .*/\1/p' Cargo.toml | grep -vxE 'default|cli'); do
         cargo clippy --locked --package redquorum --no-default-features --features "$feature" -- -D warnings
     done
+    # With a second provider compiled in, an application's own use of rustls panics.
+    local crates
+    crates=$(cargo tree --locked --package redquorum --features tls-aws-lc-rs --edges normal --prefix none)
+    [[ $crates == *aws-lc-rs* && $crates != *$'\nring '* ]]
 }
 
 # Advisories change without a commit, so they have a target of their own.

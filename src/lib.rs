@@ -76,6 +76,7 @@
 //! | `runtime` (default) | The client |
 //! | `blocking` | The `blocking` module, for synchronous code |
 //! | `tls` | `rediss://` addresses, through rustls with ring |
+//! | `tls-aws-lc-rs` | The same with aws-lc-rs, for applications that use rustls with its default features |
 //! | `tls-no-provider` | The same with the [provider](docs::security#tls) that the application installs |
 //! | `serde` | `Settings` for configuration files; serializing [`LockParts`] and [`FencingToken`] |
 //! | `metrics` | Reporting through the `metrics` crate |

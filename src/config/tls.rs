@@ -46,6 +46,8 @@ impl TlsOptions {
         #[cfg(feature = "tls")]
         #[allow(deprecated, reason = "newer rustls discourages ring, but `tls` was released with it")]
         let provider = provider.or_else(|| Some(Arc::new(rustls::crypto::ring::default_provider())));
+        #[cfg(feature = "tls-aws-lc-rs")]
+        let provider = provider.or_else(|| Some(Arc::new(rustls::crypto::aws_lc_rs::default_provider())));
         provider.ok_or_else(|| {
             "rustls has no cryptography provider: call CryptoProvider::install_default first".into()
         })

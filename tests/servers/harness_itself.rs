@@ -248,6 +248,8 @@ fn a_server_speaks_tls() {
         harness::skip("this server program was built without TLS");
         return;
     }
+    // With all features there are two providers, and the `redis` crate would choose neither.
+    let _already_installed = rustls::crypto::ring::default_provider().install_default();
     let server = Server::builder().just_started().tls().start();
     let ca = std::fs::read(server.ca()).expect("the authority's certificate");
     let trusting = |root_cert| redis::TlsCertificates { client_tls: None, root_cert };
