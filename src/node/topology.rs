@@ -148,6 +148,10 @@ impl Parser {
         let mut segments = path.split('/').filter(|segment| !segment.is_empty());
         if mode == Mode::Sentinel {
             let group = segments.next().ok_or(format!("the group's name is missing: {SENTINEL_FORM}"))?;
+            // The name is shown everywhere, and misplaced options may include a password.
+            if group.contains(['&', '=']) {
+                return Err("the group's name must not contain & or =: start the options with ?".into());
+            }
             if group.contains('%') {
                 return Err("the group's name must be plain ASCII, without spaces or percent-encoding".into());
             }

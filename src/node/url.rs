@@ -80,9 +80,12 @@ pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), Address
                 }
                 "redis" | "valkey" | "rediss" | "valkeys" => check_authority(rest)?,
                 "unix" | "redis+unix" | "valkey+unix" => {
-                    if rest
-                        .strip_prefix("//")
-                        .is_some_and(|path| !path.starts_with('/') && !path.starts_with("localhost/"))
+                    let has_password_in_path =
+                        rest.split('?').next().is_some_and(|path| path.contains("pass="));
+                    if has_password_in_path
+                        || rest
+                            .strip_prefix("//")
+                            .is_some_and(|path| !path.starts_with('/') && !path.starts_with("localhost/"))
                     {
                         return Err(malformed("write a socket as unix:///path?user=…&pass=…&db=0"));
                     }

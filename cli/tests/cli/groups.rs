@@ -95,3 +95,44 @@ fn replicas_without_confirm_are_reported_with_the_ways_that_keep_them() {
     assert!(advice.find("confirm=1").expect(advice) < advice.find("REPLICAOF").expect(advice));
     assert_eq!(has_replicas["commands"], json!([]), "nothing to paste that ends the replication");
 }
+
+#[test]
+fn options_in_the_path_are_refused_without_showing_a_password() {
+    for (address, cause) in [
+        ("redis+sentinel://127.0.0.1:25599/locks&sentinel_pass=Zebra", "start the options with ?"),
+        ("redis+sentinel://127.0.0.1:25599/locks;sentinel_pass=Zebra", "start the options with ?"),
+        ("unix:///nonexistent/redis.sock&pass=Zebra", "unix:///path?user="),
+    ] {
+        for args in [&["config"][..], &["nodes"], &["--json", "doctor"], &["run", "job", "--", "true"]] {
+            let output = run_to_end(cli_with(&[address.to_owned()], args));
+            assert!(!text(&output).contains("Zebra"), "{args:?}: {output:?}");
+            assert!(code(&output) == 78 && text(&output).contains(cause), "{args:?}: {output:?}");
+        }
+    }
+}
+
+#[test]
+fn revoke_does_not_trust_an_unconfirmed_primary() {
+    let group = Group::start(2, 0);
+    let urls = [format!("{}?confirm=1", group[0].url())];
+    let revoke = || run_to_end(cli_with(&urls, &["revoke", "job"]));
+    let confirmed = revoke();
+    assert_eq!(code(&confirmed), 76, "{confirmed:?}");
+
+    group[1].command(&["REPLICAOF", "NO", "ONE"]);
+    group[1].command(&["SET", "job", "holder", "PX", "60000"]);
+    let replaced = revoke();
+    assert!(code(&replaced) == 69 && text(&replaced).contains("have not confirmed it"), "{replaced:?}");
+}
+
+#[test]
+fn run_warns_if_it_cannot_check_for_replicas() {
+    let group = Group::start(2, 0);
+    group[0].command(&["ACL", "SETUSER", "default", "-info"]);
+    for (query, warnings) in [("", 1), ("?confirm=0", 0)] {
+        let urls = [format!("{}{query}", group[0].url())];
+        let output = run_to_end(cli_with(&urls, &["--no-restart-delay", "run", "job", "--", "true"]));
+        let found = text(&output).matches("cannot check this node for replicas").count();
+        assert_eq!((code(&output), found), (0, warnings), "{output:?}");
+    }
+}

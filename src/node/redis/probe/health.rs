@@ -119,7 +119,7 @@ impl Health {
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.sync_clock();
         self.keep_server_info(probe);
-        self.keep_replicas(&probe.info);
+        self.keep_replicas(probe);
         self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
         self.publish(cause);
         let began = if self.delays { probe.sent } else { Instant::FAR_FUTURE };
@@ -239,8 +239,12 @@ impl Health {
             .map(NodeName::of)
     }
 
-    fn keep_replicas(&mut self, info: &Info) {
+    fn keep_replicas(&mut self, probe: &Probe) {
+        let info = &probe.info;
         if info.role.is_none() {
+            if probe.forbidden.contains(&"INFO") && self.node_table.group(self.node).confirm.is_none() {
+                self.log.unknown_replicas();
+            }
             return;
         }
         let confirm = self.node_table.update_group(self.node, |group| {

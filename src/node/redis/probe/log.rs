@@ -87,6 +87,17 @@ impl Log {
         }
     }
 
+    /// Warns once about a server that withholds `INFO`, and whose address has no `confirm`.
+    pub(super) fn unknown_replicas(&mut self) {
+        if !std::mem::replace(&mut self.warned_of_replicas, true) {
+            tracing::warn!(
+                safety = true, node = %self.node, address = %self.address,
+                "cannot check this node for replicas, with which a failover can give a lock two holders: allow INFO, or \
+                 add confirm=0 to the query of its address if it has none"
+            );
+        }
+    }
+
     /// Warns if the node has ended up without a marker, whatever the cause.
     pub(super) fn marker(&mut self, probe: &Probe) {
         let effect = match probe.marker {
