@@ -41,6 +41,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("multi-key", primitives::multi_key),
     ("semaphore", primitives::semaphore),
     ("rw-lock", primitives::rw_lock),
+    ("turns", primitives::turns),
     ("election", primitives::election),
     ("once", primitives::once),
     ("scheduled", scheduled::run),

@@ -2,6 +2,7 @@
 
 mod jobs;
 mod sharing;
+mod turns;
 pub mod worker;
 
 use std::error::Error;
@@ -14,6 +15,7 @@ use redquorum_bench::table::Table;
 
 pub use jobs::{election, list, once, revoke};
 pub use sharing::{multi_key, rw_lock, semaphore};
+pub use turns::turns;
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
@@ -42,13 +44,13 @@ async fn connect(urls: Vec<String>) -> Fallible<Redlock> {
     Ok(Redlock::builder().nodes(urls).build().await?)
 }
 
-/// A client at a round trip of 10 ms, which lasts as long as its proxies.
-async fn distant(cluster: &Cluster) -> Fallible<(Redlock, Vec<Proxy>)> {
+/// A client at this round trip, which lasts as long as its proxies.
+async fn distant(cluster: &Cluster, round_trip: Duration) -> Fallible<(Redlock, Vec<Proxy>)> {
     let proxies = cluster.proxies();
     let redlock = connect(proxies.iter().map(Proxy::url).collect()).await?;
     for proxy in &proxies {
-        proxy.requests(Mode::Delay(ms(5)));
-        proxy.replies(Mode::Delay(ms(5)));
+        proxy.requests(Mode::Delay(round_trip / 2));
+        proxy.replies(Mode::Delay(round_trip / 2));
     }
     Ok((redlock, proxies))
 }

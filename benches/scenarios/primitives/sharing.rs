@@ -15,7 +15,7 @@ const HOLD: Duration = ms(20);
 
 pub fn multi_key(settings: &Settings) -> crate::Outcome {
     report(async |cluster| {
-        let (far, _proxies) = distant(cluster).await?;
+        let (far, _proxies) = distant(cluster, ms(10)).await?;
         let ten = async || latency(far.lock_all((0..10).map(|key| format!("free:{key}")))).await;
         let ratio = in_round_trips(&far, 10 * settings.rounds, ten).await?;
 
@@ -54,7 +54,7 @@ pub fn semaphore(settings: &Settings) -> crate::Outcome {
 
 pub fn rw_lock(settings: &Settings) -> crate::Outcome {
     report(async |cluster| {
-        let (far, _proxies) = distant(cluster).await?;
+        let (far, _proxies) = distant(cluster, ms(10)).await?;
         let read =
             in_round_trips(&far, 10 * settings.rounds, async || latency(far.rw_lock("free").read()).await)
                 .await?;

@@ -1,0 +1,129 @@
+//! What waiting costs, for twelve clients at a round trip of 20 ms.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use harness::Cluster;
+use redquorum::{Guard, LockRequest, Redlock};
+use redquorum_bench::settings::Settings;
+use tokio::time::sleep;
+
+use super::{Fallible, connect, distant, latency, ms, percentile, report};
+
+const ROUND_TRIP: Duration = ms(20);
+const CLIENTS: usize = 12;
+
+pub fn turns(settings: &Settings) -> crate::Outcome {
+    report(async |cluster| {
+        let links = try_join_all((0..100).map(|_| distant(cluster, ROUND_TRIP))).await?;
+        let hundred: Vec<_> = links.iter().map(|(redlock, _)| redlock).collect();
+        let (twelve, time) = (&hundred[..CLIENTS], settings.contention);
+
+        // The proxies add to the nominal round trip.
+        let mut free = Vec::new();
+        for _ in 0..5 * settings.rounds {
+            free.push(latency(twelve[0].lock("free")).await?);
+        }
+        let round_trip = percentile(free, 50);
+        let in_trips = |time: Duration| format!("{:.2}", time.div_duration_f64(round_trip));
+
+        let none = Duration::ZERO;
+        let plain = turn(twelve, time, none, |_, it| it.lock("plain")).await?;
+        let within = turn(&[twelve[0]; CLIENTS], time, none, |_, it| it.lock("within")).await?;
+        let permit = turn(twelve, time, none, |_, it| it.semaphore("three", 3).acquire()).await?;
+        let writer = turn(twelve, time, none, |_, it| it.rw_lock("writers").write()).await?;
+        let pair = turn(twelve, time, none, |_, it| it.lock_all(["first", "second"])).await?;
+        let readers = [readers_enter(twelve).await?, readers_enter(&hundred).await?].map(in_trips);
+        let rates = [permits_to_locks(twelve, 8, time).await?, permits_to_locks(twelve, 100, time).await?];
+        drop(links);
+        let idle = idle_commands(cluster, time).await?;
+        Ok(vec![
+            ("round trips for a turn: plain lock", in_trips(plain), "≤ 2.1"),
+            ("twelve tasks of one client", in_trips(within), "≤ 1.2"),
+            ("one of three permits", in_trips(3 * permit), "≤ 2.3"),
+            ("a writer; two keys", format!("{}; {}", in_trips(writer), in_trips(pair)), "≤ 2.3"),
+            ("round trips from a writer's release until 12; 100 clients read", readers.join("; "), "≤ 4"),
+            ("rate of 8; 100 permits to as many locks", format!("{:.2}; {:.2}", rates[0], rates[1]), "≥ 0.9"),
+            ("commands/s on the busiest node, 1,000 waiters on 256 permits", format!("{idle:.0}"), "≤ 500"),
+        ])
+    })
+}
+
+/// The mean time between two grants, with one task for each entry of `clients`. Counting starts when all tasks contend.
+async fn turn<G: Guard>(
+    clients: &[&Redlock],
+    time: Duration,
+    hold: Duration,
+    request: impl Fn(usize, &Redlock) -> LockRequest<G>,
+) -> Fallible<Duration> {
+    let from = Instant::now() + 30 * ROUND_TRIP;
+    let (counted, grants) = (from..from + time, Cell::new(0));
+    let task = async |(task, redlock): (usize, &&Redlock)| -> Fallible<()> {
+        while Instant::now() < counted.end {
+            let guard = request(task, redlock).await?;
+            grants.set(grants.get() + u32::from(counted.contains(&Instant::now())));
+            if !hold.is_zero() {
+                sleep(hold).await;
+            }
+            guard.release().await?;
+        }
+        Ok(())
+    };
+    try_join_all(clients.iter().enumerate().map(task)).await?;
+    Ok(time.checked_div(grants.get()).ok_or("no request was granted")?)
+}
+
+/// The rate of a semaphore over that of as many plain locks, with three tasks for each and holds of two round trips.
+async fn permits_to_locks(clients: &[&Redlock], permits: usize, time: Duration) -> Fallible<f64> {
+    // Neighbours share a plain lock, so they belong to different clients.
+    let tasks: Vec<_> = clients.iter().copied().cycle().take(3 * permits).collect();
+    let hold = 2 * ROUND_TRIP;
+    let locks = turn(&tasks, time, hold, |task, it| it.lock(format!("lock:{}", task / 3))).await?;
+    let pool = turn(&tasks, time, hold, |_, it| it.semaphore(format!("pool:{permits}"), permits).acquire());
+    Ok(locks.div_duration_f64(pool.await?))
+}
+
+/// The time from a writer's release until a waiting reader of each client holds the lock.
+async fn readers_enter(clients: &[&Redlock]) -> Fallible<Duration> {
+    let name = format!("readers:{}", clients.len());
+    let writer = clients[0].rw_lock(name.as_str()).write().await?;
+    let release = async {
+        sleep(50 * ROUND_TRIP).await;
+        let released = Instant::now();
+        writer.release().await?;
+        Fallible::Ok(released)
+    };
+    let readers = async {
+        let reads = clients.iter().map(|it| it.rw_lock(name.as_str()).read().into_future());
+        Ok((try_join_all(reads).await?, Instant::now()))
+    };
+    let (released, (guards, entered)) = tokio::try_join!(release, readers)?;
+    try_join_all(guards.into_iter().map(Guard::release)).await?;
+    Ok(entered.saturating_duration_since(released))
+}
+
+/// The commands that the busiest node executes in a second, including those of scripts, while one client's tasks wait.
+async fn idle_commands(cluster: &Cluster, time: Duration) -> Fallible<f64> {
+    let holder = Redlock::builder().nodes(cluster.urls()).ttl(Duration::from_secs(60)).build().await?;
+    let mut held = Vec::new();
+    for _ in 0..256 {
+        held.push(holder.semaphore("full", 256).acquire().await?);
+    }
+    let full = connect(cluster.urls()).await?.semaphore("full", 256);
+    let waiters = try_join_all((0..1_000).map(|_| full.acquire().into_future()));
+    let commands = || -> Option<Vec<f64>> {
+        cluster.iter().map(|node| node.info("stats", "total_commands_processed")?.parse().ok()).collect()
+    };
+    let rate = async {
+        sleep(Duration::from_secs(4)).await;
+        let (before, from) = (commands()?, Instant::now());
+        sleep(time.min(Duration::from_secs(10))).await;
+        let most = commands()?.iter().zip(before).map(|(after, before)| after - before).fold(0.0, f64::max);
+        Some(most / from.elapsed().as_secs_f64())
+    };
+    tokio::select! {
+        ended = waiters => Err(format!("the waiters stopped waiting: {:?}", ended.err()).into()),
+        rate = rate => Ok(rate.ok_or("a node does not report its commands")?),
+    }
+}
