@@ -21,6 +21,7 @@ use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 #[cfg(feature = "testing")]
 use crate::protocol::timeout::RoundTrip;
+use crate::protocol::wait_queue::contended_keys::as_hint;
 use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::{CleanupChannel, ContendedKeys, Mailbox, NodeTable, Notice};
 use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, mpsc, watch, yield_now};
@@ -441,7 +442,7 @@ impl Call {
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } =
             &request.operation
         {
-            self.admission.contended_keys.released(key, self.admission.id, &reply);
+            self.admission.contended_keys.released(key, self.admission.id, as_hint(request.call, &reply));
         }
         let (node, connection) = (self.admission.id, self.connection);
         let (creates, keys) = (request.operation.creates(), request.operation.keys());

@@ -56,9 +56,16 @@ impl Contender {
         host: &mut impl Host,
     ) -> Self {
         let role = spec.target.role(index);
-        // Many readers at once are no contention, and they queue only behind a writer.
-        let contended = !matches!(role, Role::Reader { .. })
-            && (refused || spec.is_contended(role, host) || host.attempts_in_flight(role.queue()) >= CROWD);
+        let is_busy = |crowd: u32| {
+            refused || spec.is_contended(role, host) || host.attempts_in_flight(role.queue()) >= crowd
+        };
+        let contended = match role {
+            // Many readers at once are no contention, and they queue only behind a writer.
+            Role::Reader { .. } => false,
+            // Each slot may still be free, and entering a large semaphore's queue costs far more than an attempt.
+            Role::Permit(semaphore) => is_busy(CROWD.max(semaphore.slots().len() as u32)),
+            Role::Lock(_) | Role::Gate(_) => is_busy(CROWD),
+        };
         let rules =
             Rules { quorum: spec.terms.quorum, wait, backoff: spec.backoff, queues: spec.queues, contended };
         let mut contender = Self {

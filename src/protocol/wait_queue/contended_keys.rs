@@ -5,7 +5,8 @@
 
 use std::collections::HashMap;
 
-use crate::protocol::message::{Key, Reply};
+use crate::protocol::lease::UNDO;
+use crate::protocol::message::{CallId, Key, Reply};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::NodeId;
 
@@ -15,6 +16,17 @@ const MAX_KEYS: usize = 4_096;
 /// With this many attempts of one client in flight for a key, further acquisitions enter the queue at once. Otherwise a crowd
 /// that starts together would overrun the nodes' backlog, and retry instead of waiting.
 pub const CROWD: u32 = 16;
+
+/// What a queue node's reply to a release says about waiters.
+///
+/// A holder that finds another owner there has probably overtaken a waiter with a reservation. Unless it queues next time, it
+/// can do so again without limit. A failed attempt always finds another owner, so its undo says nothing.
+pub fn as_hint(call: CallId, reply: &Reply) -> &Reply {
+    match reply {
+        Reply::Held(_) | Reply::NotOurs if call != UNDO => &Reply::Awaited,
+        _ => reply,
+    }
+}
 
 /// The contended keys of one client, each with the node of its queue.
 #[derive(Debug, Default)]
@@ -42,17 +54,17 @@ impl ContendedKeys {
 
     /// Updates the hint from a node's reply to a release. "No waiters" counts only from the node that keeps the queue.
     pub fn released(&mut self, key: &Key, node: NodeId, reply: &Reply) {
-        match reply {
-            Reply::Awaited | Reply::HandedOver => self.note(key, node),
-            Reply::Granted => {
-                let semaphore = Semaphore::of_slot(key).map(|(queue, _)| queue);
-                for key in semaphore.iter().chain([key]) {
-                    if self.0.get(key) == Some(&node) {
-                        self.0.remove(key);
-                    }
-                }
+        if !matches!(reply, Reply::Awaited | Reply::HandedOver | Reply::Granted) {
+            return;
+        }
+        // Requests for a permit look up their semaphore's queue, and plain locks the slot.
+        let semaphore = Semaphore::of_slot(key).map(|(queue, _)| queue);
+        for key in semaphore.iter().chain([key]) {
+            if *reply != Reply::Granted {
+                self.note(key, node);
+            } else if self.0.get(key) == Some(&node) {
+                self.0.remove(key);
             }
-            _ => {}
         }
     }
 
@@ -93,6 +105,13 @@ mod tests {
         assert!(contended_keys.contains(&key(1)));
         contended_keys.released(&key(1), here, &Reply::Granted);
         assert!(!contended_keys.contains(&key(1)) && contended_keys.is_empty());
+    }
+
+    #[test]
+    fn another_owner_is_a_hint_after_a_hold_but_not_after_a_failed_attempt() {
+        assert_eq!(as_hint(CallId(1), &Reply::NotOurs), &Reply::Awaited);
+        assert_eq!(as_hint(UNDO, &Reply::NotOurs), &Reply::NotOurs);
+        assert_eq!(as_hint(CallId(1), &Reply::Absent), &Reply::Absent);
     }
 
     /// If the waiters moved to another node, that node counts.

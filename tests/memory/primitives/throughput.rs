@@ -1,6 +1,6 @@
 //! The round trips of a turn under contention. Time is paused, so they are exact.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use futures::future::join_all;
 
@@ -80,4 +80,60 @@ async fn permits_serve_as_many_holders_as_plain_locks_do() {
             turns(&tasks, 2 * RTT, |_, redlock| redlock.semaphore("s", permits).acquire()).await;
         assert!(plain / permit >= 0.95 && rotates(&order, permits), "{permits} permits: {plain}, {permit}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_on_a_large_free_semaphore_mostly_skips_the_queue() {
+    let (_cluster, [redlock]) = start().await;
+    let semaphore = redlock.semaphore("s", 256);
+    let permits = join_all((0..128).map(|_| timed(semaphore.acquire().wait(10 * RTT)))).await;
+
+    assert!(permits.iter().all(|(permit, _)| permit.is_ok()));
+    // Of 128 random slots about 100 are distinct.
+    let at_once = permits.iter().filter(|(_, took)| *took < RTT * 3 / 2).count();
+    assert!(at_once >= 64, "{at_once} took one round trip");
+}
+
+/// How often a task that asks again at once overtakes another client's waiter, at worst. Each node in turn is the slow one, so
+/// in one case the release returns before the queue's node has replied.
+async fn overtaken_by_the_last_holder<G: Guard, H: Guard>(
+    looping: impl Fn(&Redlock) -> LockRequest<G>,
+    waiting: impl Fn(&Redlock) -> LockRequest<H>,
+) -> u32 {
+    let mut worst = 0;
+    for (slow, arrival) in (0..5).flat_map(|slow| [0, 7, 17].map(|arrival| (slow, arrival))) {
+        let (cluster, [holder, other]) = start().await;
+        cluster.nodes().iter().for_each(|node| node.delay(ms(1)));
+        cluster.node(slow).delay(3 * RTT);
+        let turns = Cell::new(0);
+        let repeat = async {
+            loop {
+                let guard = looping(&holder).await.unwrap();
+                turns.set(turns.get() + 1);
+                sleep(20 * RTT).await;
+                guard.release().await.unwrap();
+            }
+        };
+        let wait = async {
+            sleep(ms(5) + arrival * RTT).await;
+            waiting(&other).await
+        };
+        tokio::select! {
+            biased;
+            () = repeat => {}
+            _ = wait => worst = worst.max(turns.get() - 1),
+        }
+    }
+    worst
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_that_asks_again_at_once_starves_no_waiter() {
+    let (lock, permit) = (|it: &Redlock| it.lock("k"), |it: &Redlock| it.semaphore("s", 1).acquire());
+    let overtaken = [
+        overtaken_by_the_last_holder(lock, lock).await,
+        overtaken_by_the_last_holder(permit, permit).await,
+        overtaken_by_the_last_holder(|it| it.rw_lock("k").write(), |it| it.rw_lock("k").read()).await,
+    ];
+    assert!(overtaken.iter().all(|times| *times <= 3), "{overtaken:?}");
 }

@@ -6,12 +6,14 @@ use redquorum::node::store::WakeUp;
 use redquorum::protocol::message::{ClientId, Operation, Owner, Reply};
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::time::Instant;
+use redquorum::protocol::wait_queue::contended_keys::as_hint;
 use redquorum::protocol::wait_queue::signal::Signal;
 
 use super::bugs::Bug;
 use super::clock::{MILLI, TrueTime};
 use super::counters::Seen;
 use super::invariants::Invariant;
+use super::network::Purpose;
 use super::queue_invariants;
 use super::trace::note;
 use super::world::{Event, World};
@@ -160,7 +162,11 @@ impl World {
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } =
             &self.calls[call].operation
         {
-            self.clients[client].contended_keys.released(key, NodeId::new(node), reply);
+            let hint = match self.calls[call].purpose {
+                Purpose::Lease { call, .. } | Purpose::Line { call, .. } => as_hint(call, reply),
+                Purpose::Settlement { .. } | Purpose::Nobody => reply,
+            };
+            self.clients[client].contended_keys.released(key, NodeId::new(node), hint);
         }
     }
 
