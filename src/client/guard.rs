@@ -337,11 +337,11 @@ impl LockGuard {
         let released = match released {
             Released::Confirmed => return Ok(()),
             Released::Unconfirmed if Box::pin(repeat(&shared, &driver, was_valid)).await => return Ok(()),
-            Released::Unconfirmed => released,
-            Released::TakenOver | Released::Gone => {
+            Released::TakenOver | Released::Gone if driver.round().may_have_met_tombstone() => {
                 let cleared = Box::pin(clear_tombstones(&shared, &key, driver.lease().owner())).await;
                 if cleared.iter().any(Reply::is_granted) { Released::TakenOver } else { released }
             }
+            Released::Unconfirmed | Released::TakenOver | Released::Gone => released,
         };
         let report = Report::new(&driver.round(), &shared.nodes).of_a_release();
         Err(match released {

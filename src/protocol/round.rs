@@ -279,6 +279,15 @@ impl Round {
         self.nodes_where(Reply::denies_ownership)
     }
 
+    /// Whether a node's reply to a release shows a revoked value, or leaves that open as a native delete does.
+    pub fn may_have_met_tombstone(&self) -> bool {
+        let may_be = |reply: &Reply| match reply {
+            Reply::Held(holder) => holder.value.revoked().is_some(),
+            _ => *reply == Reply::NotOurs,
+        };
+        !self.nodes_where(may_be).is_empty()
+    }
+
     /// Whether this round of releases is confirmed together with the `replies` to its repetition. On nodes that are known to
     /// have `kept` the key until then, its absence shows that the first release arrived.
     pub fn is_released_after(&self, replies: &[Reply], kept: NodeSet) -> bool {

@@ -400,7 +400,8 @@ async fn probe(cluster: &Cluster, user: &str, prefix: &str) -> BTreeSet<&'static
     use clients::undelayed::builder;
     let urls: Vec<_> = cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
     let builder = builder(urls).prefix(prefix).client_name(user).reply_timeout(ms(2_000));
-    let redlock = builder.connect_timeout(SOON).build().await.expect("nodes");
+    let builder = builder.connect_timeout(SOON);
+    let redlock = builder.clone().build().await.expect("nodes");
     tokio::time::timeout(SOON, async {
         while !redlock.nodes().iter().all(|node| node.health == redquorum::Health::Up) {
             tokio::time::sleep(ms(5)).await;
@@ -448,7 +449,9 @@ async fn probe(cluster: &Cluster, user: &str, prefix: &str) -> BTreeSet<&'static
     note("fenced", fenced.await.is_some());
 
     // Two clients wait. One is handed the lock, then the other. The last one finds that the lock was taken from its holder.
-    let held = redlock.acquire("line").await.expect("a free lock");
+    // The holder is another client, because a hand-over within a client needs fewer commands.
+    let holder = builder.build().await.expect("nodes");
+    let held = holder.acquire("line").await.expect("a free lock");
     let wait = || tokio::spawn(redlock.lock("line").ttl(ms(2_500)).wait(2 * SOON).into_future());
     let waiters = [wait(), wait()];
     let name = |end: &str| format!("{prefix}{{{prefix}line}}:redquorum:{end}");

@@ -244,7 +244,9 @@ async fn releasing_a_lost_lock_takes_one_round() {
     assert!(matches!(released, Err(ReleaseError::Expired { .. })), "{released:?}");
     tokio::time::sleep(ms(300)).await;
     for (server, before) in cluster.iter().zip(before) {
-        assert_eq!(scripts(server) - before, 1);
+        // A native delete does not tell an absent key from a revoked one, so a script looks for that.
+        let is_native = server.commandstats_of(["delifeq", "delex"]) != [0, 0];
+        assert_eq!(scripts(server) - before, 1 + u64::from(is_native));
     }
 }
 
