@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use crate::client::error::{NodeTroubles, RevokeError};
 use crate::client::{LockParts, Redlock};
-use crate::protocol::message::{Auxiliary, Data, Operation, Reply};
+use crate::protocol::message::{Auxiliary, Data, Reply};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::revocation::{self, Obstacle};
 use crate::runtime::broadcast::Broadcast;
+use crate::runtime::inspect::inspect_voters;
 use crate::runtime::release::clear_tombstones;
 use crate::runtime::shared::Shared;
 
@@ -88,9 +89,7 @@ impl Redlock {
                 RevokeError::Unconfirmed { key, nodes }
             }
         };
-        // Only voters count: a replica or a replaced primary may not know the current holder.
-        let inspect = Operation::Inspect { key: key.clone() };
-        let mut replies = Broadcast::operation(shared, quorum.all(), &inspect).all().await;
+        let mut replies = inspect_voters(shared, &key).await;
         let target = match revocation::target(quorum, &replies, value) {
             Ok(target) => target,
             Err(Obstacle::NotHeld) => return Err(RevokeError::NotHeld { key }),

@@ -1,6 +1,6 @@
 //! Reading a key's state from all nodes.
 
-use crate::protocol::message::{Found, Key, Reply};
+use crate::protocol::message::{Found, Key, Operation, Reply};
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::shared::Shared;
 
@@ -17,4 +17,10 @@ pub(crate) async fn inspect(shared: &Shared, key: &Key) -> Vec<Reply> {
         }
     }
     replies
+}
+
+/// Like [`inspect`], but a replica or a replaced primary counts as refusing: it may not know the current holder.
+pub(crate) async fn inspect_voters(shared: &Shared, key: &Key) -> Vec<Reply> {
+    let operation = Operation::Inspect { key: key.clone() };
+    Broadcast::operation(shared, shared.quorum.all(), &operation).all().await
 }

@@ -2,7 +2,7 @@
 
 use clients::{SOON, ms};
 use harness::{Group, LogCapture, Mode, Proxy, Server, eventually};
-use redquorum::{AcquireError, NodeVote};
+use redquorum::{AcquireError, LeaderError, NodeVote};
 
 use super::contender::Contenders;
 use super::{PATIENCE, TTL, builder, client, confirmed, endpoint, group_of};
@@ -192,4 +192,19 @@ async fn replicas_without_confirm_give_one_warning() {
         redlock.try_acquire("k").await.expect("free").release().await.expect("released");
         assert_eq!(log.text().matches("add confirm=1").count(), warnings, "{url}: {}", log.text());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_primary_does_not_report_an_election_as_vacant() {
+    let group = Group::start(3, 0);
+    let old = client(confirmed(group[0].url())).await;
+    old.acquire("k").await.expect("the first term is old enough").release().await.expect("released");
+    assert!(matches!(old.election("e").leader().await, Ok(None)));
+
+    promote(&group);
+    // The last confirmation ends before a successor may grant.
+    let _guard = client(confirmed(group[1].url())).await.acquire("k").await.expect("the successor's term");
+
+    let leader = old.election("e").leader().await;
+    assert!(matches!(leader, Err(LeaderError::NoQuorum { .. })), "{leader:?}");
 }
