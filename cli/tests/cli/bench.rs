@@ -236,6 +236,50 @@ fn ctrl_c_reports_what_was_measured_and_leaves_no_key() {
 }
 
 #[test]
+fn ctrl_c_in_an_outage_keeps_the_tail_and_suggests_no_ttl() {
+    // With room for one request, the others wait before they start.
+    for room in [1000, 1] {
+        let cluster = Cluster::start(3);
+        let line = format!("--json bench --rate 50 --duration 1h --wait 1m --in-flight {room}");
+        let bench = spawn(cli(&cluster, &words(&line)));
+        eventually("it measures", || cluster[0].commandstats("set") > 20);
+        cluster[..2].iter().for_each(Server::freeze);
+        std::thread::sleep(Duration::from_secs(3));
+
+        bench.signal(Signal::SIGINT);
+
+        let rate = &load_result(&bench.end(), 130)["rates"][0];
+        assert!(number(&rate["latency"]["max_ms"]) >= 1_000.0, "{rate:#}");
+        assert!(number(&rate["failures"]["interrupted"]) > 10.0, "{rate:#}");
+        assert!(rate["what_if"]["suggested_ttl_ms"].is_null(), "{rate:#}");
+    }
+}
+
+#[test]
+fn what_if_says_what_it_leaves_out() {
+    let cluster = Cluster::start(3);
+    let assert_says = |bench: Running, pattern: &str| {
+        let shown = out(&bench.end()).replace('\n', " ");
+        assert!(Regex::new(pattern).expect("a pattern").is_match(&shown), "{shown}");
+    };
+    let measuring = |wait: &str| {
+        let before = cluster[1].commandstats("set");
+        let bench = spawn(cli(&cluster, &words(&format!("bench --rate 50 --duration 4s --wait {wait}"))));
+        eventually("it measures", || cluster[1].commandstats("set") > before + 20);
+        cluster[1].command(&["CONFIG", "SET", "maxmemory", "1"]);
+        bench
+    };
+    cluster[0].kill9();
+
+    let bench = measuring("1m");
+    std::thread::sleep(Duration::from_secs(1));
+    cluster[1].command(&["CONFIG", "SET", "maxmemory", "0"]);
+    assert_says(bench, "the wait of [0-9]+ that stalled.* [0-9]+ rounds, which had no quorum without n[23]");
+
+    assert_says(measuring("0"), "of 200 requests. It leaves out [0-9]+ not granted.*No TTL");
+}
+
+#[test]
 fn absurd_rates_and_durations_are_refused_with_the_limit() {
     let many = format!("--rate {}", (1..=21).map(|rate| rate.to_string()).collect::<Vec<_>>().join(","));
     for (flags, limit) in [
@@ -247,6 +291,7 @@ fn absurd_rates_and_durations_are_refused_with_the_limit() {
         ("--rate 1000000 --duration 24h", "at most 2000000"),
         (&many, "at most 20"),
         ("--duration 5s", "--rate"),
+        ("--csv same --html same", "the same file"),
         ("--rate 10 --count 10", "--count"),
     ] {
         let output = run_to_end(cli_without_nodes(&[&["bench"], &words(flags)[..]].concat()));

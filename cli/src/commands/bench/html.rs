@@ -227,7 +227,12 @@ fn add_what_if(body: &mut String, title: &str, what_if: &WhatIf) {
     let text = "The time to a quorum if the same rounds had lacked each node, or the worst pair. A node casts the deciding vote \
         when its grant completes the quorum.";
     let rows = table(&WhatIf::HEAD, what_if.rows().into_iter().map(Vec::from));
-    section(body, title, text, &format!("{rows}<p>{}</p>", escaped(&what_if.advice())));
+    section(
+        body,
+        title,
+        text,
+        &format!("{rows}<p>{}</p><p>{}</p>", escaped(&what_if.coverage()), escaped(&what_if.advice())),
+    );
 }
 
 fn legend_entry(class: &str, name: &str) -> String {

@@ -82,6 +82,9 @@ const SLOW_PART: Duration = Duration::from_secs(5);
 const CONNECTING: Duration = Duration::from_secs(5);
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
+    if args.html.is_some() && args.html == args.csv {
+        return Err(Failure::usage("--html and --csv name the same file".to_owned()));
+    }
     let (schedules, config) = (args.load.schedules()?, Config::find(global)?);
     let create =
         |path: &Option<PathBuf>| path.as_deref().map(|path| AtomicFile::new(path, ANYONE)).transpose();
@@ -248,6 +251,7 @@ fn show_what_if(output: &Output, title: &str, what_if: &WhatIf) -> Result<(), Fa
     output.line("")?;
     output.show(&table)?;
     output.line("")?;
+    show_wrapped(output, Tone::Plain, &what_if.coverage())?;
     show_wrapped(output, Tone::Plain, &what_if.advice())
 }
 

@@ -137,10 +137,15 @@ impl Shared {
                     waited.ok()?.ok()
                 });
             }
+            let now = self.began.elapsed();
             if self.is_stopped() {
+                // The requests that were due and found no room have waited too.
+                let rest = (number..self.schedule.requests()).map(|number| self.schedule.due(number));
+                for scheduled in rest.take_while(|due| *due < now) {
+                    self.record(Sample { scheduled, ..Sample::new(now, now, INTERRUPTED) });
+                }
                 break;
             }
-            let now = self.began.elapsed();
             held_back += u64::from(due < unblocked);
             lag.add(due, now.saturating_sub(due.max(unblocked)));
             match permit {

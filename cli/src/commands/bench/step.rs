@@ -23,7 +23,7 @@ const INTERVALS: usize = 100;
 
 pub struct Step {
     pub run: Run,
-    /// Of the granted requests.
+    /// Of the granted requests, and of the interrupted ones until the signal.
     pub latency: Series,
     /// How long the failed requests took to fail.
     pub failed: Series,
@@ -49,6 +49,10 @@ impl Step {
         let last = latency.points.iter().map(|(at, took)| *at + *took).max().unwrap_or_default();
         let planned = run.interrupted.map_or(run.schedule.duration, |at| at.min(run.schedule.duration));
         let achieved = latency.len() as f64 / planned.max(last.saturating_sub(latency.least())).as_secs_f64();
+        for sample in run.samples.iter().filter(|sample| sample.outcome == INTERRUPTED) {
+            latency.add(sample.scheduled, sample.latency());
+        }
+        latency.points.sort_by_key(|(at, _)| *at);
         Self { what_if: WhatIf::of(nodes, &run.samples), run, latency, failed, failures, achieved }
     }
 
@@ -96,6 +100,10 @@ impl Step {
         let notes = [
             interrupted.map(|at| format!("interrupted after {}", time(at))),
             (!kinds.is_empty()).then(|| format!("not granted: {}", kinds.join(", "))),
+            self.failures.contains_key(INTERRUPTED).then(|| {
+                "interrupted requests count with their wait so far, so the latencies are lower bounds"
+                    .to_owned()
+            }),
             (*failed_releases > 0).then(|| format!("{failed_releases} releases failed")),
             (*held_back > 0).then(|| {
                 format!("{held_back} requests were delayed by --in-flight {}", schedule.max_in_flight)

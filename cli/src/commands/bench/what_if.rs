@@ -19,6 +19,9 @@ const ROUNDS_PER_TTL: u32 = 5;
 /// Below this, scheduling delays matter more than the nodes.
 const MIN_TTL: Duration = Duration::from_millis(100);
 
+/// A request that took this much longer than its successful round counts as stalled.
+const STALL: Duration = Duration::from_millis(100);
+
 pub const TTL_RULE: &str = "5 times the slowest acquire, measured or predicted without any one node, and at least 100 ms, \
     which leaves a renewal time for three such rounds. Add your process's longest pause";
 
@@ -36,8 +39,12 @@ pub struct WhatIf {
     pub worst_pair: Option<Scenario>,
     /// For each node, the rounds in which its grant completed the quorum.
     pub deciding: Vec<u64>,
-    /// `None` if an acquire failed: then the tail is unknown.
+    /// `None` if an acquire failed, or was interrupted after a long wait: then the tail is unknown.
     pub ttl: Option<Duration>,
+    requests: usize,
+    not_granted: usize,
+    /// Replayed requests that spent [`STALL`] or more outside their successful round.
+    stalled: usize,
 }
 
 /// The grants of one round with their nodes, the earliest first.
@@ -74,13 +81,23 @@ impl WhatIf {
         let granted = samples.iter().filter(|sample| sample.outcome == GRANTED);
         let measured = granted.map(|sample| sample.ended.saturating_sub(sample.started));
         let slowest = measured.chain(without_each.iter().map(|scenario| scenario.quorum.most())).max();
-        let none_failed = samples.iter().all(|sample| [GRANTED, INTERRUPTED].contains(&sample.outcome));
+        let others = || samples.iter().filter(|sample| sample.outcome != GRANTED);
+        let covers_others = |ttl: &Duration| {
+            others().all(|sample| sample.outcome == INTERRUPTED && shortest_ttl(sample.latency()) <= *ttl)
+        };
+        let stalled = samples.iter().filter(|sample| {
+            deciding_vote(lists, &[], &round(sample))
+                .is_some_and(|(took, _)| sample.latency() >= took + STALL)
+        });
         Some(Self {
             all: replay(Vec::new(), 1),
             without_each,
             worst_pair: worst_pair.map(|pair| replay(pair.without, 1)),
             deciding,
-            ttl: slowest.filter(|_| none_failed).map(shortest_ttl),
+            ttl: slowest.map(shortest_ttl).filter(covers_others),
+            requests: samples.len(),
+            not_granted: others().count(),
+            stalled: stalled.count(),
         })
     }
 
@@ -93,11 +110,15 @@ impl WhatIf {
         nodes
     }
 
+    fn rounds(&self) -> usize {
+        self.all.quorum.len() + self.all.quorum.missing as usize
+    }
+
     pub const HEAD: [&str; 6] = ["what if", "p50", "p99", "max", "no quorum", "deciding vote"];
 
     /// The rows under [`Self::HEAD`].
     pub fn rows(&self) -> Vec<[String; 6]> {
-        let rounds = self.all.quorum.len() as u64 + self.all.quorum.missing;
+        let rounds = self.rounds();
         let share = |count: u64| match 100.0 * count as f64 / rounds as f64 {
             percent if count > 0 && percent < 1.0 => "< 1 %".to_owned(),
             percent => format!("{percent:.0} %"),
@@ -110,11 +131,39 @@ impl WhatIf {
         [&self.all].into_iter().chain(&self.without_each).chain(&self.worst_pair).map(row).collect()
     }
 
-    /// The suggested TTL with its rule, as a sentence.
+    /// What the rows are based on, and what they leave out.
+    pub fn coverage(&self) -> String {
+        let Self { requests, not_granted, stalled, .. } = *self;
+        let rounds = self.rounds();
+        let untimed = requests.saturating_sub(rounds + not_granted);
+        let left_out = [
+            (not_granted > 0).then(|| format!("{not_granted} not granted")),
+            (untimed > 0).then(|| format!("{untimed} whose slower nodes were not awaited")),
+            (stalled > 0).then(|| format!("the wait of {stalled} that stalled before that round")),
+        ];
+        let left_out: Vec<_> = left_out.into_iter().flatten().collect();
+        let basis = format!("The table replays the successful round of {rounds} of {requests} requests.");
+        if left_out.is_empty() {
+            basis
+        } else {
+            format!("{basis} It leaves out {}.", left_out.join(", and "))
+        }
+    }
+
+    /// The suggested TTL with its rule, and what it leaves out.
     pub fn advice(&self) -> String {
-        match self.ttl {
-            Some(ttl) => format!("Shortest safe TTL: {}. That is {TTL_RULE}.", time(ttl)),
-            None => "No TTL is suggested, because acquires failed.".to_owned(),
+        let Some(ttl) = self.ttl else {
+            return "No TTL is suggested, because acquires failed or were interrupted after a long wait."
+                .to_owned();
+        };
+        let advice = format!("Shortest safe TTL: {}. That is {TTL_RULE}.", time(ttl));
+        match self.without_each.iter().map(|scenario| &scenario.quorum).max_by_key(|quorum| quorum.missing) {
+            Some(Series { name, missing: missing @ 1.., .. }) => format!(
+                "{advice} This TTL does not cover the loss of a node: it leaves out {missing} of {} rounds, which had no \
+                 quorum {name}.",
+                self.rounds()
+            ),
+            _ => advice,
         }
     }
 

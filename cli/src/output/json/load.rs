@@ -32,7 +32,7 @@ pub struct Rate {
     pub achieved_per_second: f64,
     /// It ran to its end, every request was granted, and 95 % of the rate were achieved.
     pub sustained: bool,
-    /// Of the granted requests, from their scheduled start.
+    /// Of the granted and the interrupted requests, from their scheduled start.
     pub latency: Series,
     /// The other requests by kind: no_quorum, too_young, too_late, contended, not_started, interrupted or other.
     pub failures: BTreeMap<&'static str, u64>,
@@ -67,7 +67,7 @@ pub struct WhatIf {
     pub without_worst_pair: Option<Scenario>,
     /// For each node, the rounds in which its grant completed the quorum.
     pub deciding_votes: Vec<u64>,
-    /// Null if an acquire failed.
+    /// Null if an acquire failed, or was interrupted after a long wait.
     pub suggested_ttl_ms: Option<f64>,
     pub ttl_rule: &'static str,
 }
