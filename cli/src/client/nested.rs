@@ -69,7 +69,7 @@ pub async fn refuse_nested(redlock: &Redlock, key: &str, access: Access) -> Resu
     let is_around =
         |lock: &LockView| lock.value().is_some_and(|holder| around.iter().any(|value| value == holder));
     let obstacle = if let Access::Permit(permits) = access {
-        let Permits(used) = Permits::fetch(redlock, key).await?;
+        let used = Permits::fetch(redlock, key).await?.held;
         let enclosing = used.iter().filter(|permit| permit.slot < permits && is_around(&permit.lock));
         (enclosing.count() == permits).then_some("has all its permits held by")
     } else {

@@ -8,7 +8,7 @@ use crate::output::format::count;
 use crate::output::json;
 use crate::output::table::{Table, plain};
 
-/// One permit that is in use.
+/// One permit that is, or may be, in use.
 #[derive(Clone, Debug)]
 pub struct Permit {
     pub slot: usize,
@@ -19,7 +19,11 @@ pub struct Permit {
 
 /// Empty for a name that is no semaphore's.
 #[derive(Clone, Debug)]
-pub struct Permits(pub Vec<Permit>);
+pub struct Permits {
+    pub held: Vec<Permit>,
+    /// The slots that some node has, and that no majority shows as held or free.
+    pub unknown: Vec<Permit>,
+}
 
 impl Permits {
     pub async fn fetch(redlock: &Redlock, name: &str) -> Result<Self, Failure> {
@@ -30,20 +34,33 @@ impl Permits {
             name: format!("{name}:slot:{slot}"),
             lock: LockView::new(lock, &nodes),
         });
-        Ok(Self(permits.filter(|permit| permit.lock.state() == State::Held).collect()))
+        let (held, unknown) = permits
+            .filter(|permit| permit.lock.votes() > 0 && permit.lock.state() != State::Free)
+            .partition(|permit| permit.lock.state() == State::Held);
+        Ok(Self { held, unknown })
     }
 
+    /// The state of the name that these permits share with `lock`.
+    pub fn state_with(&self, lock: &LockView) -> State {
+        match lock.state() {
+            _ if !self.is_empty() => State::Held,
+            State::Free if !self.unknown.is_empty() => State::Unknown,
+            state => state,
+        }
+    }
+
+    /// Whether no permit is known to be in use.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.held.is_empty()
     }
 
     /// Each slot reports the waiters of the whole semaphore.
     pub fn waiting(&self) -> u32 {
-        self.0.iter().map(|permit| permit.lock.waiting()).max().unwrap_or_default()
+        self.held.iter().map(|permit| permit.lock.waiting()).max().unwrap_or_default()
     }
 
     pub fn in_use(&self) -> String {
-        format!("{} in use", count(self.0.len(), "permit"))
+        format!("{} in use", count(self.held.len(), "permit"))
     }
 
     pub fn summary(&self) -> String {
@@ -55,7 +72,7 @@ impl Permits {
 
     pub fn table(&self) -> Table {
         let mut table = Table::new(&["permit", "remaining", "holder"]);
-        for Permit { name, lock, .. } in &self.0 {
+        for Permit { name, lock, .. } in &self.held {
             let remaining = lock.remaining().map_or("-".to_owned(), Expiry::describe);
             table.row([name.clone(), remaining, lock.who().unwrap_or_default()].map(plain));
         }
@@ -70,6 +87,6 @@ impl Permits {
             details: lock.details(),
             remaining_ms: lock.remaining().and_then(Expiry::millis),
         };
-        self.0.iter().map(value).collect()
+        self.held.iter().map(value).collect()
     }
 }

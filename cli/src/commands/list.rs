@@ -58,7 +58,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         let name = lock.key().strip_prefix(config.prefix.as_bytes()).unwrap_or(lock.key());
         (String::from_utf8_lossy(name).into_owned(), LockView::new(lock, &nodes))
     });
-    let permits = permits.into_iter().flat_map(|permits| permits.0).map(|permit| (permit.name, permit.lock));
+    let permits = permits
+        .into_iter()
+        .flat_map(|permits| [permits.held, permits.unknown])
+        .flatten()
+        .map(|permit| (permit.name, permit.lock));
     let mut locks: Vec<_> = locks.chain(permits).collect();
     let truncated = listing.truncated || locks.len() > args.limit as usize;
     locks.truncate(args.limit as usize);

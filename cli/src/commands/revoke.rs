@@ -75,10 +75,17 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
 async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(String, LockView), Failure> {
     let (lock, permits) =
         tokio::try_join!(LockView::fetch(redlock, &args.key), Permits::fetch(redlock, &args.key))?;
-    if let Some(permit) = permits.0.iter().find(|permit| permit.lock.value() == args.holder.as_deref()) {
+    if let Some(permit) = permits.held.iter().find(|permit| permit.lock.value() == args.holder.as_deref()) {
         return Ok((permit.name.clone(), permit.lock.clone()));
     }
-    let Some(first) = permits.0.first().filter(|_| lock.value().is_none()) else {
+    let is_undecided = lock.value().is_none() && (permits.is_empty() || args.holder.is_some());
+    if let Some(permit) = permits.unknown.first().filter(|_| is_undecided) {
+        let what = format!("permit \"{}\": {}", permit.name, permit.lock.summary());
+        return Err(
+            Failure::new(exit::NO_QUORUM, "unknown", what).next("`redquorum doctor` checks each node")
+        );
+    }
+    let Some(first) = permits.held.first().filter(|_| lock.value().is_none()) else {
         return Ok((args.key.clone(), lock));
     };
     if !output.json {

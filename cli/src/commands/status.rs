@@ -48,12 +48,17 @@ impl Named {
     }
 
     fn state(&self) -> State {
-        if self.permits.is_empty() { self.lock.state() } else { State::Held }
+        self.permits.state_with(&self.lock)
+    }
+
+    /// Why the state is not known.
+    fn doubt(&self) -> String {
+        self.permits.unknown.first().map_or(&self.lock, |permit| &permit.lock).summary()
     }
 
     fn show(&self, output: &Output, config: &Config, key: &str) -> Result<(), Failure> {
         let Self { lock, permits, history } = self;
-        if permits.is_empty() || lock.state() == State::Held {
+        if (permits.is_empty() && permits.unknown.is_empty()) || lock.state() == State::Held {
             show_lock(output, config, key, lock)?;
         }
         if !permits.is_empty() {
@@ -63,6 +68,9 @@ impl Named {
                 output.paint(Tone::Strong, &permits.summary())
             ))?;
             output.show_records(&permits.table())?;
+        }
+        for permit in &permits.unknown {
+            show_lock(output, config, &permit.name, &permit.lock)?;
         }
         if let Some(runs) = history.as_ref().filter(|runs| !runs.is_empty()) {
             output.line("")?;
@@ -87,7 +95,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         false => found.show(output, &config, &args.key)?,
     }
     match found.state() {
-        State::Unknown if output.json => Err(Failure::new(exit::NO_QUORUM, "unknown", found.lock.summary())
+        State::Unknown if output.json => Err(Failure::new(exit::NO_QUORUM, "unknown", found.doubt())
             .next("`redquorum doctor` checks each node")),
         // The summary has the reason.
         State::Unknown => {

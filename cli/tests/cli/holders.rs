@@ -112,6 +112,23 @@ fn a_semaphore_is_shown_by_its_name() {
 }
 
 #[test]
+fn a_permit_without_a_visible_majority_is_not_known() {
+    let cluster = Cluster::start(3);
+    for node in &cluster[..2] {
+        node.command(&["SET", "pool:slot:0", &"F".repeat(32), "EX", "600"]);
+    }
+    cluster[0].kill9();
+
+    let shown = out(&call(&cluster, "status --free pool", 69));
+    assert!(shown.contains("not known") && !shown.contains("free"), "{shown}");
+    assert!(out(&call(&cluster, "--json status pool", 69)).contains("\"unknown\""));
+    assert!(err(&call(&cluster, "revoke pool", 69)).contains("not known"));
+    let listed = out(&call(&cluster, "list pool", 0));
+    assert!(listed.contains("pool:slot:0") && listed.contains("no majority"), "{listed}");
+    call(&cluster, "status --free other", 0);
+}
+
+#[test]
 fn watch_shows_the_permits_of_a_semaphore() {
     let cluster = Cluster::start(3);
     let Some(terminal) = crate::terminal::Terminal::open(cli(&cluster, &["watch", "pool"])) else {

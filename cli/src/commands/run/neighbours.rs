@@ -13,7 +13,7 @@ impl Job<'_> {
     pub async fn announce_wait(&self, redlock: &Redlock) {
         if self.args.permits.is_some() {
             let Ok(permits) = Permits::fetch(redlock, &self.args.key).await else { return };
-            let first = permits.0.first().map(|permit| &permit.lock);
+            let first = permits.held.first().map(|permit| &permit.lock);
             let state = first.map_or(State::Unknown, LockView::state).name();
             let holder = first.and_then(LockView::value).map(str::to_owned);
             let text = format!("waiting for a permit of \"{}\": {}", self.args.key, permits.summary());

@@ -102,9 +102,14 @@ async fn rows(redlock: &redquorum::Redlock, key: &str) -> Result<Vec<Lock>, Fail
     let mut first = Lock::of(key, &lock);
     if !permits.is_empty() && first.state != State::Held {
         let holder = Some(permits.in_use());
-        first = Lock { state: State::Held, who: holder.clone(), holder, waiting: permits.waiting(), ..first };
+        first = Lock { who: holder.clone(), holder, waiting: permits.waiting(), ..first };
     }
-    let slots = permits.0.iter().map(|permit| Lock { waiting: 0, ..Lock::of(&permit.name, &permit.lock) });
+    first.state = permits.state_with(&lock);
+    let slots = permits
+        .held
+        .iter()
+        .chain(&permits.unknown)
+        .map(|permit| Lock { waiting: 0, ..Lock::of(&permit.name, &permit.lock) });
     Ok([first].into_iter().chain(slots).collect())
 }
 
