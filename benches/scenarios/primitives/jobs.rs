@@ -41,7 +41,8 @@ pub fn election(settings: &Settings) -> crate::Outcome {
         })
         .await?;
 
-        let ((first, _proxies), (second, _more)) = (distant(cluster, ms(10)).await?, distant(cluster).await?);
+        let ((first, _proxies), (second, _more)) =
+            (distant(cluster, ms(10)).await?, distant(cluster, ms(10)).await?);
         let after_resign = in_round_trips(&first, 4 * settings.rounds, async || {
             let leadership = first.election("e").campaign("first").await?;
             let next = tokio::spawn(second.election("e").campaign("second").into_future());
