@@ -156,13 +156,14 @@ async fn a_lost_reply_to_a_release_is_unconfirmed_at_worst() {
     let guard = redlock.try_acquire("k").await.expect("acquired");
     cluster.key_on_all("k", SETTLED).await;
     tokio::time::sleep(ms(50)).await;
-    proxies[0].drop_next_replies(1);
-    proxies[1].drop_next_replies(1);
+    // A native release can have two replies. Losing only one would reset the connection, and the release would be repeated.
+    proxies[..2].iter().for_each(|proxy| proxy.drop_next_replies(u64::MAX));
 
     let released = guard.release().await;
 
     let Err(ReleaseError::Unconfirmed { report, .. }) = &released else { panic!("{released:?}") };
     assert_eq!((report.granted(), count(report, is_unknown)), (1, 2), "{report}");
+    proxies.iter().for_each(|proxy| proxy.drop_next_replies(0));
     cluster.no_key("k", SETTLED).await;
     let (guard, _) = acquired(&redlock, "k", SETTLED).await;
     guard.release().await.expect("released");
