@@ -2,7 +2,7 @@
 //!
 //! | Clock | Time | Sleeping |
 //! | --- | --- | --- |
-//! | System | `CLOCK_BOOTTIME` on Linux and `CLOCK_MONOTONIC` on other Unix systems, which include suspend on Linux and macOS; elsewhere `std::time::Instant` | Tokio's timer or a timer thread, rereading the clock every 250 ms (queued waiters every 5 s) |
+//! | System | `CLOCK_BOOTTIME` on Linux and `CLOCK_MONOTONIC` on other Unix systems, which include suspend on Linux and macOS; elsewhere `std::time::Instant` | Tokio's timer, rereading the clock every 250 ms (queued waiters every 5 s); the timer thread for the end of a lock and in other executors |
 //! | Tokio | Tokio's clock, which tests can pause | Tokio's timer |
 //! | Manual | Set by the test | Until the test advances it |
 //!
@@ -12,6 +12,9 @@
 //! The monotonic clock itself stops in a paused virtual machine, or across a restore from a snapshot. The nodes' clocks
 //! reveal that, and the client's is then [put forward](Clock::put_forward).
 
+mod alarm;
+#[cfg(test)]
+mod tests;
 mod timer;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +26,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
+use self::timer::Timer;
 use crate::protocol::time::Instant;
 
 /// The longest sleep before the clock is reread, since timers stop during suspend.
@@ -160,8 +164,7 @@ impl Clock {
     }
 
     /// Changes when the clock is put forward. `None` for a clock that never is.
-    #[cfg(any(test, target_os = "linux", target_os = "android"))]
-    pub(crate) fn corrections(&self) -> Option<watch::Receiver<()>> {
+    fn corrections(&self) -> Option<watch::Receiver<()>> {
         match self {
             Self::System(steady) => Some(steady.forward.changed.subscribe()),
             _ => None,
@@ -187,6 +190,21 @@ impl Clock {
     /// Waits until `deadline`. It may be late by a few milliseconds, never early. Dropping the future ends the wait.
     pub(crate) async fn sleep_until(&self, deadline: Instant) {
         self.wait_until(deadline, RECHECK_INTERVAL).await;
+    }
+
+    /// Like [`Clock::sleep_until`], but on time, also after a suspend or a correction of the clock.
+    pub(crate) async fn wake_at(&self, deadline: Instant) {
+        let Some((mut corrections, timer)) = self.corrections().and_then(|it| Some((it, Timer::current()?))) else {
+            return self.sleep_until(deadline).await;
+        };
+        loop {
+            tokio::select! {
+                biased;
+                () = timer.sleep_until(self.to_machine(deadline)) => return,
+                // The sender lives in `self`, so this cannot fail.
+                _ = corrections.changed() => {}
+            }
+        }
     }
 
     async fn wait_until(&self, deadline: Instant, recheck_interval: Duration) {
@@ -278,8 +296,8 @@ async fn sleep_on(runtime: &RuntimeTimers, duration: Duration) {
         }
         left = duration.saturating_sub(began.elapsed());
     }
-    match timer::sleep(left) {
-        Some(sleep) => sleep.await,
+    match Timer::current() {
+        Some(timer) => timer.sleep_until(system_now().after(left)).await,
         None => in_runtime(&runtime.handle, left).await,
     }
 }
@@ -369,27 +387,3 @@ impl Default for ManualClock {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A correction applies to all clones, and the clock keeps pace with the machine's afterwards.
-    #[tokio::test]
-    async fn put_forward_is_for_all_clones() {
-        let clock = Clock::system(Handle::current());
-        let clone = clock.clone();
-        let (before, hour) = (clone.now(), Duration::from_secs(3_600));
-        let mut corrections = clone.corrections().expect("a clock of the machine's");
-
-        clock.put_forward(hour);
-
-        let after = clone.now();
-        assert!(after >= before.after(hour) && after < before.after(2 * hour));
-        assert!(corrections.has_changed().expect("the clock lives"));
-        corrections.borrow_and_update();
-        assert_eq!(clone.to_machine(clone.of_machine(before)), before);
-        assert_eq!(clone.of_machine(before), before.after(hour));
-        clock.put_forward(Duration::MAX);
-        assert_eq!(clone.now(), Instant::FAR_FUTURE, "nothing wraps");
-    }
-}

@@ -5,14 +5,12 @@
 
 #[cfg(feature = "blocking")]
 pub(crate) use std::sync::Condvar;
-#[cfg(any(target_os = "linux", target_os = "android"))]
-pub(crate) use std::sync::OnceLock;
 pub(crate) use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 pub(crate) use std::sync::{Mutex, MutexGuard};
-#[cfg(any(feature = "blocking", target_os = "linux", target_os = "android"))]
+#[cfg(feature = "blocking")]
 pub(crate) use std::thread;
 pub(crate) use std::thread::yield_now;
 
-#[cfg(any(feature = "blocking", target_os = "linux", target_os = "android"))]
+#[cfg(feature = "blocking")]
 pub(crate) use tokio::sync::oneshot;
 pub(crate) use tokio::sync::{Notify, mpsc, watch};

@@ -214,7 +214,7 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn lost(&self) -> impl Future<Output = Lost> + Send + Sync + use<> {
-        self.watched().lost(self.shared.alarm.clone())
+        self.watched().lost(self.shared.clock.clone())
     }
 
     /// Extends the lock to `ttl` from now. The validity never becomes shorter.

@@ -1,188 +1,132 @@
-//! Wakes a future at a moment, in any executor.
+//! The timer thread of the process, which wakes futures in any executor.
 //!
-//! Tokio's timers belong to a runtime. They panic if they are made or polled in a runtime without a time driver, or in
-//! one that has ended. A caller's future may be polled there, so it uses the one timer thread of the process instead.
-//! The first wait starts the thread. It sleeps until the earliest moment that a future waits for.
+//! Tokio's timers fire 1 to 4 ms late and stop during suspend, which is too imprecise for reporting the end of a lock (rule 8).
+//! They also panic outside a running runtime, where a caller may poll its future. Both cases use this timer, whose thread starts
+//! with the first wait. It is a thread because registering a `timerfd` with Tokio needs unsafe code.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
 use std::{process, thread};
 
-/// Longest single wait. Its caller looks at its own clock and waits again.
-const LONGEST: Duration = Duration::from_secs(3_600);
+use super::alarm::Alarm;
+use super::system_now;
+use crate::protocol::time::Instant;
+use crate::sync::{Mutex, MutexGuard};
 
-/// The timer of a process.
+/// The sleeping futures, by their deadlines on the machine's clock.
 #[derive(Debug)]
-struct Timer {
-    process: u32,
-    /// Whether the operating system gave it a thread.
-    runs: bool,
-    waiting: Mutex<Waiting>,
-    changed: Condvar,
-    /// That of a process that was forked off: it has a copy of this one, but not its thread.
-    next: OnceLock<&'static Timer>,
+pub(crate) struct Timer {
+    alarm: Alarm,
+    sleepers: Mutex<Sleepers>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
-    by_moment: BTreeMap<(Instant, u64), Waker>,
-    next: u64,
-    /// When the thread wakes by itself; `None` while it sleeps without an end, or is awake.
+struct Sleepers {
+    by_deadline: BTreeMap<(Instant, u64), Waker>,
+    last_id: u64,
+    /// When the alarm rings. It is not reset when a sleep is dropped.
     armed: Option<Instant>,
 }
 
-/// Ready at a moment. Dropping it waits no longer.
+/// A future that is ready at its deadline.
 #[derive(Debug)]
-pub(super) struct Sleep {
-    timer: &'static Timer,
-    at: Instant,
+pub(crate) struct Sleep<'a> {
+    timer: &'a Timer,
+    deadline: Instant,
     id: Option<u64>,
-    /// The wakers of sleeping futures. A future that is polled for another reason finds its own here.
-    waker: Option<Waker>,
 }
 
-/// A sleep of this length from now; `None` if the operating system gives the process no thread for it.
-pub(super) fn sleep(duration: Duration) -> Option<Sleep> {
-    let timer = Timer::of(process::id());
-    let at = Instant::now() + duration.min(LONGEST);
-    timer.runs.then_some(Sleep { timer, at, id: None, waker: None })
+/// A timer and the process whose thread serves it.
+struct Running {
+    process: u32,
+    timer: Option<&'static Timer>,
+    /// A forked child has a copy of the timer but not its thread, so it starts another.
+    forked: OnceLock<Box<Running>>,
 }
 
 impl Timer {
-    /// The timer of this process, which is made by the first call.
-    fn of(process: u32) -> &'static Self {
-        static FIRST: OnceLock<&'static Timer> = OnceLock::new();
-        let mut timer = *FIRST.get_or_init(|| Self::start(process));
-        while timer.process != process {
-            timer = timer.next.get_or_init(|| Self::start(process));
-        }
-        timer
+    pub(crate) fn new(alarm: Alarm) -> Self {
+        Self { alarm, sleepers: Mutex::default() }
     }
 
-    fn start(process: u32) -> &'static Self {
-        let timer = |runs| {
-            let (waiting, changed, next) = Default::default();
-            Box::leak(Box::new(Self { process, runs, waiting, changed, next }))
+    /// The timer of this process; `None` if the operating system refused its thread.
+    pub(super) fn current() -> Option<&'static Self> {
+        Self::of(process::id())
+    }
+
+    pub(super) fn of(process: u32) -> Option<&'static Self> {
+        static FIRST: OnceLock<Box<Running>> = OnceLock::new();
+        let start = || {
+            let timer: &Self = Box::leak(Box::new(Self::new(Alarm::new())));
+            let thread = thread::Builder::new().name("redquorum-timer".into()).spawn(|| {
+                loop {
+                    timer.turn();
+                }
+            });
+            Box::new(Running { process, timer: thread.ok().map(|_| timer), forked: OnceLock::new() })
         };
-        let started: &'static Self = timer(true);
-        let thread = thread::Builder::new().name("redquorum-timer".into()).spawn(|| started.run());
-        if thread.is_ok() { started } else { timer(false) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        // Entries are put in and taken out whole, so a panic elsewhere spoils nothing.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn run(&self) {
-        let mut waiting = self.lock();
-        loop {
-            let now = Instant::now();
-            let later = waiting.by_moment.split_off(&(now, u64::MAX));
-            let due = std::mem::replace(&mut waiting.by_moment, later);
-            if !due.is_empty() {
-                waiting.armed = Some(now);
-                drop(waiting);
-                for waker in due.into_values() {
-                    // An executor's waker that panics must not stop the others.
-                    let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
-                }
-                waiting = self.lock();
-                continue;
-            }
-            waiting.armed = waiting.by_moment.first_key_value().map(|((at, _), _)| *at);
-            let woken = match waiting.armed {
-                Some(at) => {
-                    let woken = self.changed.wait_timeout(waiting, at.saturating_duration_since(now));
-                    woken.unwrap_or_else(PoisonError::into_inner).0
-                }
-                None => self.changed.wait(waiting).unwrap_or_else(PoisonError::into_inner),
-            };
-            waiting = woken;
+        let mut running = FIRST.get_or_init(start);
+        while running.process != process {
+            running = running.forked.get_or_init(start);
         }
+        running.timer
+    }
+
+    pub(crate) fn sleep_until(&self, deadline: Instant) -> Sleep<'_> {
+        Sleep { timer: self, deadline, id: None }
+    }
+
+    /// Blocks until the alarm rings, and wakes the futures that are due.
+    pub(crate) fn turn(&self) {
+        self.alarm.wait();
+        let due = {
+            let mut sleepers = self.lock();
+            let later = sleepers.by_deadline.split_off(&(system_now(), u64::MAX));
+            sleepers.armed = later.keys().next().map(|(first, _)| *first).inspect(|at| self.alarm.set(*at));
+            std::mem::replace(&mut sleepers.by_deadline, later)
+        };
+        for waker in due.into_values() {
+            // An executor's waker that panics must not stop the others.
+            let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
+        }
+    }
+
+    /// Never wake or drop a waker under this lock: that may drop a task, and with it another sleep.
+    fn lock(&self) -> MutexGuard<'_, Sleepers> {
+        self.sleepers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Future for Sleep {
+impl Future for Sleep<'_> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        if Instant::now() >= self.at {
+        let (timer, deadline) = (self.timer, self.deadline);
+        if system_now() >= deadline {
             return Poll::Ready(());
         }
-        if self.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
-            return Poll::Pending;
-        }
-        let (timer, at, waker) = (self.timer, self.at, cx.waker().clone());
-        self.waker = Some(waker.clone());
-        let mut waiting = timer.lock();
+        let (waker, mut sleepers) = (cx.waker().clone(), timer.lock());
         let id = *self.id.get_or_insert_with(|| {
-            waiting.next += 1;
-            waiting.next
+            sleepers.last_id += 1;
+            sleepers.last_id
         });
-        let earlier = waiting.by_moment.insert((at, id), waker);
-        if waiting.armed.is_none_or(|armed| at < armed) {
-            timer.changed.notify_one();
+        let earlier = sleepers.by_deadline.insert((deadline, id), waker);
+        if sleepers.armed.is_none_or(|armed| deadline < armed) {
+            sleepers.armed = Some(deadline);
+            timer.alarm.set(deadline);
         }
-        // Dropping a waker may drop a task, and with it another sleep.
-        drop(waiting);
+        drop(sleepers);
         drop(earlier);
         Poll::Pending
     }
 }
 
-impl Drop for Sleep {
+impl Drop for Sleep<'_> {
     fn drop(&mut self) {
-        if let Some(id) = self.id {
-            let waker = {
-                let mut waiting = self.timer.lock();
-                waiting.by_moment.remove(&(self.at, id))
-            };
-            // Not under the lock: dropping a waker may drop a task, and with it another sleep.
-            drop(waker);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Invariant: a forked process has its own timer, with a thread. A fork itself needs unsafe code.
-    #[test]
-    fn a_forked_process_has_its_own_timer() {
-        let (here, there) = (Timer::of(process::id()), Timer::of(process::id() + 1));
-        assert!(!std::ptr::eq(here, there) && std::ptr::eq(there, Timer::of(process::id() + 1)));
-
-        let at = Instant::now() + Duration::from_millis(20);
-        futures::executor::block_on(Sleep { timer: there, at, id: None, waker: None });
-
-        assert!(Instant::now() >= at);
-    }
-
-    /// Sleeps end in the order of their moments, never early, and one that is dropped leaves nothing behind.
-    #[test]
-    fn sleeps_end_in_their_order() {
-        let started = Instant::now();
-        let millis = |millis| sleep(Duration::from_millis(millis)).expect("a thread");
-        let (late, soon, mut dropped) = (millis(60), millis(20), millis(3_600_000));
-        let waker = futures::task::noop_waker();
-        assert!(Pin::new(&mut dropped).poll(&mut Context::from_waker(&waker)).is_pending());
-        let (at, id) = (dropped.at, dropped.id.expect("it waits"));
-        drop(dropped);
-        assert!(!late.timer.lock().by_moment.contains_key(&(at, id)));
-
-        // A runtime without timers.
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        let first = runtime.block_on(futures::future::select(late, soon));
-
-        let futures::future::Either::Right(((), late)) = first else { panic!("the later one ended first") };
-        assert!(started.elapsed() >= Duration::from_millis(20));
-        runtime.block_on(late);
-        assert!(started.elapsed() >= Duration::from_millis(60));
+        let waker = self.id.map(|id| self.timer.lock().by_deadline.remove(&(self.deadline, id)));
+        drop(waker);
     }
 }

@@ -15,8 +15,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::task::coop::consume_budget;
 
-use super::alarm::LOSS_LEAD_TIME;
-use super::loss::Watched;
+use super::loss::{LOSS_LEAD_TIME, Watched};
 use super::timer::Timer;
 use crate::clock::Clock;
 use crate::metrics;

@@ -5,14 +5,19 @@
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock, PoisonError};
+use std::time::Duration;
 
-use super::alarm::Alarm;
+use crate::clock::Clock;
 use crate::protocol::lease::Lease;
 pub use crate::protocol::term::Lost;
 use crate::protocol::term::Term;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Validity;
 use crate::sync::{Mutex, MutexGuard, watch};
+
+/// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine takes milliseconds; with
+/// 2 ms, 1 % of them were late.
+pub(crate) const LOSS_LEAD_TIME: Duration = Duration::from_millis(4);
 
 /// The published term of one lease. The channel is created for the first watcher, since most leases have none.
 #[derive(Debug, Default)]
@@ -70,7 +75,7 @@ impl Watched {
     /// Resolves when the holder must stop working, and makes that loss final.
     pub(crate) fn lost(
         self: &Arc<Self>,
-        alarm: Arc<Alarm>,
+        clock: Clock,
     ) -> impl Future<Output = Lost> + Send + Sync + use<> + 'static {
         // A weak reference, so that the future does not keep the guard's state alive.
         let watched = Arc::downgrade(self);
@@ -91,7 +96,7 @@ impl Watched {
                     changed = term.changed() => if changed.is_err() {
                         return Lost::Released;
                     },
-                    () = alarm.wait(deadline) => {
+                    () = clock.wake_at(deadline.before(LOSS_LEAD_TIME)) => {
                         let Some(watched) = watched.upgrade() else { return Lost::Released };
                         if let Some(lost) = watched.change(|term| term.expire_by(deadline)) {
                             return lost;

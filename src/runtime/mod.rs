@@ -1,11 +1,6 @@
 //! The runtime: tasks and futures that carry messages and timers between the protocol and the nodes.
 
 pub(crate) mod acquire;
-pub(crate) mod alarm;
-#[cfg(any(target_os = "linux", target_os = "android"))]
-mod boot_alarm;
-#[cfg(any(target_os = "linux", target_os = "android"))]
-mod boot_timer;
 pub(crate) mod broadcast;
 pub(crate) mod driver;
 pub(crate) mod gate;

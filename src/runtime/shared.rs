@@ -22,7 +22,6 @@ use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
-use crate::runtime::alarm::Alarm;
 use crate::runtime::loss::Watched;
 use crate::runtime::worst_round_trip::WorstRoundTrip;
 
@@ -49,7 +48,6 @@ pub(crate) struct Shared {
     /// When the next expired guard may be logged, in nanoseconds.
     pub(crate) next_expiry_warning: AtomicU64,
     pub(crate) clock: Clock,
-    pub(crate) alarm: Arc<Alarm>,
     /// Cancelled when this epoch takes no new locks, because the client is closing or has changed its nodes.
     pub(crate) closing: CancellationToken,
     /// Cancelled with `closing`, and also when the client's runtime ends.

@@ -20,7 +20,6 @@ use crate::protocol::message::ClientId;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::RestartDelay;
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
-use crate::runtime::alarm::Alarm;
 use crate::runtime::janitor;
 use crate::runtime::overdue;
 use crate::runtime::renewal::{self, Renewal};
@@ -134,7 +133,6 @@ pub(crate) fn start(
         restart_delay_is_short: AtomicBool::new(false),
         waits_for_young_nodes: AtomicBool::new(false),
         next_expiry_warning: AtomicU64::new(0),
-        alarm: Arc::new(Alarm::new(clock.clone())),
         clock,
         closing,
         stop_waiting,

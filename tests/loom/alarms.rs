@@ -1,5 +1,4 @@
-//! The thread that wakes holders at the end of their validity. It wakes each one, not before its moment, and ends with
-//! its client.
+//! The timer thread wakes every sleeper, and none early.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,28 +6,34 @@ use std::time::Duration;
 use loom::future::block_on;
 use loom::thread;
 
-use crate::clock::{BEGIN, Clock};
-use crate::runtime::boot_alarm::BootAlarm;
+use crate::clock::alarm::Alarm;
+use crate::clock::timer::Timer;
+use crate::clock::{BEGIN, NOW};
+use crate::protocol::time::Instant;
 
-/// Two holders wait for their ends, one second apart. Each is woken in time, in whatever order they come. The thread
-/// ends with the alarm.
+/// Two holders wait for their ends, one second apart. Each is woken in time, in whatever order they come.
 #[test]
 fn each_holder_is_woken_at_its_moment() {
     crate::every_order_of_three(|| {
-        Clock.set(BEGIN);
-        let alarm = Arc::new(BootAlarm::default());
-        let wait = |alarm: Arc<BootAlarm>, seconds| {
-            let at = BEGIN.after(Duration::from_secs(seconds));
-            assert!(block_on(alarm.wait(at, &Clock)), "there is a timer");
-            assert!(Clock.now() >= at, "woken too soon");
+        NOW.set(BEGIN);
+        let timer = Arc::new(Timer::new(Alarm::new()));
+        let sleep = |timer: &Timer, seconds| {
+            let deadline = BEGIN.after(Duration::from_secs(seconds));
+            block_on(timer.sleep_until(deadline));
+            assert!(NOW.get() >= deadline, "woken too soon");
         };
-        let other = {
-            let alarm = alarm.clone();
-            thread::spawn(move || wait(alarm, 1))
-        };
+        let (served, shared) = (timer.clone(), timer.clone());
+        let serving = thread::spawn(move || {
+            while NOW.get() < Instant::FAR_FUTURE {
+                served.turn();
+            }
+        });
+        let other = thread::spawn(move || sleep(&shared, 1));
 
-        wait(alarm, 2);
+        sleep(&timer, 2);
 
         other.join().expect("no panic");
+        block_on(timer.sleep_until(Instant::FAR_FUTURE));
+        serving.join().expect("no panic");
     });
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use loom::future::block_on;
 use loom::thread;
 
+use crate::clock::Clock;
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Asking, Lease, Options, Terms};
 use crate::protocol::message::{ConnectionId, Key, Owner, Reply};
@@ -12,7 +13,6 @@ use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
-use crate::runtime::alarm::Alarm;
 use crate::runtime::loss::{Lost, Watched};
 
 fn at(seconds: u64) -> Instant {
@@ -53,7 +53,7 @@ fn a_loss_that_was_told_is_not_revived() {
     crate::every_order(|| {
         let watched = Arc::new(Watched::default());
         watched.tell(&held_since(at(0)));
-        let lost = watched.lost(Arc::new(Alarm));
+        let lost = watched.lost(Clock);
         let renewal = {
             let watched = watched.clone();
             thread::spawn(move || {
@@ -77,7 +77,7 @@ fn all_hear_the_same_reason() {
         let watched = Arc::new(Watched::default());
         watched.tell(&held_since(at(0)));
         let watchers = [(); 2].map(|()| {
-            let lost = watched.lost(Arc::new(Alarm));
+            let lost = watched.lost(Clock);
             thread::spawn(move || block_on(lost))
         });
 

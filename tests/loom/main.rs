@@ -14,38 +14,7 @@ mod protocol {
 #[path = "../../src/metrics.rs"]
 mod metrics;
 
-/// Time stands still until a timer waits.
-mod clock {
-    use std::cell::Cell;
-
-    use crate::protocol::time::Instant;
-
-    /// When each test begins.
-    pub(crate) const BEGIN: Instant = Instant::from_nanos(1_000_000_000);
-
-    thread_local! {
-        // Loom runs all threads of a test on one.
-        static NOW: Cell<Instant> = const { Cell::new(BEGIN) };
-    }
-
-    #[derive(Clone, Debug)]
-    pub(crate) struct Clock;
-
-    impl Clock {
-        pub(crate) fn now(&self) -> Instant {
-            NOW.get()
-        }
-
-        pub(crate) fn to_machine(&self, moment: Instant) -> Instant {
-            moment
-        }
-
-        pub(crate) fn set(&self, now: Instant) {
-            NOW.set(now);
-        }
-    }
-}
-
+mod clock;
 mod node;
 mod registry;
 mod runtime;

@@ -10,30 +10,6 @@ pub(crate) use loom::thread::{self, yield_now};
 
 use std::task::Waker;
 
-/// As that of `std`. A thread that finds it in the making waits by loom's lock.
-#[derive(Debug)]
-pub(crate) struct OnceLock<T> {
-    made: std::sync::OnceLock<T>,
-    making: Mutex<()>,
-}
-
-impl<T> Default for OnceLock<T> {
-    fn default() -> Self {
-        Self { made: std::sync::OnceLock::new(), making: Mutex::new(()) }
-    }
-}
-
-impl<T> OnceLock<T> {
-    pub(crate) fn get(&self) -> Option<&T> {
-        self.made.get()
-    }
-
-    pub(crate) fn get_or_init(&self, make: impl FnOnce() -> T) -> &T {
-        let _making = lock(&self.making);
-        self.made.get_or_init(make)
-    }
-}
-
 /// As `futures::task::AtomicWaker`.
 #[derive(Debug, Default)]
 pub(crate) struct AtomicWaker(loom::future::AtomicWaker);

@@ -1,0 +1,63 @@
+//! The shipped timer, on a clock that stands still until the alarm waits.
+
+#[path = "../../src/clock/timer.rs"]
+pub(crate) mod timer;
+
+use std::cell::Cell;
+
+use crate::protocol::time::Instant;
+
+/// When each test begins.
+pub(crate) const BEGIN: Instant = Instant::from_nanos(1_000_000_000);
+
+thread_local! {
+    // Loom runs all threads of a test on one.
+    pub(crate) static NOW: Cell<Instant> = const { Cell::new(BEGIN) };
+}
+
+fn system_now() -> Instant {
+    NOW.get()
+}
+
+/// A clock on which a deadline may pass at any moment.
+#[derive(Clone, Debug)]
+pub(crate) struct Clock;
+
+impl Clock {
+    pub(crate) async fn wake_at(&self, _: Instant) {}
+}
+
+pub(crate) mod alarm {
+    use std::sync::PoisonError;
+
+    use super::NOW;
+    use crate::protocol::time::Instant;
+    use crate::sync::{Condvar, Mutex};
+
+    #[derive(Debug, Default)]
+    pub(crate) struct Alarm {
+        at: Mutex<Option<Instant>>,
+        changed: Condvar,
+    }
+
+    impl Alarm {
+        pub(crate) fn new() -> Self {
+            Self::default()
+        }
+
+        pub(crate) fn wait(&self) {
+            let mut at = self.at.lock().unwrap_or_else(PoisonError::into_inner);
+            loop {
+                if let Some(at) = at.take() {
+                    return NOW.set(at.max(NOW.get()));
+                }
+                at = self.changed.wait(at).unwrap_or_else(PoisonError::into_inner);
+            }
+        }
+
+        pub(crate) fn set(&self, at: Instant) {
+            *self.at.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
+            self.changed.notify_one();
+        }
+    }
+}
