@@ -194,7 +194,8 @@ impl Clock {
 
     /// Like [`Clock::sleep_until`], but on time, also after a suspend or a correction of the clock.
     pub(crate) async fn wake_at(&self, deadline: Instant) {
-        let Some((mut corrections, timer)) = self.corrections().and_then(|it| Some((it, Timer::current()?))) else {
+        let Some((mut corrections, timer)) = self.corrections().and_then(|it| Some((it, Timer::current()?)))
+        else {
             return self.sleep_until(deadline).await;
         };
         loop {
@@ -386,4 +387,3 @@ impl Default for ManualClock {
         Self::new()
     }
 }
-

@@ -13,6 +13,7 @@ pub(crate) mod guard;
 pub(crate) mod guards;
 mod holder;
 mod inspect;
+mod job_retries;
 mod listing;
 mod lists;
 mod options;
@@ -27,7 +28,6 @@ pub(crate) mod settings;
 pub(crate) mod status;
 mod target;
 mod topology;
-mod turnout;
 pub(crate) mod with_lock;
 
 use std::fmt;

@@ -9,9 +9,9 @@ use crate::client::Redlock;
 use crate::client::error::AcquireError;
 use crate::client::guard::LockGuard;
 use crate::client::guards::Guard;
+use crate::client::job_retries;
 use crate::client::options::Options;
 use crate::client::target::{Acquired, Kind, Target};
-use crate::client::turnout;
 use crate::protocol::acquire::Wait;
 
 impl Redlock {
@@ -270,7 +270,7 @@ impl<G: Guard> IntoFuture for LockRequest<G> {
 
     fn into_future(self) -> Self::IntoFuture {
         if !self.target.options.min_hold.is_zero() {
-            let acquired = async move { turnout::acquire(&self.redlock, self.target, Wait::No).await };
+            let acquired = async move { job_retries::acquire(&self.redlock, self.target, Wait::No).await };
             return Box::pin(async move { acquired.await.map(self.into_guard) });
         }
         Box::pin(async move { self.target.acquire(&self.redlock.epochs).await.map(self.into_guard) })

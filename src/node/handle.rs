@@ -290,7 +290,7 @@ impl Inbox {
 
     /// Sets the node's vote eligibility.
     #[cfg(feature = "testing")]
-    pub(crate) fn stand(&mut self, eligibility: Eligibility) {
+    pub(crate) fn set_eligibility(&mut self, eligibility: Eligibility) {
         self.admission.node_table.set_eligibility(self.admission.id, eligibility);
     }
 

@@ -345,7 +345,7 @@ impl Session<'_> {
         }
         let (now, mut next) = (self.clock.now(), Vec::new());
         // There are no probes here, so refresh the eligibility with every reply.
-        self.inbox.stand(self.server.eligibility(self.delay));
+        self.inbox.set_eligibility(self.server.eligibility(self.delay));
         for waiting in self.waiting.iter_mut().filter(|waiting| !waiting.executed) {
             if now < waiting.since.after(faults.delay) {
                 break;

@@ -7,7 +7,7 @@ use super::history::JobRun;
 use crate::client::error::{AcquireError, Error, InvalidRequest, NodeTroubles, WithLockError};
 use crate::client::guards::impl_guard;
 use crate::client::with_lock::{finish, watched};
-use crate::client::{LockGuard, LockRequest, turnout};
+use crate::client::{LockGuard, LockRequest, job_retries};
 use crate::protocol::acquire::Wait;
 use crate::protocol::fencing::{FencingToken, Retention};
 use crate::protocol::message::{Auxiliary, Key};
@@ -241,7 +241,7 @@ impl OnceRequest {
         if !self.stands_by {
             target.options.wait.get_or_insert(Wait::No);
         }
-        match turnout::acquire(&redlock, target, wait).await {
+        match job_retries::acquire(&redlock, target, wait).await {
             Ok(acquired) => Ok(Some(acquired.first)),
             Err(error) if error.is_contention() => Ok(None),
             Err(error) => Err(error),

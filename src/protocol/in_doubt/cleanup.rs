@@ -10,7 +10,7 @@ use crate::protocol::validity::{Drift, Ttl};
 use super::Doubt;
 
 /// How long a cleanup outlasts the latest expiry of its key, to allow for the command's time in transit.
-pub const MARGIN: Duration = Duration::from_secs(1);
+pub const TRANSIT_MARGIN: Duration = Duration::from_secs(1);
 
 /// How long a cleanup for an unanswered set waits for an unresponsive node. A paused node executes the set when it
 /// resumes, so the TTL is no bound; this one is for nodes that never return.
@@ -34,7 +34,7 @@ pub struct Cleanup {
     ends: Instant,
     /// The latest expiry of a key created by an unanswered write that is executed late.
     late_until: Instant,
-    /// The longest lifetime of such a key: its TTL, the drift allowance and [`MARGIN`].
+    /// The longest lifetime of such a key: its TTL, the drift allowance and [`TRANSIT_MARGIN`].
     life: Duration,
     /// Whether the node has replied to a release of this cleanup.
     heard: bool,
@@ -42,13 +42,13 @@ pub struct Cleanup {
 
 impl Cleanup {
     /// Creates the cleanup for a release or undo. Unless settled earlier, it ends when the key must have expired: last
-    /// send + TTL + drift allowance + [`MARGIN`]. [`Cleanup::taken_on`] prolongs that for unanswered sets.
+    /// send + TTL + drift allowance + [`TRANSIT_MARGIN`]. [`Cleanup::taken_on`] prolongs that for unanswered sets.
     pub fn new(node: NodeId, key: Key, owner: Owner, doubt: Doubt, ttl: Ttl, drift: Drift) -> Self {
         let allowance = drift.allowance(ttl);
-        let ends = doubt.expires_by.after(allowance).after(MARGIN);
+        let ends = doubt.expires_by.after(allowance).after(TRANSIT_MARGIN);
         // A departing waiter may also have an unanswered claim, whose TTL is longer than a reservation's.
         let longest = Ttl::unchecked(ttl.duration().max(doubt.longest));
-        let life = longest.duration().saturating_add(drift.allowance(longest)).saturating_add(MARGIN);
+        let life = longest.duration().saturating_add(drift.allowance(longest)).saturating_add(TRANSIT_MARGIN);
         let late_until = Instant::default();
         Self { node, key, owner, is_reader: false, queue: None, doubt, ends, late_until, life, heard: false }
     }
@@ -100,7 +100,7 @@ impl Cleanup {
 
     /// When the cleanup is given up, unless a reply settles it first.
     pub fn ends(&self) -> Instant {
-        self.ends.max(self.late_until).max(self.doubt.queued_until.after(MARGIN))
+        self.ends.max(self.late_until).max(self.doubt.queued_until.after(TRANSIT_MARGIN))
     }
 
     /// Applies a reply to the compare-and-delete; `None` if it settles the cleanup.

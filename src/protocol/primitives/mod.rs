@@ -1,11 +1,11 @@
 //! The decisions of the primitives that are composed of leases. Exclusion always comes from the leases themselves.
 
 pub mod holder;
+pub mod job_retries;
 pub mod once;
 pub mod owner;
 pub mod revocation;
 pub mod slots;
-pub mod turnout;
 
 use crate::protocol::message::Reply;
 use crate::protocol::quorum::{NodeId, NodeSet};

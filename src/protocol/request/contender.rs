@@ -10,7 +10,7 @@ use crate::protocol::message::Reply;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::contended_keys::CROWD;
+use crate::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::{Event as WaiterEvent, Waiter};
 
@@ -63,8 +63,8 @@ impl Contender {
             // Many readers at once are no contention, and they queue only behind a writer.
             Role::Reader { .. } => false,
             // Each slot may still be free, and entering a large semaphore's queue costs far more than an attempt.
-            Role::Permit(semaphore) => is_busy(CROWD.max(semaphore.slots().len() as u32)),
-            Role::Lock(_) | Role::Gate(_) => is_busy(CROWD),
+            Role::Permit(semaphore) => is_busy(MAX_DIRECT_ATTEMPTS.max(semaphore.slots().len() as u32)),
+            Role::Lock(_) | Role::Gate(_) => is_busy(MAX_DIRECT_ATTEMPTS),
         };
         let rules =
             Rules { quorum: spec.terms.quorum, wait, backoff: spec.backoff, queues: spec.queues, contended };

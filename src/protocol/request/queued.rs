@@ -10,7 +10,7 @@ use crate::protocol::message::{Key, Operation, Place};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::group::Stand;
+use crate::protocol::wait_queue::group::PollResult;
 use crate::protocol::wait_queue::rank::{self, Ranks};
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::{Event, QueueVote, Waiter, WaiterSettings};
@@ -142,8 +142,8 @@ impl Queued {
     pub(super) fn join_group(&mut self, place: &Place, dropped: bool, host: &mut impl Host) {
         host.observe(Observation::Queued { waiter: &self.waiter, place, dropped });
         let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();
-        let (stand, now) = (Stand::of(place, dropped, usable), host.now());
-        host.groups(|groups| groups.stand(&mut self.waiter, stand, now));
+        let (result, now) = (PollResult::of(place, dropped, usable), host.now());
+        host.groups(|groups| groups.handle_poll(&mut self.waiter, result, now));
     }
 
     /// The lease with which the waiter claims its key.

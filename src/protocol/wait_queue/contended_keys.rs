@@ -15,7 +15,7 @@ const MAX_KEYS: usize = 4_096;
 
 /// With this many attempts of one client in flight for a key, further acquisitions enter the queue at once. Otherwise a crowd
 /// that starts together would overrun the nodes' backlog, and retry instead of waiting.
-pub const CROWD: u32 = 16;
+pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 
 /// What a queue node's reply to a release says about waiters.
 ///

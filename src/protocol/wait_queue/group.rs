@@ -20,7 +20,7 @@ use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
-use crate::protocol::wait_queue::pacer::{BURST, EnqueuePacer, QueueRequest};
+use crate::protocol::wait_queue::pacer::{EnqueuePacer, MAX_BURST, QueueRequest};
 use crate::protocol::wait_queue::rank::QUEUE_LIFE;
 use crate::protocol::wait_queue::signal::Signal;
 use crate::protocol::wait_queue::waiter::{POLL_INTERVAL, Waiter};
@@ -49,7 +49,7 @@ const MAX_UNCONFIRMED_HAND_OVERS: u8 = 2;
 
 /// The result of a waiter's poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Stand {
+pub struct PollResult {
     /// The waiter's position, as its arrival time.
     pub score: u64,
     /// Whether the node had dropped the entry, and this poll restored it.
@@ -62,7 +62,7 @@ pub struct Stand {
     pub predecessor: Option<Owner>,
 }
 
-impl Stand {
+impl PollResult {
     /// Extracts the result from a node's reply.
     pub fn of(place: &message::Place, dropped: bool, usable: NodeSet) -> Self {
         let holder = match &place.holder {
@@ -112,7 +112,7 @@ struct OwnerState {
     group: Option<(GroupName, u64)>,
     /// The node may have dropped its entry, so it has to poll.
     unconfirmed: bool,
-    /// See [`Stand::predecessor`].
+    /// See [`PollResult::predecessor`].
     predecessor: Option<Owner>,
     /// The client woke it on a release of its own, and the node's wake-up is still to come.
     woken_early: bool,
@@ -220,7 +220,7 @@ impl Groups {
             owners,
             groups,
             pacers: BTreeMap::new(),
-            burst: BURST,
+            burst: MAX_BURST,
             clocks: BTreeMap::new(),
             overdue_from: Instant::FAR_FUTURE,
             signals,
@@ -230,7 +230,7 @@ impl Groups {
         }
     }
 
-    /// Overrides [`BURST`], so that tests need only a few waiters to exercise the pacer.
+    /// Overrides [`MAX_BURST`], so that tests need only a few waiters to exercise the pacer.
     pub fn set_burst(&mut self, burst: u32) {
         self.burst = burst;
     }
@@ -359,17 +359,17 @@ impl Groups {
     /// The client's waiters on worse nodes then follow it. A leader that has long been on a worse node retries the
     /// better ones. If the leader's entry had been dropped, the others poll in order up to the first intact entry,
     /// since a node drops entries from the front.
-    pub fn stand(&mut self, waiter: &mut Waiter, stand: Stand, now: Instant) {
+    pub fn handle_poll(&mut self, waiter: &mut Waiter, result: PollResult, now: Instant) {
         let (owner, better) = (waiter.owner(), waiter.better());
         let name = (waiter.node(), waiter.key().clone());
         let poll = waiter.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
-        let leads = self.take_place(&name, (stand.score, owner), poll, better, now);
+        let leads = self.take_place(&name, (result.score, owner), poll, better, now);
         waiter.set_leads(leads, poll);
         let was_unconfirmed = self.owners.get_mut(&owner).is_some_and(|place| {
-            place.predecessor = stand.predecessor;
+            place.predecessor = result.predecessor;
             std::mem::take(&mut place.unconfirmed)
         });
-        if self.is_clock_stopped(name.0, stand.time, waiter.asked(), now) {
+        if self.is_clock_stopped(name.0, result.time, waiter.asked(), now) {
             if leads {
                 self.signals.push_back((owner, Signal::Useless(name.0)));
             }
@@ -377,15 +377,15 @@ impl Groups {
         }
         self.gather_groups(&name, now);
         if leads && waiter.wants_back(now) {
-            for node in better.filter(|node| stand.usable.contains(*node)) {
+            for node in better.filter(|node| result.usable.contains(*node)) {
                 self.signals.push_back((owner, Signal::Usable(node)));
             }
         }
-        if leads && stand.dropped && !was_unconfirmed {
-            self.set_unconfirmed(&name, (stand.score, owner), true);
+        if leads && result.dropped && !was_unconfirmed {
+            self.set_unconfirmed(&name, (result.score, owner), true);
             self.send(&name, Some(owner), (name.0, QueueRequest::Poll), now);
-        } else if !leads && !stand.dropped && was_unconfirmed {
-            self.set_unconfirmed(&name, (stand.score, owner), false);
+        } else if !leads && !result.dropped && was_unconfirmed {
+            self.set_unconfirmed(&name, (result.score, owner), false);
         }
     }
 

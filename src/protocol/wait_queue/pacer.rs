@@ -16,11 +16,11 @@ use crate::protocol::time::Instant;
 const TARGET_IN_FLIGHT: u32 = 16;
 
 /// After an idle period, this many requests plus one go immediately, so a client with few waiters is never paced.
-pub const BURST: u32 = 32;
+pub const MAX_BURST: u32 = 32;
 
 /// After this many requests without any reply, the pace drops to its minimum. Either the node is stalled, or the client is too
 /// busy to read replies.
-const MAX_UNANSWERED: u32 = 2 * BURST;
+const MAX_UNANSWERED: u32 = 2 * MAX_BURST;
 
 /// The initial interval between two requests, and its bounds.
 const INITIAL_INTERVAL: Duration = Duration::from_micros(60);
@@ -146,21 +146,21 @@ mod tests {
     #[test]
     fn a_crowd_goes_as_fast_as_the_node_answers() {
         for (took, least, most) in [(800, 19_000, 20_100), (8_000, 1_900, 2_100), (900_000, 100, 140)] {
-            let mut pacer = EnqueuePacer::new(BURST);
+            let mut pacer = EnqueuePacer::new(MAX_BURST);
             (0..30_000).for_each(|_| pacer.push(&key(b'k'), owner(1), QueueRequest::Enter));
             let gone = gone(&mut pacer, Duration::from_micros(took));
             assert!(gone >= least && gone <= most, "{gone} if each takes {took} µs");
         }
-        let mut pacer = EnqueuePacer::new(BURST);
+        let mut pacer = EnqueuePacer::new(MAX_BURST);
         let free = (0..100).take_while(|_| pacer.enter_at_once(at(0))).count();
-        assert_eq!(free, BURST as usize + 1);
+        assert_eq!(free, MAX_BURST as usize + 1);
         assert!(pacer.enter_at_once(at(60)) && !pacer.enter_at_once(at(60)));
     }
 
     /// On a slow client the waiters arrive further apart than the pace, and no reply is read until all have.
     #[test]
     fn a_crowd_slows_down_without_replies() {
-        let mut pacer = EnqueuePacer::new(BURST);
+        let mut pacer = EnqueuePacer::new(MAX_BURST);
         let entered = (0..3_000).filter(|number| pacer.enter_at_once(at(number * 100))).count();
         assert!((64..100).contains(&entered), "{entered} in 300 ms");
     }
@@ -168,7 +168,7 @@ mod tests {
     /// A waiter that comes while others wait for their turn waits behind them.
     #[test]
     fn nobody_overtakes_a_crowd() {
-        let mut pacer = EnqueuePacer::new(BURST);
+        let mut pacer = EnqueuePacer::new(MAX_BURST);
         pacer.push(&key(b'k'), owner(1), QueueRequest::Follow);
         assert!(!pacer.enter_at_once(at(0)));
         assert_eq!(pacer.due(), Some(Instant::default()));
@@ -180,7 +180,7 @@ mod tests {
     /// A key with few waiters does not wait for one with many.
     #[test]
     fn keys_take_turns() {
-        let mut pacer = EnqueuePacer::new(BURST);
+        let mut pacer = EnqueuePacer::new(MAX_BURST);
         for (name, number) in [(b'a', 1), (b'a', 2), (b'a', 3), (b'b', 4), (b'b', 5)] {
             pacer.push(&key(name), owner(number), QueueRequest::Enter);
         }
@@ -191,7 +191,7 @@ mod tests {
     /// One slow reply slows the pace immediately; many quick ones restore it.
     #[test]
     fn a_slow_answer_counts_at_once() {
-        let mut pacer = EnqueuePacer::new(BURST);
+        let mut pacer = EnqueuePacer::new(MAX_BURST);
         pacer.took(Duration::from_millis(80));
         assert_eq!(pacer.interval, Duration::from_millis(5));
         pacer.took(Duration::ZERO);

@@ -12,7 +12,7 @@ use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::request::{Outcome, Request, Spec, Target};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::contended_keys::CROWD;
+use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
 
 use super::bugs::Bug;
 use super::client::Tenure;
@@ -334,7 +334,8 @@ impl World {
     pub fn see_attempt(&mut self, task: usize, index: usize, bypassed: Option<&Key>) {
         let client = self.tasks[task].client;
         let now = self.client_now(client);
-        let is_crowded = bypassed.is_some_and(|queue| self.attempts_in_flight(client, queue) >= CROWD);
+        let is_crowded =
+            bypassed.is_some_and(|queue| self.attempts_in_flight(client, queue) >= MAX_DIRECT_ATTEMPTS);
         let acquiring = &mut self.tasks[task].acquiring;
         let (rounds, is_late) = (&mut acquiring.rounds[index], now >= acquiring.deadline);
         let is_retry = std::mem::take(&mut rounds.was_cut_off);

@@ -12,7 +12,7 @@ use redquorum::protocol::request::{Host, NodeStates, Observation};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::RoundTrip;
-use redquorum::protocol::wait_queue::contended_keys::CROWD;
+use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
 use redquorum::protocol::wait_queue::group::Groups;
 use redquorum::protocol::wait_queue::rank::{self, NodeName, QueueNodes, Ranks};
 use redquorum::protocol::wait_queue::signal::Signals;
@@ -113,7 +113,7 @@ impl World {
             tasks.flat_map(|task| task.acquiring.leases.iter().flatten()).map(|lease| &self.tenures[*lease]);
         let attempts = leases.filter(|lease| !lease.round.decided && lease.bypasses.as_ref() == Some(queue));
         // Two tasks make a crowd here.
-        attempts.count() as u32 * CROWD.div_ceil(2)
+        attempts.count() as u32 * MAX_DIRECT_ATTEMPTS.div_ceil(2)
     }
 
     /// Whether its node has given the waiter its vote by now.

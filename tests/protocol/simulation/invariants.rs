@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::in_doubt::{Cleanup, MARGIN};
+use redquorum::protocol::in_doubt::{Cleanup, TRANSIT_MARGIN};
 use redquorum::protocol::message::{HolderValue, Operation, Owner};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::request::Target;
@@ -209,7 +209,8 @@ pub fn cleanup_is_bounded(record: &OwnerWitness, cleanup: &Cleanup) -> Finding {
     }
     let counted = if record.waiter.is_some() { QUEUE_LIFE } else { longest };
     let allowance = counted / 100 + Duration::from_millis(2);
-    let bound = on_node.last_effect().max(on_node.named).after(longest).after(allowance).after(MARGIN);
+    let bound =
+        on_node.last_effect().max(on_node.named).after(longest).after(allowance).after(TRANSIT_MARGIN);
     require(cleanup.ends() <= bound, || format!("owed until {:?}, bound {bound:?}", cleanup.ends()))
 }
 
@@ -221,7 +222,7 @@ pub fn answer_bounds_cleanup(record: &OwnerWitness, node: usize, ends: Instant, 
     if on_node.queued || on_node.named > Instant::default() {
         longest = longest.max(QUEUE_LIFE);
     }
-    let life = longest + longest / 100 + Duration::from_millis(2) + MARGIN;
+    let life = longest + longest / 100 + Duration::from_millis(2) + TRANSIT_MARGIN;
     let bound = now.max(on_node.last_effect()).max(on_node.named).after(life);
     require(ends <= bound, || format!("owed until {ends:?} after an answer, bound {bound:?}"))
 }

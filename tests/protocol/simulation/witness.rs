@@ -2,7 +2,7 @@
 //!
 //! The simulated world writes it when commands pass. The protocol neither writes nor reads it.
 
-use redquorum::protocol::in_doubt::{Cleanup, MARGIN};
+use redquorum::protocol::in_doubt::{Cleanup, TRANSIT_MARGIN};
 use redquorum::protocol::lease::End;
 use redquorum::protocol::message::{CallId, ConnectionId, Operation, Owner, Reply, Unknown};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
@@ -350,7 +350,7 @@ impl World {
         // A tenth of the margin is for differences between clocks.
         let queued = matches!(self.calls[call].operation, Operation::Queue { .. });
         on_node.effective_late |=
-            (made || kept || queued) && self.now - sent > MARGIN.as_nanos() as u64 / 10 * 9;
+            (made || kept || queued) && self.now - sent > TRANSIT_MARGIN.as_nanos() as u64 / 10 * 9;
         // If a look is executed late, its owner enters the queue once more, and may get the key at any time. For this case,
         // rule 4 relies on the wake-up, and on the end of a hand-over.
         on_node.effective_late |= queued && on_a_dead_connection;

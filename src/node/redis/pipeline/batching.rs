@@ -16,10 +16,10 @@ use crate::protocol::message::Operation;
 use crate::protocol::time::Instant;
 
 /// The fewest operations for which the script is cheaper than their own commands.
-const FEWEST: usize = 3;
+const MIN_BATCH: usize = 3;
 
 /// The most, which keeps the server busy for some 100 µs.
-const MOST: usize = 64;
+const MAX_BATCH: usize = 64;
 
 /// The calls that are collected for the next batches.
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl Pipeline<'_> {
         };
         if batch.is_some() || !self.batches.keys.is_empty() {
             let key = request.operation.key().quick_hash();
-            if self.batches.keys.len() >= MOST || self.batches.keys.contains(&key) {
+            if self.batches.keys.len() >= MAX_BATCH || self.batches.keys.contains(&key) {
                 self.send_batches();
             }
             self.batches.keys.extend(batch.map(|_| key));
@@ -68,7 +68,7 @@ impl Pipeline<'_> {
         self.batches.keys.clear();
         for batch in [Batch::Releases, Batch::Counters] {
             let mut calls = std::mem::take(&mut self.batches.calls[batch as usize]);
-            if calls.len() < FEWEST {
+            if calls.len() < MIN_BATCH {
                 calls.drain(..).for_each(|call| self.send(Request::Whole(call)));
             } else {
                 self.send_batch(batch, &mut calls);
@@ -88,7 +88,7 @@ impl Pipeline<'_> {
             }
         }
         let (prefix, mut form) = (&self.settings.prefix, Form::Digest);
-        let operations: SmallVec<[_; MOST]> =
+        let operations: SmallVec<[_; MAX_BATCH]> =
             calls.iter().filter_map(|call| Some(&call.request()?.operation)).collect();
         for operation in operations.iter().filter(|_| batch == Batch::Counters) {
             let mut set = command::of_usual_length();

@@ -10,7 +10,7 @@ use crate::protocol::message::{Operation, Owner, Reply, ServerMessage, Unknown};
 use crate::protocol::validity::Ttl;
 
 /// The number of owners that are remembered. Of further ones, only the shortest life is.
-const MOST: usize = 16_384;
+const MAX_OWNERS: usize = 16_384;
 
 /// What was left unanswered on earlier connections to one server.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ impl LateExtensions {
     /// This was sent without a script and not answered before its connection ended.
     pub(crate) fn left(&mut self, operation: &Operation) {
         let Some((owner, ttl)) = life(operation) else { return };
-        if self.owners.len() < MOST || self.owners.contains_key(&owner) {
+        if self.owners.len() < MAX_OWNERS || self.owners.contains_key(&owner) {
             let shortest = self.owners.entry(owner).or_insert(ttl);
             *shortest = ttl.min(*shortest);
         } else {
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn too_many_are_one() {
         let mut late = LateExtensions::default();
-        for number in 0..=MOST {
+        for number in 0..=MAX_OWNERS {
             let Operation::Extend { key, ttl, .. } = extend(0, 10) else { panic!() };
             let mut bytes = [0; 16];
             bytes[..8].copy_from_slice(&(number as u64).to_be_bytes());

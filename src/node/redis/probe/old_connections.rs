@@ -9,7 +9,7 @@ use std::sync::Arc;
 use redis::{Cmd, RedisResult, Value, cmd};
 
 /// So many are asked about. With more, only a restart of the server shows that all are forgotten.
-const MOST: usize = 16;
+const MAX_CONNECTIONS: usize = 16;
 
 /// The connections before the present one.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ struct Left {
 impl OldConnections {
     /// A connection ended, and left commands without an answer.
     pub(crate) fn left(&mut self, run: Option<Arc<str>>, number: Option<u64>) {
-        if self.left.len() < MOST {
+        if self.left.len() < MAX_CONNECTIONS {
             return self.left.push(Left { run, number });
         }
         // It stands for all that find no room.
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn too_many_wait_for_a_restart() {
         let mut earlier = OldConnections::default();
-        for number in 0..MOST as u64 + 5 {
+        for number in 0..MAX_CONNECTIONS as u64 + 5 {
             earlier.left(run("a"), Some(number));
         }
         let mut asked = 0;
@@ -146,7 +146,7 @@ mod tests {
             assert!(!earlier.forgotten(number));
             asked += 1;
         }
-        assert_eq!(asked, MOST - 1);
+        assert_eq!(asked, MAX_CONNECTIONS - 1);
         assert!(earlier.meets(run("b").as_ref()));
     }
 }

@@ -19,7 +19,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
 /// The pause before a record is read or written again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// What a caller asks of a period.
 #[derive(Clone, Debug)]
@@ -198,11 +198,11 @@ impl Job {
             State::Reading { is_retry } => self.decide(&reading, is_retry, context),
             State::Starting { .. } if is_confirmed && !context.validity.is_zero() => self.start(context),
             State::Starting { deadline } if context.now < deadline && !is_confirmed && !is_forbidden() => {
-                self.record_start(PAUSE, context)
+                self.record_start(RECORD_RETRY_PAUSE, context)
             }
             State::Starting { .. } => Step::End(End::StartUnrecorded(first.to_vec())),
             State::Recording { deadline } if context.now < deadline && !is_confirmed => {
-                self.record_success(PAUSE, context)
+                self.record_success(RECORD_RETRY_PAUSE, context)
             }
             State::Recording { .. } => Step::End(End::Finished { recorded: is_confirmed }),
         }
@@ -261,7 +261,12 @@ impl Job {
         match unread {
             Some(replies) if is_retry => return Step::End(End::Unknown(replies.to_vec())),
             Some(_) => {
-                return self.read(State::Reading { is_retry: true }, PAUSE, Until::Exhaustive, context);
+                return self.read(
+                    State::Reading { is_retry: true },
+                    RECORD_RETRY_PAUSE,
+                    Until::Exhaustive,
+                    context,
+                );
             }
             None => {}
         }

@@ -54,7 +54,7 @@ fn answer(waiter: &mut Waiter, score: u64, now: Instant) {
 }
 
 /// A waiter with owner `number`, queued on the best node by a poll at `now`.
-fn standing(number: u8, score: u64, now: Instant) -> Waiter {
+fn queued(number: u8, score: u64, now: Instant) -> Waiter {
     let mut waiter = waiter();
     waiter.supply(owner(number), false, true, now);
     answer(&mut waiter, score, now);
@@ -74,8 +74,8 @@ fn at_the_second(number: u8, score: u64, now: Instant) -> Waiter {
     waiter
 }
 
-fn stand(score: u64) -> Stand {
-    Stand { predecessor: None, score, dropped: false, time: 0, usable: NodeSet::EMPTY }
+fn result(score: u64) -> PollResult {
+    PollResult { predecessor: None, score, dropped: false, time: 0, usable: NodeSet::EMPTY }
 }
 
 fn groups() -> Groups {
@@ -183,9 +183,9 @@ fn floods_of_wake_ups_are_dropped() {
 #[test]
 fn an_unregistered_owner_leaves_no_state() {
     let mut groups = groups();
-    let mut waiter = standing(1, 10, at(0));
+    let mut waiter = queued(1, 10, at(0));
     groups.listen(owner(1), key());
-    groups.stand(&mut waiter, stand(10), at(0));
+    groups.handle_poll(&mut waiter, result(10), at(0));
     groups.forget(owner(1), at(0));
     assert!(groups.handle_wake_up(NodeId::new(0), owner(1), key(), at(1)).is_some());
     groups.leave(owner(1), at(500));
@@ -206,21 +206,21 @@ fn an_unregistered_owner_leaves_no_state() {
 fn the_best_placed_leads() {
     let mut groups = groups();
     let (mut second, mut third, mut first) =
-        (standing(2, 20, at(0)), standing(3, 30, at(0)), standing(1, 10, at(0)));
-    groups.stand(&mut second, stand(20), at(0));
-    groups.stand(&mut third, stand(30), at(0));
+        (queued(2, 20, at(0)), queued(3, 30, at(0)), queued(1, 10, at(0)));
+    groups.handle_poll(&mut second, result(20), at(0));
+    groups.handle_poll(&mut third, result(30), at(0));
     assert!(leads(&second) && !leads(&third));
     assert!(signals(&mut groups).is_empty());
 
     groups.listen(owner(3), key());
     assert_eq!(groups.handle_wake_up(NodeId::new(0), owner(3), key(), at(0)), None);
-    groups.stand(&mut first, stand(10), at(0));
+    groups.handle_poll(&mut first, result(10), at(0));
     assert!(leads(&first));
     let told = [(owner(3), Signal::Woken), (owner(2), Signal::Leads(None))];
     assert_eq!(signals(&mut groups), told, "in the order of what happened");
 
     // The leader's next poll causes no signal.
-    groups.stand(&mut first, stand(10), at(0));
+    groups.handle_poll(&mut first, result(10), at(0));
     assert!(leads(&first) && signals(&mut groups).is_empty());
 }
 
@@ -229,9 +229,9 @@ fn the_best_placed_leads() {
 fn the_lead_passes_on_with_its_poll() {
     let mut groups = groups();
     let (mut first, mut second, mut third) =
-        (standing(1, 10, at(500)), standing(2, 20, at(0)), standing(3, 30, at(0)));
+        (queued(1, 10, at(500)), queued(2, 20, at(0)), queued(3, 30, at(0)));
     for (waiter, score) in [(&mut first, 10), (&mut second, 20), (&mut third, 30)] {
-        groups.stand(waiter, stand(score), at(500));
+        groups.handle_poll(waiter, result(score), at(500));
     }
     let poll = first.poll_timeout().expect("it leads");
     groups.leave(owner(2), at(500));
@@ -247,11 +247,11 @@ fn the_lead_passes_on_with_its_poll() {
 #[test]
 fn an_overdue_leader_loses_the_lead() {
     let mut groups = groups();
-    let mut waiters = [1, 2, 3].map(|number| standing(number, 10 * u64::from(number), at(0)));
-    groups.stand(&mut waiters[0], stand(10), at(0));
+    let mut waiters = [1, 2, 3].map(|number| queued(number, 10 * u64::from(number), at(0)));
+    groups.handle_poll(&mut waiters[0], result(10), at(0));
     assert_eq!(groups.poll_timeout(), None, "there is no other to lead");
-    groups.stand(&mut waiters[1], stand(20), at(0));
-    groups.stand(&mut waiters[2], stand(30), at(0));
+    groups.handle_poll(&mut waiters[1], result(20), at(0));
+    groups.handle_poll(&mut waiters[2], result(30), at(0));
     let overdue = waiters[0].poll_timeout().expect("it leads").after(LEADER_GRACE);
     assert_eq!(groups.poll_timeout(), Some(overdue));
 
@@ -266,8 +266,8 @@ fn an_overdue_leader_loses_the_lead() {
     assert_eq!(signals(&mut groups), led(3, again));
     assert_eq!(groups.poll_timeout(), None, "the last one keeps the lead");
 
-    let mut first = standing(1, 10, again);
-    groups.stand(&mut first, Stand { time: 9_000, ..stand(10) }, again);
+    let mut first = queued(1, 10, again);
+    groups.handle_poll(&mut first, PollResult { time: 9_000, ..result(10) }, again);
     assert!(leads(&first));
     assert_eq!(signals(&mut groups), [(owner(3), Signal::Leads(None))]);
 }
@@ -278,10 +278,10 @@ fn a_woken_leader_that_does_not_claim_loses_the_lead() {
     for claims in [true, false] {
         let mut groups = groups();
         let (mut first, mut second, mut third) =
-            (standing(1, 10, at(0)), standing(2, 20, at(0)), standing(3, 30, at(0)));
+            (queued(1, 10, at(0)), queued(2, 20, at(0)), queued(3, 30, at(0)));
         for (waiter, score) in [(&mut first, 10), (&mut second, 20), (&mut third, 30)] {
             groups.listen(owner((score / 10) as u8), key());
-            groups.stand(waiter, stand(score), at(0));
+            groups.handle_poll(waiter, result(score), at(0));
         }
         let poll = first.poll_timeout().expect("it leads");
         assert_eq!(groups.handle_wake_up(NodeId::new(0), owner(2), key(), at(50)), None);
@@ -304,9 +304,9 @@ fn a_woken_leader_that_does_not_claim_loses_the_lead() {
 #[test]
 fn a_new_leader_is_overdue_by_its_own_poll() {
     let mut groups = groups();
-    let mut waiters = [1, 2, 3].map(|number| standing(number, 10 * u64::from(number), at(0)));
+    let mut waiters = [1, 2, 3].map(|number| queued(number, 10 * u64::from(number), at(0)));
     for (waiter, score) in waiters.iter_mut().zip([10, 20, 30]) {
-        groups.stand(waiter, stand(score), at(0));
+        groups.handle_poll(waiter, result(score), at(0));
     }
     groups.leave(owner(1), at(1_200));
     signals(&mut groups);
@@ -317,10 +317,10 @@ fn a_new_leader_is_overdue_by_its_own_poll() {
 #[test]
 fn a_new_score_replaces_the_old_one() {
     let mut groups = groups();
-    let (mut first, mut second) = (standing(1, 10, at(0)), standing(2, 20, at(0)));
-    groups.stand(&mut first, stand(10), at(0));
-    groups.stand(&mut second, stand(20), at(0));
-    groups.stand(&mut first, stand(30), at(0));
+    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+    groups.handle_poll(&mut first, result(10), at(0));
+    groups.handle_poll(&mut second, result(20), at(0));
+    groups.handle_poll(&mut first, result(30), at(0));
     assert!(!leads(&first));
     let poll = groups.groups.values().next().expect("a group").poll;
     assert_eq!(signals(&mut groups), [(owner(2), Signal::Leads(Some(poll)))]);
@@ -331,11 +331,11 @@ fn a_new_score_replaces_the_old_one() {
 #[test]
 fn a_dropped_leader_makes_the_others_poll() {
     let mut groups = groups();
-    let (mut first, mut second) = (standing(1, 10, at(0)), standing(2, 20, at(0)));
-    groups.stand(&mut first, stand(10), at(0));
-    groups.stand(&mut second, Stand { dropped: true, ..stand(20) }, at(0));
+    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+    groups.handle_poll(&mut first, result(10), at(0));
+    groups.handle_poll(&mut second, PollResult { dropped: true, ..result(20) }, at(0));
     assert!(signals(&mut groups).is_empty());
-    groups.stand(&mut first, Stand { dropped: true, ..stand(10) }, at(0));
+    groups.handle_poll(&mut first, PollResult { dropped: true, ..result(10) }, at(0));
     assert_eq!(signals(&mut groups), [(owner(2), Signal::Nudged)]);
 }
 
@@ -343,9 +343,9 @@ fn a_dropped_leader_makes_the_others_poll() {
 fn members(groups: &mut Groups, count: u8) -> Vec<Waiter> {
     groups.set_burst(0);
     let member = |number: u8| {
-        let mut waiter = standing(number, number.into(), at(0));
+        let mut waiter = queued(number, number.into(), at(0));
         groups.listen(owner(number), key());
-        groups.stand(&mut waiter, stand(number.into()), at(0));
+        groups.handle_poll(&mut waiter, result(number.into()), at(0));
         waiter
     };
     (1..=count).map(member).collect()
@@ -356,12 +356,12 @@ fn polls_after_a_drop_end_at_the_first_intact_entry() {
     let mut groups = groups();
     let mut waiters = members(&mut groups, 6);
     let mut polled = Vec::new();
-    groups.stand(&mut waiters[0], Stand { dropped: true, ..stand(1) }, at(1));
+    groups.handle_poll(&mut waiters[0], PollResult { dropped: true, ..result(1) }, at(1));
     for number in 2..=6 {
         if signals(&mut groups).contains(&(owner(number), Signal::Nudged)) {
             polled.push(number);
-            let reply = Stand { dropped: number <= 3, ..stand(number.into()) };
-            groups.stand(&mut waiters[usize::from(number) - 1], reply, at(number.into()));
+            let reply = PollResult { dropped: number <= 3, ..result(number.into()) };
+            groups.handle_poll(&mut waiters[usize::from(number) - 1], reply, at(number.into()));
         }
         groups.handle_timeout(at(number.into()));
     }
@@ -392,15 +392,15 @@ fn a_leader_tries_a_better_node() {
     let mut usable = NodeSet::EMPTY;
     usable.insert(best);
     let (mut first, mut second) = (at_the_second(1, 10, at(0)), at_the_second(2, 20, at(0)));
-    groups.stand(&mut first, stand(10), at(0));
-    groups.stand(&mut second, stand(20), at(0));
+    groups.handle_poll(&mut first, result(10), at(0));
+    groups.handle_poll(&mut second, result(20), at(0));
     assert!(signals(&mut groups).is_empty());
 
-    groups.stand(&mut second, Stand { usable, ..stand(20) }, at(9_000));
-    groups.stand(&mut first, Stand { usable, ..stand(10) }, at(1_999));
-    groups.stand(&mut first, stand(10), at(9_000));
+    groups.handle_poll(&mut second, PollResult { usable, ..result(20) }, at(9_000));
+    groups.handle_poll(&mut first, PollResult { usable, ..result(10) }, at(1_999));
+    groups.handle_poll(&mut first, result(10), at(9_000));
     assert!(signals(&mut groups).is_empty());
-    groups.stand(&mut first, Stand { usable, ..stand(10) }, at(2_000));
+    groups.handle_poll(&mut first, PollResult { usable, ..result(10) }, at(2_000));
     assert_eq!(signals(&mut groups), [(owner(1), Signal::Usable(best))]);
 }
 
@@ -410,16 +410,16 @@ fn a_recovered_node_is_signalled_to_leaders() {
     let mut groups = groups();
     let ranks = ranks();
     let &[best, second_best] = ranks.as_slice() else { panic!("two of three may keep a queue") };
-    let (mut first, mut second) = (standing(1, 10, at(0)), standing(2, 20, at(0)));
+    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
     let (mut third, mut fourth) = (at_the_second(3, 10, at(0)), at_the_second(4, 20, at(0)));
     let mut fifth = at_the_second(5, 30, at(0));
     for (waiter, score) in
         [(&mut first, 10), (&mut second, 20), (&mut third, 10), (&mut fourth, 20), (&mut fifth, 30)]
     {
-        groups.stand(waiter, stand(score), at(0));
+        groups.handle_poll(waiter, result(score), at(0));
     }
     groups.leave(owner(1), at(0));
-    groups.stand(&mut second, stand(20), at(0));
+    groups.handle_poll(&mut second, result(20), at(0));
     groups.groups.values_mut().for_each(|group| group.follows = None);
     signals(&mut groups);
     let told = |groups: &mut Groups, node| {
@@ -438,7 +438,7 @@ fn those_at_worse_nodes_follow() {
     let best = ranks().as_slice()[0];
     let mut groups = groups();
     for (number, score) in [(4, 40), (2, 20), (3, 30), (1, 10)] {
-        groups.stand(&mut at_the_second(number, score, at(0)), stand(score), at(0));
+        groups.handle_poll(&mut at_the_second(number, score, at(0)), result(score), at(0));
     }
     signals(&mut groups);
     groups.handle_usable(best);
@@ -447,10 +447,10 @@ fn those_at_worse_nodes_follow() {
     assert_eq!(told[0], (owner(1), Signal::Usable(best)));
     assert!(matches!(told[1..], [(next, Signal::Leads(Some(_)))] if next == owner(2)), "{told:?}");
 
-    groups.stand(&mut standing(1, 10, at(3_001)), stand(10), at(3_001));
+    groups.handle_poll(&mut queued(1, 10, at(3_001)), result(10), at(3_001));
     let follow = [2, 3, 4].map(|number| (owner(number), Signal::Enter(best)));
     assert_eq!(signals(&mut groups), follow);
-    groups.stand(&mut standing(1, 10, at(3_002)), stand(10), at(3_002));
+    groups.handle_poll(&mut queued(1, 10, at(3_002)), result(10), at(3_002));
     assert!(signals(&mut groups).is_empty(), "they were told");
 }
 
@@ -460,8 +460,8 @@ fn those_at_worse_nodes_follow() {
 fn a_node_whose_clock_stands_still_is_left() {
     let best = ranks().as_slice()[0];
     let told = |groups: &mut Groups, asked: u64, now: u64, time: u64| {
-        let mut waiter = standing(1, 10, at(asked));
-        groups.stand(&mut waiter, Stand { time, ..stand(10) }, at(now));
+        let mut waiter = queued(1, 10, at(asked));
+        groups.handle_poll(&mut waiter, PollResult { time, ..result(10) }, at(now));
         signals(groups)
     };
     let useless = [(owner(1), Signal::Useless(best))];
@@ -476,7 +476,7 @@ fn a_node_whose_clock_stands_still_is_left() {
     assert_eq!(told(&mut groups, 6_950, 6_951, 9_999), useless, "too soon to tell");
     let second = ranks().as_slice()[1];
     groups.move_on(owner(1), second, at(7_000));
-    groups.stand(&mut at_the_second(2, 20, at(7_000)), stand(20), at(7_000));
+    groups.handle_poll(&mut at_the_second(2, 20, at(7_000)), result(20), at(7_000));
     signals(&mut groups);
     assert_eq!(told(&mut groups, 9_000, 9_001, 7_950), useless, "it calls no other");
     let came_back = told(&mut groups, 11_000, 11_001, 9_950);
@@ -492,7 +492,7 @@ fn a_crowd_follows_one_after_the_other() {
     groups.set_burst(2);
     groups.took(second, Duration::from_millis(16));
     for number in 1..=8 {
-        groups.stand(&mut standing(number, u64::from(number), at(0)), stand(number.into()), at(0));
+        groups.handle_poll(&mut queued(number, u64::from(number), at(0)), result(number.into()), at(0));
     }
     signals(&mut groups);
     let follows = |groups: &mut Groups| {
@@ -509,7 +509,7 @@ fn a_crowd_follows_one_after_the_other() {
     groups.handle_timeout(at(1_002));
     assert_eq!(follows(&mut groups), [owner(7)], "who has left has no turn");
 
-    groups.stand(&mut standing(9, 9, at(1_002)), Stand { time: 9_000, ..stand(9) }, at(1_002));
+    groups.handle_poll(&mut queued(9, 9, at(1_002)), PollResult { time: 9_000, ..result(9) }, at(1_002));
     assert_eq!(groups.groups[&(best, key())].follows, None);
     groups.handle_timeout(at(1_100));
     assert!(follows(&mut groups).is_empty());
@@ -540,9 +540,9 @@ fn a_leader_that_moves_on_is_followed() {
     let elsewhere = ranks().as_slice()[1];
     for to in [best, elsewhere] {
         let mut groups = groups();
-        let (mut first, mut second) = (standing(1, 10, at(0)), standing(2, 20, at(0)));
-        groups.stand(&mut first, stand(10), at(0));
-        groups.stand(&mut second, stand(20), at(0));
+        let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+        groups.handle_poll(&mut first, result(10), at(0));
+        groups.handle_poll(&mut second, result(20), at(0));
         let poll = first.poll_timeout().expect("it leads");
         groups.move_on(owner(1), to, at(0));
         let lead = (owner(2), Signal::Leads(Some(poll)));
@@ -556,9 +556,9 @@ fn a_leader_that_moves_on_is_followed() {
     groups.move_on(owner(1), best, at(0));
     assert!(signals(&mut groups).is_empty(), "it had no place");
 
-    let (mut first, mut second) = (standing(1, 10, at(0)), standing(2, 20, at(0)));
-    groups.stand(&mut first, stand(10), at(0));
-    groups.stand(&mut second, stand(20), at(0));
+    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+    groups.handle_poll(&mut first, result(10), at(0));
+    groups.handle_poll(&mut second, result(20), at(0));
     groups.move_on(owner(2), elsewhere, at(0));
     assert!(signals(&mut groups).is_empty(), "it did not lead");
 }
@@ -589,7 +589,7 @@ fn signals_coalesce() {
 #[test]
 fn a_waiter_follows_its_signals() {
     let signalled = |signal: Signal| {
-        let mut waiter = standing(1, 10, at(0));
+        let mut waiter = queued(1, 10, at(0));
         waiter.poll_event();
         waiter.set_leads(false, at(0));
         let mut signals = Signals::default();
@@ -611,7 +611,7 @@ fn a_group_follows_its_replaced_leader() {
     let mut groups = groups();
     for number in 1..=3 {
         let score = 10 * u64::from(number);
-        groups.stand(&mut standing(number, score, at(0)), stand(score), at(0));
+        groups.handle_poll(&mut queued(number, score, at(0)), result(score), at(0));
     }
     groups.handle_timeout(at(1_500));
     assert!(signals(&mut groups).contains(&(owner(2), Signal::Nudged)));

@@ -248,7 +248,7 @@ fn held_for(millis: u64, value: HolderValue) -> Option<Holder> {
 }
 
 /// A waiter that has been queued on the best node since 1 ms.
-fn standing(polls: bool, place: Place) -> Waiter {
+fn queued_waiter(polls: bool, place: Place) -> Waiter {
     let mut waiter = asking();
     waiter.set_polls(polls);
     let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
@@ -285,7 +285,7 @@ fn nodes_that_connect_later_are_ranked() {
     let best = ranks.as_slice()[0];
     let mut known = names;
     known[best.index()] = None;
-    let mut waiter = standing(false, place(0, None));
+    let mut waiter = queued_waiter(false, place(0, None));
     waiter.poll_event();
     (waiter.ranks, waiter.rank) = (rank(b"k", &known, quorum), 0);
     assert!(waiter.node() != best && !waiter.wants_back(at(60_000)), "as far as it knows, it is at the best");
@@ -304,7 +304,7 @@ fn a_claim_is_judged_by_the_present_ranks() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
     let ranks = rank(b"k", &names, Quorum::of(3).unwrap());
     let [best, second] = [ranks.as_slice()[0], ranks.as_slice()[1]];
-    let mut waiter = standing(false, place(0, None));
+    let mut waiter = queued_waiter(false, place(0, None));
     waiter.poll_event();
     (waiter.ranks, waiter.rank) = (Ranks::default().and(second).and(best), 0);
     waiter.handle_wake();
@@ -325,7 +325,7 @@ fn a_node_that_is_no_longer_among_the_best_is_left() {
     let quorum = Quorum::of(3).unwrap();
     let ranks = rank(b"k", &names, quorum);
     let worst = quorum.all().find(|node| !ranks.as_slice().contains(node)).unwrap();
-    let mut waiter = standing(false, place(0, None));
+    let mut waiter = queued_waiter(false, place(0, None));
     waiter.poll_event();
     (waiter.ranks, waiter.rank) = (Ranks::default().and(worst), 0);
 
@@ -358,7 +358,7 @@ fn polls_follow_place_and_holder() {
         (true, 19, None, (1_000, 1_000)),
         (true, 500, None, (1_000, 1_000)),
     ] {
-        let waiter = standing(polls, place(before, holder.clone()));
+        let waiter = queued_waiter(polls, place(before, holder.clone()));
         let pause = waiter.poll_timeout().expect("a look").since(at(1)).as_millis() as u64;
         assert!((least..=most).contains(&pause), "polls {polls}, {before} before, {holder:?}: {pause} ms");
     }
@@ -377,7 +377,7 @@ fn the_first_waiter_claims_despite_a_key_without_a_ttl() {
         let (call, _) = drain(waiter, C1, now).remove(0);
         waiter.handle_reply(call, C1, Reply::Queued(place), now);
     };
-    let mut waiter = standing(false, endless(0));
+    let mut waiter = queued_waiter(false, endless(0));
     assert_eq!(waiter.poll_timeout(), Some(at(1_001)));
     poll(&mut waiter, endless(0), at(1_001));
     assert_eq!(claimed(&mut waiter), Some(false));
@@ -395,7 +395,7 @@ fn the_first_waiter_claims_despite_a_key_without_a_ttl() {
     }
 
     for place in [endless(1), place(0, held_for(9_000, HolderValue::Owner(owner(8)))), place(0, None)] {
-        let mut waiter = standing(false, endless(0));
+        let mut waiter = queued_waiter(false, endless(0));
         poll(&mut waiter, place.clone(), at(1_051));
         assert_eq!(claimed(&mut waiter), None, "{place:?}");
         poll(&mut waiter, endless(0), at(2_101));
@@ -448,7 +448,7 @@ fn a_claim_starts_with_the_latest_doubt() {
 /// Only a leader has a poll timer, and a waiter leads until it is told otherwise.
 #[test]
 fn only_a_leader_has_a_timer() {
-    let mut waiter = standing(false, place(3, None));
+    let mut waiter = queued_waiter(false, place(3, None));
     assert!(waiter.leads() && waiter.poll_timeout().is_some());
     waiter.set_leads(false, at(1));
     assert!(!waiter.leads() && waiter.poll_timeout().is_none());
@@ -460,7 +460,7 @@ fn only_a_leader_has_a_timer() {
 #[test]
 fn an_unfinished_poll_goes_on() {
     for polls in [false, true] {
-        let waiter = standing(polls, Place { unfinished: true, ..place(3, None) });
+        let waiter = queued_waiter(polls, Place { unfinished: true, ..place(3, None) });
         let pause = waiter.poll_timeout().expect("a look").since(at(1));
         assert!((UNFINISHED_POLL_PAUSE..=2 * UNFINISHED_POLL_PAUSE).contains(&pause), "{pause:?}");
     }
@@ -527,7 +527,7 @@ fn a_dropped_entry_is_reported() {
 /// A waiter on a lower-ranked node retries a better one after two seconds.
 #[test]
 fn a_worse_node_is_left_in_time() {
-    let best = standing(false, place(0, None));
+    let best = queued_waiter(false, place(0, None));
     assert!(best.better().is_empty() && !best.wants_back(at(60_000)));
 
     let second = at_the_second();
@@ -554,7 +554,7 @@ fn a_recovered_node_matters_by_its_rank() {
         assert_eq!(asks(&mut waiter), leads);
     }
 
-    let mut waiter = standing(false, place(0, None));
+    let mut waiter = queued_waiter(false, place(0, None));
     waiter.handle_usable(*own, at(900));
     assert!(!asks(&mut waiter) && !waiter.wants_owner(), "a worse one");
     waiter.handle_nudge(at(900));
@@ -564,7 +564,7 @@ fn a_recovered_node_matters_by_its_rank() {
 /// A timer that fires early changes nothing.
 #[test]
 fn polls_are_made_at_their_time() {
-    let mut waiter = standing(true, place(0, None));
+    let mut waiter = queued_waiter(true, place(0, None));
     waiter.handle_timeout(at(50));
     assert!(!asks(&mut waiter));
     waiter.handle_timeout(at(51));
@@ -574,7 +574,7 @@ fn polls_are_made_at_their_time() {
 /// The first unanswered poll is retried after a grace period. After the second, the waiter fails over.
 #[test]
 fn one_lost_answer_costs_no_place() {
-    let mut waiter = standing(true, place(0, None));
+    let mut waiter = queued_waiter(true, place(0, None));
     waiter.handle_timeout(at(51));
     assert!(asks(&mut waiter));
     waiter.handle_timeout(at(251));
@@ -598,7 +598,7 @@ fn a_node_that_refuses_for_now_is_left_like_a_silent_one() {
         Reply::Granted,
     ];
     for refusal in refusals {
-        let mut waiter = standing(true, place(0, None));
+        let mut waiter = queued_waiter(true, place(0, None));
         for now in [51, 452] {
             waiter.handle_timeout(at(now));
             let (call, _) = drain(&mut waiter, C1, at(now)).remove(0);
@@ -611,7 +611,7 @@ fn a_node_that_refuses_for_now_is_left_like_a_silent_one() {
         assert!(matches!(sent, Operation::Queue { score: Some(7), .. }), "with its place: {sent:?}");
     }
     for refusal in [Reply::Forbidden("NOPERM".into()), Reply::QueueFull] {
-        let mut waiter = standing(true, place(0, None));
+        let mut waiter = queued_waiter(true, place(0, None));
         waiter.handle_timeout(at(51));
         let (call, _) = drain(&mut waiter, C1, at(51)).remove(0);
         waiter.handle_reply(call, C1, refusal.clone(), at(52));
@@ -661,7 +661,7 @@ fn a_paced_waiter_sends_nothing() {
 /// A waiter that is already queued on a node ignores a signal to enter there.
 #[test]
 fn a_turn_at_the_own_node_changes_nothing() {
-    let mut waiter = standing(false, place(1, None));
+    let mut waiter = queued_waiter(false, place(1, None));
     let mut signals = Signals::default();
     signals.add(Signal::Enter(waiter.node()));
     waiter.handle_signals(&signals, at(900));
@@ -686,7 +686,7 @@ fn a_useless_node_is_left() {
         signals.add(Signal::Useless(node));
         waiter.handle_signals(&signals, at(600));
     };
-    let mut waiter = standing(false, place(0, None));
+    let mut waiter = queued_waiter(false, place(0, None));
     let [best, second] = *waiter.ranks.as_slice() else { panic!("two of three may keep a queue") };
     useless(&mut waiter, second);
     assert!(!waiter.wants_owner(), "another one");
@@ -700,7 +700,7 @@ fn a_useless_node_is_left() {
 /// A timeout is reported once, and a refusal not at all.
 #[test]
 fn a_timeout_is_reported_once() {
-    let mut waiter = standing(true, place(0, None));
+    let mut waiter = queued_waiter(true, place(0, None));
     let adapted = Duration::from_millis(600);
     waiter.set_reply_timeout(adapted);
     waiter.handle_timeout(at(51));
@@ -713,7 +713,7 @@ fn a_timeout_is_reported_once() {
 /// After a backlog, the same node is polled again after an eighth of the poll interval.
 #[test]
 fn a_full_node_is_asked_again_soon() {
-    let mut waiter = standing(true, place(0, None));
+    let mut waiter = queued_waiter(true, place(0, None));
     waiter.handle_timeout(at(51));
     let send = waiter.poll_send().expect("a look");
     waiter.handle_sent(send.call, Err(NotSent::Backlog), at(60));
@@ -760,7 +760,7 @@ fn a_claim_failure_summarizes_the_round() {
         endless: false,
     };
     assert_eq!(waiter.claim_failure(&round), refused);
-    let first = standing(false, place(0, None));
+    let first = queued_waiter(false, place(0, None));
     assert!(first.claim_failure(&round).best, "no node is better than the best");
 }
 

@@ -8,7 +8,7 @@ use crate::client::target::{Acquired, Target};
 use crate::protocol::acquire::Wait;
 use crate::protocol::backoff::Backoff;
 use crate::protocol::primitives::holder::Occupancy;
-use crate::protocol::primitives::turnout::{Setback, Turnout};
+use crate::protocol::primitives::job_retries::{Cause, JobRetries};
 use crate::runtime::inspect::inspect;
 
 /// Acquires `target`, and then retries until another client has the lock or `outages` is over.
@@ -18,25 +18,23 @@ pub(super) async fn acquire(
     outages: Wait,
 ) -> Result<Acquired, AcquireError> {
     let (clock, (least, most)) = (redlock.epochs.clock(), redlock.epochs.config().retry);
-    let mut turnout = Turnout::new(outages.deadline(clock.now()), Backoff::new(least, most));
+    let mut retries = JobRetries::new(outages.deadline(clock.now()), Backoff::new(least, most));
     loop {
         let error = match target.acquire(&redlock.epochs).await {
             Ok(acquired) => return Ok(acquired),
             Err(error) => error,
         };
-        let cause = if let AcquireError::TimedOut { last, .. } = &error { last } else { &error };
-        let setback = match cause {
+        let last = if let AcquireError::TimedOut { last, .. } = &error { last } else { &error };
+        let cause = match last {
             AcquireError::Held { key, .. } => {
                 let shared = redlock.shared();
-                Setback::Contention(Occupancy::of(shared.quorum, &inspect(&shared, key).await))
+                Cause::Contention(Occupancy::of(shared.quorum, &inspect(&shared, key).await))
             }
-            AcquireError::NoQuorum { .. } | AcquireError::TooSlow { .. } => {
-                Setback::Outage(Default::default())
-            }
-            AcquireError::NodesTooYoung { remaining, .. } => Setback::Outage(remaining.unwrap_or_default()),
+            AcquireError::NoQuorum { .. } | AcquireError::TooSlow { .. } => Cause::Outage(Default::default()),
+            AcquireError::NodesTooYoung { remaining, .. } => Cause::Outage(remaining.unwrap_or_default()),
             _ => return Err(error),
         };
-        clock.pause(turnout.handle_setback(&setback, random(), clock.now()).ok_or(error)?).await;
+        clock.pause(retries.handle_failure(&cause, random(), clock.now()).ok_or(error)?).await;
         target.options.wait = Some(Wait::No);
     }
 }

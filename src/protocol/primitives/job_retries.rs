@@ -14,7 +14,7 @@ const SPLIT_RETRIES: u32 = 8;
 
 /// Why an acquire failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Setback {
+pub enum Cause {
     /// It met other clients, and an inspection then showed this.
     Contention(Occupancy),
     /// No quorum is expected for this long, which is zero if it is not known.
@@ -23,27 +23,27 @@ pub enum Setback {
 
 /// The retries of one request.
 #[derive(Clone, Debug)]
-pub struct Turnout {
+pub struct JobRetries {
     deadline: Instant,
     backoff: Backoff,
     splits: u32,
 }
 
-impl Turnout {
+impl JobRetries {
     /// Outages and split votes are retried until `deadline`.
     pub fn new(deadline: Instant, backoff: Backoff) -> Self {
         Self { deadline, backoff, splits: 0 }
     }
 
     /// The pause before the next attempt; `None` to give up.
-    pub fn handle_setback(&mut self, setback: &Setback, random: u64, now: Instant) -> Option<Duration> {
-        let retries = match setback {
-            Setback::Contention(Occupancy::Held(_)) => false,
-            Setback::Contention(Occupancy::Vacant | Occupancy::Unknown) => {
+    pub fn handle_failure(&mut self, cause: &Cause, random: u64, now: Instant) -> Option<Duration> {
+        let retries = match cause {
+            Cause::Contention(Occupancy::Held(_)) => false,
+            Cause::Contention(Occupancy::Vacant | Occupancy::Unknown) => {
                 self.splits = self.splits.saturating_add(1);
                 self.splits <= SPLIT_RETRIES || now < self.deadline
             }
-            Setback::Outage(lasts) => now.after(*lasts) < self.deadline,
+            Cause::Outage(lasts) => now.after(*lasts) < self.deadline,
         };
         retries.then(|| self.backoff.next(RetryReason::Unavailable, random))
     }
