@@ -65,20 +65,20 @@ impl Target {
         loop {
             let epoch = epochs.present();
             let shared = &epoch.shared;
-            let (acquiring, terms, keeping) = {
+            let (acquiring, terms, first, keeping) = {
                 let (spec, keeping) = self.check(shared).inspect_err(|_| metered.dismiss())?;
                 let (terms, span) = (spec.terms, tracing::debug_span!("acquire", key = %spec.target.key(0)));
+                let first = spec.target.first_guarded();
                 let acquiring = span.in_scope(|| {
                     acquire(shared, spec, self.metadata.as_deref(), self.options.metrics_kind, started)
                 });
-                (Box::pin(acquiring.instrument(span)), terms, keeping)
+                (Box::pin(acquiring.instrument(span)), terms, first, keeping)
             };
             let acquired = match acquiring.await {
                 // The nodes were changed during the wait, so the request starts again on the new ones.
                 Err(NotAcquired::Closed) if epochs.is_after(&epoch) => continue,
                 acquired => acquired.map_err(|why| AcquireError::of(why, &terms, shared)),
             };
-            let first = usize::from(matches!(self.kind, Kind::Write));
             let lease = acquired.as_ref().map(|leases| leases[first].0.lease()).map_err(AcquireError::label);
             metered.end(lease, || epochs.clock().now());
             return match acquired {

@@ -8,7 +8,7 @@ use tokio::task::coop::consume_budget;
 use super::host::{Leases, NotAcquired, RequestHost};
 use super::shared::Shared;
 use crate::metrics;
-use crate::protocol::request::{Outcome, Request, Spec, Target};
+use crate::protocol::request::{Outcome, Request, Spec};
 use crate::protocol::time::Instant;
 
 /// Acquires the leases of a request whose wait began at `started`.
@@ -38,7 +38,7 @@ pub(crate) fn acquire(
                 }
                 None => {}
             }
-            if matches!(request.spec().target, Target::All(_)) && request.is_waiting() {
+            if request.holds_early_keys() {
                 host.describe_early_keys(metadata.unwrap_or_default());
             }
             let timer = host.timer(request);

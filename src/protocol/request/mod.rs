@@ -20,7 +20,6 @@ mod spec;
 use self::contender::Contender;
 pub use self::host::{Host, NodeStates, Observation};
 pub use self::retries::{Retries, Retry};
-use self::spec::Role;
 pub use self::spec::{MAX_KEYS, Spec, Target};
 use crate::protocol::acquire::{End, Failed, Wait};
 use crate::protocol::answer::Answer;
@@ -138,6 +137,11 @@ impl Request {
     /// Whether it waits for something other than its own attempts, so that a closing client has to interrupt it.
     pub fn is_waiting(&self) -> bool {
         matches!(self.phase, Phase::Acquiring) && self.head().is_some_and(|head| !head.is_attempting())
+    }
+
+    /// Whether it waits for a key while it holds others that the caller will depend on.
+    pub fn holds_early_keys(&self) -> bool {
+        self.held > self.spec.target.first_guarded() && self.is_waiting()
     }
 
     /// Its waiter, while it is in a queue or claims from there.
@@ -355,9 +359,8 @@ impl Request {
         self.held = self.held.min(index);
     }
 
-    /// The keys that the caller depends on. A gate only orders.
     fn guarded(&self) -> std::ops::Range<usize> {
-        usize::from(matches!(self.spec.target.role(0), Role::Gate(_)))..self.parts.len()
+        self.spec.target.first_guarded()..self.parts.len()
     }
 
     /// Extends the keys that were acquired much earlier than the last.

@@ -88,6 +88,11 @@ impl Target {
         }
     }
 
+    /// The index of the first lease that the caller depends on. A gate before it only orders.
+    pub fn first_guarded(&self) -> usize {
+        usize::from(matches!(self, Self::Write { .. }))
+    }
+
     /// The key that errors and logs name for a lease.
     pub fn key(&self, index: usize) -> Key {
         match self {
