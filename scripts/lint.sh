@@ -91,17 +91,4 @@ check_deploy() {
 }
 
 [ $# != 0 ] || set -- format clippy peers rustdoc features dependencies msrv platforms scripts deploy
-summary='' status=0
-for check; do
-    printf '\n== %s\n' "$check"
-    SECONDS=0
-    # Not the condition of an `if`, which would disable `set -e`.
-    (set -e && "check_$check")
-    case $? in
-    0) result=ok ;;
-    *) result=FAILED status=1 ;;
-    esac
-    summary+="$result $check ($SECONDS s)"$'\n'
-done
-printf '\n== summary\n%s' "$summary"
-[ "$status" = 0 ]
+run_steps check "$@"

@@ -6,6 +6,7 @@
 
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
+. scripts/tools.sh
 
 export REDQUORUM_SOAK_PERCENT=${REDQUORUM_SOAK_PERCENT:-100}
 profile=${REDQUORUM_SOAK_PROFILE:-release}
@@ -22,6 +23,7 @@ scaled() {
 
 # Always with the same packages and features, so that nothing is built twice. A filter that matches no test is an error.
 tests() {
+    local log=target/soak-$step.log
     cargo test --locked --profile "$profile" --workspace --all-features "$@" --nocapture --test-threads 1 2>&1 | tee "$log"
     grep -q '^test result: ok. [1-9]' "$log"
 }
@@ -57,18 +59,8 @@ scripts/faketime.sh >/dev/null
 export REDQUORUM_SKIP_LOG=$PWD/target/soak-skipped.txt
 : >"$REDQUORUM_SKIP_LOG"
 
-summary='' status=0
-for step; do
-    printf '\n== %s\n' "$step"
-    SECONDS=0 log=target/soak-$step.log
-    # Not the condition of an `if`, which would disable `set -e`.
-    (set -e && "step_$step")
-    case $? in
-    0) result=ok ;;
-    *) result=FAILED status=1 ;;
-    esac
-    summary+="$result $step ($SECONDS s)"$'\n'
-done
-printf '\n== summary: %s %% of the full length, profile %s\n%s' "$REDQUORUM_SOAK_PERCENT" "$profile" "$summary"
+run_steps step "$@"
+status=$?
+echo "$REDQUORUM_SOAK_PERCENT % of the full length, profile $profile"
 sort -u "$REDQUORUM_SKIP_LOG"
-[ "$status" = 0 ]
+exit $status

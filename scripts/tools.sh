@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Functions that fetch development tools from conda-forge into a cache shared by all checkouts. To be sourced.
+# Functions for the other scripts, to be sourced. Tools come from conda-forge, into a cache shared by all checkouts.
 
 cache=${REDQUORUM_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/redquorum}
 
@@ -30,4 +30,22 @@ need() {
     command -v "$1" >/dev/null && return
     prefix=$(conda_prefix "${2:-$1}") || return
     export PATH=$PATH:$prefix/bin
+}
+
+# run_steps PREFIX NAME...: calls PREFIX_NAME for each name, goes on after failures, and ends with a summary.
+run_steps() {
+    local summary='' status=0 result
+    for step in "${@:2}"; do
+        printf '\n== %s\n' "$step"
+        SECONDS=0
+        # Not the condition of an `if`, which would disable `set -e`.
+        (set -e && "${1}_$step")
+        case $? in
+        0) result=ok ;;
+        *) result=FAILED status=1 ;;
+        esac
+        summary+="$result $step ($SECONDS s)"$'\n'
+    done
+    printf '\n== summary\n%s' "$summary"
+    return $status
 }
