@@ -24,6 +24,10 @@ fn system_now() -> Instant {
 pub(crate) struct Clock;
 
 impl Clock {
+    pub(crate) fn now(&self) -> Instant {
+        system_now()
+    }
+
     pub(crate) async fn wake_at(&self, _: Instant) {}
 }
 

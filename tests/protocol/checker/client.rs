@@ -1,4 +1,4 @@
-//! One client: drives the real `Lease` and `CleanupQueue` by their contracts, as the runtime does.
+//! One client: carries the messages of the shipped `Request`, `Lease` and `CleanupQueue`, as the runtime does.
 //!
 //! It has no policy. What it does next (ask, extend, let go, wait no longer) is chosen by the search, at every moment
 //! at which it could be done.
@@ -6,7 +6,7 @@
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::fencing::{Carry, Fence, FencingToken, Retention};
 use redquorum::protocol::in_doubt::CleanupQueue;
-use redquorum::protocol::lease::{Asking, Lease, Options, Resumed};
+use redquorum::protocol::lease::{Lease, Options, Resumed};
 use redquorum::protocol::message::{ConnectionId, NotSent, Operation, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::restart::Eligibility;
@@ -14,7 +14,7 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::waiter::Waiter;
 
 use super::coverage::{Seen, Sights};
-use super::queued::Queued;
+use super::host::Requester;
 use super::restarts::{Known, Present};
 use super::scope::{Clocks, NODES, Scope, name};
 use super::trace;
@@ -87,7 +87,7 @@ struct Door {
 pub struct Client {
     pub(super) number: u8,
     pub(super) lease: Option<Lease>,
-    pub(super) queued: Queued,
+    pub(super) requester: Requester,
     pub(super) cleanup_queue: CleanupQueue,
     /// Settlements that are not answered yet.
     settling: u8,
@@ -166,7 +166,7 @@ impl Client {
         Self {
             number,
             lease: None,
-            queued: Queued::new(number),
+            requester: Requester::new(number),
             cleanup_queue: CleanupQueue::default(),
             settling: 0,
             doors: [door; NODES],
@@ -196,7 +196,7 @@ impl Client {
         };
         let lease = self.lease.as_ref();
         let held = lease.is_some_and(|lease| lease.validity().is_some());
-        let waiter = self.queued.waiter();
+        let waiter = self.requester.waiter();
         let idle = lease.is_none() && waiter.is_none() && self.tries > 0;
         Summary {
             owner: lease.map(Lease::owner).or_else(|| waiter.map(Waiter::owner)),
@@ -234,11 +234,7 @@ impl Client {
         let now = scope.client_moment(self.number, step);
         let mut awaited = false;
         match stimulus {
-            Stimulus::Try if scope.clients[usize::from(self.number)].waits => {
-                self.tries -= 1;
-                self.stand_in_queue(scope, now, effects);
-            }
-            Stimulus::Try => self.set_out(scope, now, effects),
+            Stimulus::Try => self.ask(scope, now, effects),
             Stimulus::Extend => {
                 self.extensions -= 1;
                 effects.tell(|| format!("{} extends its lock", self.name()));
@@ -248,7 +244,7 @@ impl Client {
             Stimulus::Drop => {
                 effects.tell(|| format!("{} lets go", self.name()));
                 self.change(scope, now, Lease::abandon);
-                self.leave_queue(scope, now, effects);
+                self.abandon_request(scope, now, effects);
             }
             Stimulus::TimeOut => {
                 effects.tell(|| format!("{} waits for no more answers", self.name()));
@@ -322,22 +318,6 @@ impl Client {
         if let Some(lease) = &mut self.lease {
             change(lease, now);
         }
-    }
-
-    fn set_out(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
-        self.tries -= 1;
-        let owner = scope.owner(self.number, self.tries);
-        effects.tell(|| format!("{} asks all nodes for the lock", self.name()));
-        // The second form, which also tells the holder's remaining life, is for later tries.
-        let first = self.tries + 1 == scope.clients[usize::from(self.number)].tries;
-        let asking = if first { Asking::Set } else { Asking::Claim };
-        let fence = scope.fenced.then(|| Fence::Advance {
-            candidate: scope.candidate(self.number, now),
-            retention: Retention::new(Retention::LONGEST),
-        });
-        let options =
-            Options { fence, near: fence.is_some(), queues: scope.queues(self.number), ..Options::default() };
-        self.lease = Some(Lease::acquire(scope.terms(), scope.key(), owner, asking, options, now));
     }
 
     /// As `LockGuard::into_parts` does.

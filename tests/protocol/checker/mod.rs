@@ -9,11 +9,11 @@
 mod client;
 mod coverage;
 mod explore;
+mod host;
 mod inject;
 mod interning;
 mod node;
 mod queue_invariants;
-mod queued;
 mod reduction;
 mod restarts;
 mod scope;

@@ -105,7 +105,7 @@ impl Client {
         let witness = &self.witness;
         let granted = if operation.creates() { witness.granted } else { witness.confirmed };
         // A waiter with a vote asks those who refuse again.
-        let asks_again = self.queued.request.is_some();
+        let asks_again = self.requester.waiter().is_some();
         let open = if asks_again { scope.quorum().all() } else { scope.quorum().all() - witness.answered };
         let certain = scope.quorum().is_reached_by(granted) || !scope.quorum().is_reached_by(granted | open);
         effects.demand(
@@ -131,7 +131,7 @@ impl Client {
 
     pub(super) fn happened(&mut self, scope: &Scope, event: Event, now: Instant, effects: &mut Effects) {
         effects.tell(|| format!("  {} {}", self.name(), trace::of_event(&event)));
-        self.queued.event = self.queued.request.as_ref().map(|_| event);
+        self.requester.event = self.requester.request.as_ref().map(|_| event);
         let needed = scope.quorum().fewest();
         let sight = match event {
             Event::Held(validity) => {

@@ -1,6 +1,6 @@
-//! One client in the wait queue: the `Host` of the shipped `Request`.
+//! One client as the `Host` of the shipped `Request`.
 //!
-//! It has no policy. When it enters, leaves, hears a wake-up or dies is chosen by the search.
+//! It has no policy. When it asks, retries, gives up, hears a wake-up or dies is chosen by the search.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use redquorum::protocol::acquire::Wait;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::backoff::Backoff;
+use redquorum::protocol::fencing::{Fence, Retention};
 use redquorum::protocol::lease::{Event, Lease, Options, Terms};
 use redquorum::protocol::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
 use redquorum::protocol::primitives::owner::OwnerKind;
@@ -17,7 +18,7 @@ use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::{RoundTrip, Timeouts};
 use redquorum::protocol::wait_queue::group::Groups;
-use redquorum::protocol::wait_queue::rank::{self, NodeName, QueueNodes, Ranks};
+use redquorum::protocol::wait_queue::rank::{self, NodeName, Ranks};
 use redquorum::protocol::wait_queue::signal::Signals;
 use redquorum::protocol::wait_queue::waiter::{ToSend, Waiter};
 
@@ -30,10 +31,13 @@ use crate::simulation::invariants::{Invariant, require};
 /// The reply timeout of a client that waits in the queue.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
-/// A client's part in the queue.
+/// The least that a request waits between two attempts.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
+
+/// A client's request, and its part in the queue.
 #[derive(Clone, Debug)]
-pub struct Queued {
-    /// While it waits, or claims.
+pub struct Requester {
+    /// Until it has the lock or gives up.
     pub request: Option<Request>,
     groups: OwnGroups,
     /// How many owners it had.
@@ -72,18 +76,13 @@ impl Scope {
         rank::rank(&self.key(), &names, self.quorum())
     }
 
-    /// What a lease has to know of the queue, if there is one.
-    pub fn queues(&self, client: u8) -> Option<QueueNodes> {
-        self.queue.then(|| self.ranks().queues(Self::client_id(client), self.quorum()))
-    }
-
     /// Whether this node keeps the queue: as long as it is well, no client waits at another one.
     pub fn keeps_queue(&self, node: usize) -> bool {
         self.queue && self.ranks().as_slice().first() == Some(&NodeId::new(node))
     }
 }
 
-impl Queued {
+impl Requester {
     pub fn new(client: u8) -> Self {
         let groups = OwnGroups { client: Scope::client_id(client), groups: None };
         Self { request: None, groups, owners: 0, listens: None, event: None, answered: None, found: false }
@@ -123,7 +122,10 @@ impl Host for Actor<'_> {
     }
 
     fn new_owner(&mut self, _: OwnerKind) -> Option<Owner> {
-        let owners = &mut self.client.queued.owners;
+        if !self.client.queues(self.scope) {
+            return Some(self.scope.owner(self.client.number, self.client.tries));
+        }
+        let owners = &mut self.client.requester.owners;
         *owners += 1;
         Some(self.scope.owner(self.client.number, if self.scope.keeps_owner() { 0 } else { *owners - 1 }))
     }
@@ -149,11 +151,11 @@ impl Host for Actor<'_> {
     }
 
     fn ranks(&self, _: &Key) -> Option<Ranks> {
-        Some(self.scope.ranks())
+        self.scope.queue.then(|| self.scope.ranks())
     }
 
     fn is_contended(&self, _: &Key) -> bool {
-        true
+        self.client.queues(self.scope)
     }
 
     fn attempts_in_flight(&self, _: &Key) -> u32 {
@@ -161,13 +163,17 @@ impl Host for Actor<'_> {
     }
 
     fn fencing(&mut self) -> Options {
-        Options::default()
+        let candidate = self.scope.candidate(self.client.number, self.now);
+        let fence = Fence::Advance { candidate, retention: Retention::new(Retention::LONGEST) };
+        Options { fence: Some(fence), near: true, ..Options::default() }
     }
 
-    fn start_lease(&mut self, _: usize, lease: Lease, _: Option<&Key>) {
-        self.effects.tell(|| format!("{} claims the lock", self.client.name()));
-        (self.client.lease, self.client.queued.listens) = (Some(lease), None);
-        self.client.falsify_claim(self.scope, self.now, self.effects);
+    fn start_lease(&mut self, _: usize, lease: Lease, bypassed_queue: Option<&Key>) {
+        (self.client.lease, self.client.requester.listens) = (Some(lease), None);
+        if bypassed_queue.is_none() {
+            self.effects.tell(|| format!("{} claims the lock", self.client.name()));
+            self.client.falsify_claim(self.scope, self.now, self.effects);
+        }
     }
 
     fn lease(&self, _: usize) -> Option<&Lease> {
@@ -189,13 +195,13 @@ impl Host for Actor<'_> {
 
     fn listen(&mut self, owner: Owner, key: &Key, _: NodeId) {
         self.stop_listening();
-        self.client.queued.listens = Some(owner);
-        self.client.queued.groups.get().listen(owner, key.clone());
+        self.client.requester.listens = Some(owner);
+        self.client.requester.groups.get().listen(owner, key.clone());
     }
 
     fn stop_listening(&mut self) {
-        if let Some(owner) = self.client.queued.listens.take() {
-            self.client.queued.groups.get().forget(owner, self.now);
+        if let Some(owner) = self.client.requester.listens.take() {
+            self.client.requester.groups.get().forget(owner, self.now);
         }
     }
 
@@ -227,7 +233,7 @@ impl Host for Actor<'_> {
     }
 
     fn groups<T>(&mut self, change: impl FnOnce(&mut Groups) -> T) -> T {
-        change(self.client.queued.groups.get())
+        change(self.client.requester.groups.get())
     }
 
     fn probe(&mut self, _: Vec<Key>) {}
@@ -236,21 +242,32 @@ impl Host for Actor<'_> {
 }
 
 impl Client {
-    /// Starts a request that enters the queue.
-    pub(super) fn stand_in_queue(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
-        effects.tell(|| format!("{} enters the queue", self.name()));
+    fn queues(&self, scope: &Scope) -> bool {
+        scope.clients[usize::from(self.number)].waits
+    }
+
+    /// Starts a request, or ends its pause after a failed attempt.
+    pub(super) fn ask(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
+        self.tries -= 1;
+        let queues = self.queues(scope);
+        let what = if queues { "enters the queue" } else { "asks all nodes for the lock" };
+        effects.tell(|| format!("{} {what}", self.name()));
+        if self.requester.request.is_some() {
+            return self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
+        }
+        // A poll never times out here. A round does when the search says so.
+        let timeouts = if queues { Timeouts::fixed(PATIENCE) } else { scope.terms().timeouts };
         let spec = Spec {
             target: Target::Lock(scope.key()),
-            // A poll never times out here. A round does when the search says so.
-            terms: Terms { timeouts: Timeouts::fixed(PATIENCE), ..scope.terms() },
-            wait: Wait::Unlimited,
-            queues: true,
+            terms: Terms { timeouts, ..scope.terms() },
+            wait: if queues || self.tries > 0 { Wait::Unlimited } else { Wait::No },
+            queues,
             backoff: Backoff::new(Duration::ZERO, Duration::ZERO),
-            fenced: false,
+            fenced: scope.fenced,
             max_hold: None,
-            contended: true,
+            contended: queues,
         };
-        self.queued.request =
+        self.requester.request =
             Some(Request::start(spec, now, &mut Actor { client: self, scope, now, effects }));
     }
 
@@ -261,17 +278,24 @@ impl Client {
         effects: &mut Effects,
         tell: impl FnOnce(&mut Request, &mut Actor<'_>),
     ) {
-        let Some(mut request) = self.queued.request.take() else { return };
+        let Some(mut request) = self.requester.request.take() else { return };
         tell(&mut request, &mut Actor { client: self, scope, now, effects });
-        match request.poll_outcome() {
-            Some(_) => effects.sights.add(if self.queued.found { Seen::VoteFound } else { Seen::HandedOver }),
-            None => self.queued.request = Some(request),
+        match (request.poll_outcome(), self.queues(scope)) {
+            (Some(_), true) => {
+                effects.sights.add(if self.requester.found { Seen::VoteFound } else { Seen::HandedOver })
+            }
+            (None, queues) if queues || self.tries > 0 || self.lease.is_some() => {
+                self.requester.request = Some(request)
+            }
+            _ => {}
         }
     }
 
     /// Gives the request its lease's event or its signals. Returns whether there was anything.
     pub(super) fn drive(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) -> bool {
-        if let Some(event) = self.queued.event.take() {
+        if let Some(event) = self.requester.event.take() {
+            // No time passes within a step, so the pause before a retry has to be over when it begins.
+            let now = if self.queues(scope) { now } else { now.before(SHORTEST_PAUSE) };
             self.tell_request(scope, now, effects, |request, host| {
                 request.handle_lease(0, Some(event), host)
             });
@@ -279,9 +303,9 @@ impl Client {
         }
         let mut signals = Signals::default();
         while let Some((owner, signal)) =
-            self.queued.groups.groups.as_mut().and_then(|groups| groups.0.poll_signal())
+            self.requester.groups.groups.as_mut().and_then(|groups| groups.0.poll_signal())
         {
-            if self.queued.listens == Some(owner) {
+            if self.requester.listens == Some(owner) {
                 signals.add(signal);
             }
         }
@@ -296,14 +320,14 @@ impl Client {
     /// Forgets a lease that is over. Its cleanups see to the replies to its release.
     pub(super) fn forget_ended_lease(&mut self, now: Instant) {
         if let Some(lease) = self.lease.take_if(|lease| lease.end().is_some()) {
-            self.queued.groups.get().forget(lease.owner(), now);
+            self.requester.groups.get().forget(lease.owner(), now);
         }
     }
 
     /// The reply to a poll.
     pub(super) fn hear_poll(&mut self, scope: &Scope, answer: Answer, effects: &mut Effects) {
-        if self.queued.request.is_some() && self.lease.is_none() {
-            self.queued.found = answer.reply == Reply::Voted;
+        if self.requester.request.is_some() && self.lease.is_none() {
+            self.requester.found = answer.reply == Reply::Voted;
         }
         self.tell_request(scope, answer.read, effects, |request, host| {
             request.handle_queue([answer], None, host)
@@ -320,35 +344,35 @@ impl Client {
         effects: &mut Effects,
     ) {
         effects.tell(|| format!("{} hears of {node}: you have my vote", self.name()));
-        let owed = self.queued.groups.get().handle_wake_up(node, owner, scope.key(), now);
+        let owed = self.requester.groups.get().handle_wake_up(node, owner, scope.key(), now);
         let owed = owed.filter(|_| !scope.ignores_stale_wake_ups());
         let released = self.witness.released & (1 << number_of(owner)) != 0;
         effects.demand(
             Invariant::StaleWakeUpIsAnswered,
-            require(!released || owed.is_some() || self.queued.answered == Some((owner, now)), || {
+            require(!released || owed.is_some() || self.requester.answered == Some((owner, now)), || {
                 format!("{} keeps a vote that it cannot use", self.name())
             }),
         );
         if let Some(cleanup) = owed {
             effects.sights.add(Seen::StaleWakeUp);
-            self.queued.answered = Some((owner, now));
+            self.requester.answered = Some((owner, now));
             self.cleanup_queue.owe(cleanup, now);
         }
-        self.queued.found = false;
+        self.requester.found = false;
     }
 
     /// Time went by: the waiter polls again, if it is due.
     pub(super) fn poll_again(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
-        if !scope.never_polls() {
-            self.queued.groups.get().handle_timeout(now);
+        if self.queues(scope) && !scope.never_polls() {
+            self.requester.groups.get().handle_timeout(now);
             self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
         }
     }
 
     /// The future is dropped.
-    pub(super) fn leave_queue(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
+    pub(super) fn abandon_request(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         self.tell_request(scope, now, effects, |request, host| request.abandon(host));
-        self.queued.request = None;
+        self.requester.request = None;
     }
 }
 
