@@ -122,9 +122,6 @@ impl Host for Actor<'_> {
     }
 
     fn new_owner(&mut self, _: OwnerKind) -> Option<Owner> {
-        if !self.client.queues(self.scope) {
-            return Some(self.scope.owner(self.client.number, self.client.tries));
-        }
         let owners = &mut self.client.requester.owners;
         *owners += 1;
         Some(self.scope.owner(self.client.number, if self.scope.keeps_owner() { 0 } else { *owners - 1 }))
