@@ -289,12 +289,6 @@ impl Client {
             }
         }
         self.forget_ended_lease(now);
-        if self.lease.is_none() {
-            self.resumed = None;
-            let (released, split) = (self.witness.released, self.witness.split);
-            self.witness = Witness { released, split, ..Witness::default() };
-            self.withheld.clear();
-        }
         self.settle(scope, now, effects);
         let hands_over = |(_, call): &(_, Call)| matches!(call.operation, Operation::HandOver { .. });
         let follows = !awaited || effects.sends.iter().any(hands_over);

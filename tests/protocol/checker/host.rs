@@ -26,6 +26,7 @@ use super::client::{Client, Effects};
 use super::coverage::Seen;
 use super::scope::{NODES, Scope, number_of};
 use super::wire::{Call, Purpose};
+use super::witness::Witness;
 use crate::simulation::invariants::{Invariant, require};
 
 /// The reply timeout of a client that waits in the queue.
@@ -166,6 +167,7 @@ impl Host for Actor<'_> {
     }
 
     fn start_lease(&mut self, _: usize, lease: Lease, bypassed_queue: Option<&Key>) {
+        self.client.forget_ended_lease(self.now);
         (self.client.lease, self.client.requester.listens) = (Some(lease), None);
         if bypassed_queue.is_none() {
             self.effects.tell(|| format!("{} claims the lock", self.client.name()));
@@ -318,6 +320,12 @@ impl Client {
     pub(super) fn forget_ended_lease(&mut self, now: Instant) {
         if let Some(lease) = self.lease.take_if(|lease| lease.end().is_some()) {
             self.requester.groups.get().forget(lease.owner(), now);
+        }
+        if self.lease.is_none() {
+            self.resumed = None;
+            let (released, split) = (self.witness.released, self.witness.split);
+            self.witness = Witness { released, split, ..Witness::default() };
+            self.withheld.clear();
         }
     }
 

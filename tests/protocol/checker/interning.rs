@@ -82,18 +82,21 @@ const TIMES: [&str; 2] = ["micros", "round_trip"];
 /// their fields; those that write it themselves (owners, keys, moments, nodes) show all that tells two of them apart
 /// here.
 ///
-/// [`TIMES`] are left out.
+/// [`TIMES`] are left out. So is what follows the cause in a `Failed`: the votes and time of a request's last attempt decide
+/// only its error message and the length of its pause.
 #[derive(Debug)]
 struct Digest {
     halves: [DefaultHasher; 2],
     skips: bool,
+    /// The open braces of a `Failed`, and whether its cause has been written.
+    failed: Option<(usize, bool)>,
 }
 
 impl Digest {
     fn of(value: &impl Debug) -> u128 {
         let mut halves = [DefaultHasher::new(), DefaultHasher::new()];
         halves[1].write_u8(1);
-        let mut digest = Self { halves, skips: false };
+        let mut digest = Self { halves, skips: false, failed: None };
         // Writing to a hasher cannot fail.
         let _ = write!(digest, "{value:?}");
         let [high, low] = digest.halves.map(|half| half.finish());
@@ -106,7 +109,15 @@ impl Write for Digest {
         // The next field begins with a comma, and the end of all with a brace.
         self.skips &= !matches!(text, ", " | " }");
         self.skips |= TIMES.contains(&text);
-        if !self.skips {
+        self.failed = match (self.failed, text) {
+            (_, "failure") => Some((1, false)),
+            (Some((1, _)), " }") => None,
+            (Some((depth, past)), " }") => Some((depth - 1, past)),
+            (Some((depth, past)), " { ") => Some((depth + 1, past)),
+            (Some((depth, _)), "round") => Some((depth, true)),
+            (failed, _) => failed,
+        };
+        if !self.skips && !self.failed.is_some_and(|(_, past)| past) {
             self.halves.iter_mut().for_each(|half| half.write(text.as_bytes()));
         }
         Ok(())
