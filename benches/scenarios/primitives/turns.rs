@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use harness::Cluster;
+use harness::{Cluster, Proxy};
 use redquorum::{Guard, LockRequest, Redlock};
 use redquorum_bench::settings::Settings;
 use tokio::time::sleep;
@@ -16,8 +16,11 @@ const CLIENTS: usize = 12;
 
 pub fn turns(settings: &Settings) -> crate::Outcome {
     report(async |cluster| {
-        let links = try_join_all((0..100).map(|_| distant(cluster, ROUND_TRIP))).await?;
-        let hundred: Vec<_> = links.iter().map(|(redlock, _)| redlock).collect();
+        // The clients share the proxies, each of which is a thread.
+        let (_first, proxies) = distant(cluster, ROUND_TRIP).await?;
+        let clients =
+            try_join_all((0..100).map(|_| connect(proxies.iter().map(Proxy::url).collect()))).await?;
+        let hundred: Vec<_> = clients.iter().collect();
         let (twelve, time) = (&hundred[..CLIENTS], settings.contention);
 
         // The proxies add to the nominal round trip.
@@ -34,9 +37,14 @@ pub fn turns(settings: &Settings) -> crate::Outcome {
         let permit = turn(twelve, time, none, |_, it| it.semaphore("three", 3).acquire()).await?;
         let writer = turn(twelve, time, none, |_, it| it.rw_lock("writers").write()).await?;
         let pair = turn(twelve, time, none, |_, it| it.lock_all(["first", "second"])).await?;
-        let readers = [readers_enter(twelve).await?, readers_enter(&hundred).await?].map(in_trips);
+        let (mut few, mut many) = (Vec::new(), Vec::new());
+        for _ in 0..settings.rounds {
+            few.push(readers_enter(twelve).await?);
+            many.push(readers_enter(&hundred).await?);
+        }
+        let readers = [few, many].map(|times| in_trips(percentile(times, 50)));
         let rates = [permits_to_locks(twelve, 8, time).await?, permits_to_locks(twelve, 100, time).await?];
-        drop(links);
+        drop(clients);
         let idle = idle_commands(cluster, time).await?;
         Ok(vec![
             ("round trips for a turn: plain lock", in_trips(plain), "≤ 2.1"),

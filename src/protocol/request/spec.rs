@@ -175,7 +175,9 @@ impl Spec {
                 (queues.map(|queues| QueueNodes { nodes: self.terms.quorum.all(), ..queues }), true)
             }
             Role::Reader { key, .. } => (queues, host.is_contended(key)),
-            Role::Lock(_) | Role::Gate(_) => (queues, self.is_contended(role, host)),
+            // Readers arrive during a write unnoticed. Asking for them first would delay them all by a round trip.
+            Role::Gate(_) => (queues, true),
+            Role::Lock(_) => (queues, self.is_contended(role, host)),
         };
         let is_gate = matches!(role, Role::Gate(_));
         let fencing = if self.fenced && !is_gate { host.fencing() } else { Options::default() };

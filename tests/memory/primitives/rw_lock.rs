@@ -101,7 +101,7 @@ async fn all_readers_ahead_of_the_next_writer_enter_together() {
 
     drop(writer);
     let (early, took) = timed(futures::future::try_join_all(early)).await;
-    assert!(early.as_ref().unwrap().iter().all(Result::is_ok) && took <= 4 * RTT, "{took:?}");
+    assert!(early.as_ref().unwrap().iter().all(Result::is_ok) && took < 3 * RTT, "{took:?}");
     sleep(10 * RTT).await;
     drop(early);
     let _next = next.await.unwrap();
