@@ -40,7 +40,8 @@ impl Redlock {
         &self,
         name: impl AsRef<[u8]>,
     ) -> Result<Vec<(usize, Inspection)>, InvalidRequest> {
-        self.runtime.wait(self.inner.inspect_permits(name)).unwrap_or(Ok(Vec::new()))
+        let unasked = || Ok(vec![(0, self.inspect([name.as_ref(), b":slot:0"].concat())?)]);
+        self.runtime.wait(self.inner.inspect_permits(name.as_ref())).unwrap_or_else(unasked)
     }
 
     /// The read-write lock `name`. See [`redquorum::Redlock::rw_lock`](crate::Redlock::rw_lock).

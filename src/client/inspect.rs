@@ -8,7 +8,7 @@ use crate::client::holder::HolderInfo;
 use crate::client::report::Inspection;
 use crate::client::{InvalidRequest, Redlock};
 use crate::protocol::message::{
-    Auxiliary, Data, GATE_SUFFIX, HOLDER_SUFFIX, HolderValue, Key, Reply, auxiliary_key,
+    Auxiliary, Data, Found, GATE_SUFFIX, HOLDER_SUFFIX, HolderValue, Key, Reply, auxiliary_key,
 };
 use crate::protocol::primitives::holder::{Occupancy, is_writer_waiting, value_in};
 use crate::protocol::primitives::nodes_where;
@@ -21,8 +21,9 @@ impl Redlock {
     /// The slots of the semaphore `name` that any node has, with their numbers. Those with a [`holder`](Inspection::holder)
     /// are the permits in use, and each reports the waiters of the whole semaphore.
     ///
-    /// The result is empty if no node replies. Without scripts, or on Redis Cluster if `name` has no hash tag, it has only
-    /// the slots before the first free one. Dropping the future changes nothing.
+    /// If too few nodes reply, the result has at least one slot, whose [`nodes`](Inspection::nodes) show the errors. So an
+    /// empty one means that no permit is in use. Without scripts, or on Redis Cluster if `name` has no hash tag, it has
+    /// only the slots before the first free one. Dropping the future changes nothing.
     ///
     /// # Errors
     ///
@@ -58,6 +59,12 @@ impl Redlock {
             found.push(inspect(found.len()).await);
         }
         found.retain(|(_, slot)| !slot.is_gone());
+        if found.is_empty() && !has_replied(&replies) {
+            let vacant = Reply::Found(Found { holder: None, waiting: 0 });
+            let replies =
+                replies.into_iter().map(|reply| if reply.is_an_answer() { vacant.clone() } else { reply });
+            found.push((0, Inspection::new(&slots[0], replies.collect(), &shared.nodes, shared.quorum)));
+        }
         Ok(found)
     }
 }

@@ -174,3 +174,15 @@ async fn the_error_names_the_semaphore_instead_of_a_slot() {
         assert!(error.ends_with("no permit of semaphore \"s\" is free"), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn unreachable_nodes_do_not_read_as_an_unused_semaphore() {
+    let (cluster, [redlock]) = start().await;
+    assert!(redlock.inspect_permits("s").await.unwrap().is_empty());
+
+    cluster.majority().iter().for_each(|node| node.crash());
+    let slots = redlock.inspect_permits("s").await.unwrap();
+
+    let [(0, slot)] = &slots[..] else { panic!("{slots:?}") };
+    assert_eq!(slot.nodes().iter().filter(|node| node.state.is_err()).count(), cluster.majority().len());
+}
