@@ -19,7 +19,7 @@ mod timer;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -283,23 +283,23 @@ fn system_identity() -> Option<String> {
 
 /// A sleep for a future that any executor may poll. In the client's own runtime it uses tokio's timer, which costs less.
 async fn sleep_on(runtime: &RuntimeTimers, duration: Duration) {
-    let mut left = duration;
-    if let Some(sleep) = runtime.inside(|| tokio::time::sleep(duration)) {
-        let began = std::time::Instant::now();
-        let mut sleep = std::pin::pin!(sleep);
-        // If the future moves to another executor or outlives the runtime, continue on the timer thread.
-        let ended = std::future::poll_fn(|cx| match runtime.inside(|| sleep.as_mut().poll(cx)) {
-            Some(polled) => polled.map(|()| true),
-            None => Poll::Ready(false),
-        });
-        if ended.await {
-            return;
+    let began = std::time::Instant::now();
+    let mut sleep = std::pin::pin!(None);
+    let mut poll_sleep = |cx: &mut Context<'_>| {
+        if sleep.is_none() {
+            sleep.set(Some(tokio::time::sleep(duration)));
         }
-        left = duration.saturating_sub(began.elapsed());
+        sleep.as_mut().as_pin_mut().map_or(Poll::Pending, |sleep| sleep.poll(cx).map(|()| true))
+    };
+    // If the future moves to another executor or outlives the runtime, continue on the timer thread.
+    if std::future::poll_fn(move |cx| runtime.inside(|| poll_sleep(cx)).unwrap_or(Poll::Ready(false))).await {
+        return;
     }
+    sleep.set(None);
+    let left = duration.saturating_sub(began.elapsed());
     match Timer::current() {
         Some(timer) => timer.sleep_until(system_now().after(left)).await,
-        None => in_runtime(&runtime.handle, left).await,
+        None => Box::pin(in_runtime(&runtime.handle, left)).await,
     }
 }
 

@@ -76,7 +76,7 @@ struct Admission {
     suspect: AtomicBool,
     /// Whether a newer epoch's connection now reports this node's metrics.
     replaced: AtomicBool,
-    inside: AtomicUsize,
+    inside: OpenCalls,
     state: watch::Sender<State>,
     trouble: Mutex<ServerMessage>,
     node_table: Arc<NodeTable>,
@@ -87,6 +87,11 @@ struct Admission {
     deaf: AtomicBool,
     contended_keys: Arc<ContendedKeys>,
 }
+
+/// The number of calls that are queued or in flight. Every call changes it twice, so it has a cache line of its own.
+#[derive(Debug)]
+#[repr(align(64))]
+struct OpenCalls(AtomicUsize);
 
 /// The task's side of the admission.
 #[derive(Debug)]
@@ -101,8 +106,7 @@ pub(crate) struct Inbox {
 /// An admitted call, which is answered exactly once. If its node's task drops it, the reply is "unknown".
 #[derive(Debug)]
 pub(crate) struct Call {
-    /// Boxed, because a call is moved many times.
-    request: Option<Box<Outgoing>>,
+    request: Option<Outgoing>,
     /// The connection to which it was admitted. It must not be sent on any other.
     pub(crate) connection: ConnectionId,
     admission: Arc<Admission>,
@@ -126,7 +130,7 @@ pub(crate) fn node(
         connection: AtomicU64::new(0),
         suspect: AtomicBool::new(false),
         replaced: AtomicBool::new(false),
-        inside: AtomicUsize::new(0),
+        inside: OpenCalls(AtomicUsize::new(0)),
         state: watch::Sender::new(State::Connecting),
         trouble: Mutex::new(trouble),
         node_table,
@@ -158,12 +162,12 @@ impl Node {
                 return Err(reason);
             }
         };
-        let call = Call { request: Some(Box::new(request)), connection, admission: self.admission.clone() };
+        let call = Call { request: Some(request), connection, admission: self.admission.clone() };
         self.queue.send(call).map(|()| connection).map_err(|mut refused| {
             // The task has ended. The call must not report to its mailbox, because the caller is told here.
             let request = refused.0.request.take();
             self.admission.owe(request.and_then(|request| request.cleanup));
-            self.admission.inside.fetch_sub(keys, Ordering::SeqCst);
+            self.admission.inside.0.fetch_sub(keys, Ordering::SeqCst);
             NotSent::Closed
         })
     }
@@ -183,8 +187,8 @@ impl Node {
             return Err(NotSent::Suspect);
         }
         let most = if creates { admission.limits.backlog } else { 2 * admission.limits.backlog };
-        if admission.inside.fetch_add(keys, Ordering::SeqCst) + keys > most {
-            admission.inside.fetch_sub(keys, Ordering::SeqCst);
+        if admission.inside.0.fetch_add(keys, Ordering::SeqCst) + keys > most {
+            admission.inside.0.fetch_sub(keys, Ordering::SeqCst);
             return Err(NotSent::Backlog);
         }
         Ok(ConnectionId(connection))
@@ -202,7 +206,7 @@ impl Node {
 
     /// Whether every admitted call has been answered, and its cleanup, if any, passed to the [`CleanupChannel`].
     pub(crate) fn is_idle(&self) -> bool {
-        self.admission.inside.load(Ordering::SeqCst) == 0
+        self.admission.inside.0.load(Ordering::SeqCst) == 0
     }
 
     /// The node's name, which is the same for all clients; `None` before the first connection.
@@ -375,7 +379,7 @@ impl Inbox {
 
     /// How many calls are queued or in flight.
     pub(crate) fn open_calls(&self) -> usize {
-        self.admission.inside.load(Ordering::Relaxed)
+        self.admission.inside.0.load(Ordering::Relaxed)
     }
 
     /// Takes no new calls, and still serves the admitted ones.
@@ -409,7 +413,7 @@ impl Drop for Inbox {
 impl Call {
     /// The request; `None` once it has been answered.
     pub(crate) fn request(&self) -> Option<&Outgoing> {
-        self.request.as_deref()
+        self.request.as_ref()
     }
 
     /// The hand-over that must follow this reply, if any, as a call on the same connection. It takes over the release's
@@ -418,9 +422,9 @@ impl Call {
         let awaited = *reply == Reply::Awaited;
         let cleanup = self.request.as_mut().filter(|_| awaited)?.cleanup.take()?;
         let cleanup = cleanup.after(self.connection, reply, at)?;
-        self.admission.inside.fetch_add(1, Ordering::SeqCst);
+        self.admission.inside.0.fetch_add(1, Ordering::SeqCst);
         let (operation, mailbox, call) = (cleanup.operation(), Mailbox::new(), CallId::default());
-        let request = Some(Box::new(Outgoing { operation, cleanup: Some(cleanup), mailbox, call }));
+        let request = Some(Outgoing { operation, cleanup: Some(cleanup), mailbox, call });
         Some(Call { request, connection: self.connection, admission: self.admission.clone() })
     }
 
@@ -458,7 +462,7 @@ impl Call {
             read: at,
         });
         // Last: the call counts until its cleanup is counted elsewhere.
-        self.admission.inside.fetch_sub(keys, Ordering::SeqCst);
+        self.admission.inside.0.fetch_sub(keys, Ordering::SeqCst);
     }
 }
 

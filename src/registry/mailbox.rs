@@ -3,7 +3,7 @@
 //! One allocation and one wake-up serve a whole lease, for any number of nodes. A channel per call would cost both once per
 //! node and command.
 
-use std::mem::{replace, swap, take};
+use std::mem::{replace, take};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -13,7 +13,7 @@ use crate::protocol::wait_queue::signal::{Signal, Signals};
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
 /// The initial capacity, which fits one round of most clients.
-const USUAL_NODES: usize = 5;
+pub(crate) const USUAL_NODES: usize = 5;
 
 /// The replies that a driver has not taken yet, bounded by the calls that it has made. Every held lock has a mailbox,
 /// so an empty one must be small.
@@ -76,7 +76,7 @@ impl Mailbox {
         self.poll(cx, None, |news| (!news.answers.is_empty() || news.signals.is_some()).then(|| take(news)))
     }
 
-    /// Swaps the replies into the empty vector `into`; pending while there are none. Only one task may poll a mailbox.
+    /// Moves the replies to `into`; pending while there are none. Only one task may poll a mailbox.
     pub(crate) fn poll_take(&self, cx: &mut Context<'_>, into: &mut Vec<Answer>) -> Poll<()> {
         self.poll_round(cx, None, into)
     }
@@ -86,9 +86,11 @@ impl Mailbox {
         &self,
         cx: &mut Context<'_>,
         deferrable: Option<DeferrableGrants>,
-        into: &mut Vec<Answer>,
+        into: &mut impl Extend<Answer>,
     ) -> Poll<()> {
-        self.poll(cx, deferrable, |news| (!news.answers.is_empty()).then(|| swap(&mut news.answers, into)))
+        self.poll(cx, deferrable, |news| {
+            (!news.answers.is_empty()).then(|| into.extend(news.answers.drain(..)))
+        })
     }
 
     /// Pending while there is no reply. Only one task may poll a mailbox.
@@ -115,6 +117,11 @@ impl Mailbox {
     /// Takes all replies that have arrived.
     pub(crate) fn take(&self) -> Vec<Answer> {
         take(&mut self.lock().news.answers)
+    }
+
+    /// Like [`Mailbox::take`], but keeps the buffer for the next round.
+    pub(crate) fn drain(&self, into: &mut impl Extend<Answer>) {
+        into.extend(self.lock().news.answers.drain(..));
     }
 
     /// Visits the replies without taking them.

@@ -13,6 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use smallvec::SmallVec;
 use tokio::task::coop::consume_budget;
 
 use super::loss::{LOSS_LEAD_TIME, Watched};
@@ -26,8 +27,10 @@ use crate::protocol::message::{CallId, ConnectionId, NotSent};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
-use crate::registry::{Listening, Mailbox};
+use crate::registry::{Listening, Mailbox, USUAL_NODES};
 use crate::runtime::shared::Shared;
+
+type Answers = SmallVec<[Answer; USUAL_NODES]>;
 
 /// A lease and its calls in flight.
 pub(crate) struct Driver {
@@ -178,9 +181,9 @@ impl Driver {
         let Some(mailbox) = &self.mailbox else { return Poll::Pending };
         // After the verdict any reply may complete an undo.
         let deferrable = self.lease.deferrable_grants().filter(|_| self.lease.poll_timeout().is_some());
-        let mut answers = Vec::new();
+        let mut answers = Answers::new();
         ready!(mailbox.poll_round(cx, deferrable, &mut answers));
-        self.handle(&mut answers);
+        self.handle(answers.drain(..));
         Poll::Ready(self.poll_event())
     }
 
@@ -226,7 +229,7 @@ impl Driver {
         while !self.lease.is_answered() {
             tokio::select! {
                 biased;
-                () = poll_fn(|cx| mailbox.poll_take(cx, &mut answers)) => self.handle(&mut answers),
+                () = poll_fn(|cx| mailbox.poll_take(cx, &mut answers)) => self.handle(answers.drain(..)),
                 () = &mut over => return,
             }
         }
@@ -235,18 +238,19 @@ impl Driver {
     /// Processes the replies that have arrived, without waiting.
     pub(crate) fn take_answers(&mut self) {
         if let Some(mailbox) = &self.mailbox {
-            let mut answers = mailbox.take();
-            self.handle(&mut answers);
+            let mut answers = Answers::new();
+            mailbox.drain(&mut answers);
+            self.handle(answers.drain(..));
         }
     }
 
-    fn handle(&mut self, answers: &mut Vec<Answer>) {
-        if answers.is_empty() {
+    fn handle(&mut self, answers: impl ExactSizeIterator<Item = Answer>) {
+        if answers.len() == 0 {
             return;
         }
         // Use the time of processing, not of arrival: the validity must hold when the caller gets the lock (rule 1).
         let now = self.shared.clock.now();
-        for answer in answers.drain(..) {
+        for answer in answers {
             let (node, key) = (answer.node, self.lease.key());
             tracing::debug!(%node, %key, reply = %self.lease.weighed(&answer), "vote");
             self.lease.handle_answer(answer, now);

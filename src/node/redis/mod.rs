@@ -125,7 +125,7 @@ async fn refuse_calls(inbox: &mut Inbox, settings: &Settings) {
 /// An operation as the words of a script's command, text of the script included: for tests that run another text.
 #[cfg(feature = "testing")]
 pub(crate) fn script_command(operation: &Operation) -> Vec<Vec<u8>> {
-    let mut command = command::of_usual_length();
+    let mut command = redis::Cmd::new();
     command::encode(&mut command, operation, Form::Text, b"");
     let words = command.args_iter().filter_map(|word| match word {
         redis::Arg::Simple(bytes) => Some(bytes.to_vec()),

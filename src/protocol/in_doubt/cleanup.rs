@@ -47,7 +47,7 @@ impl Cleanup {
         let allowance = drift.allowance(ttl);
         let ends = doubt.expires_by.after(allowance).after(TRANSIT_MARGIN);
         // A departing waiter may also have an unanswered claim, whose TTL is longer than a reservation's.
-        let longest = Ttl::unchecked(ttl.duration().max(doubt.longest));
+        let longest = Ttl::unchecked(ttl.duration().max(doubt.longest()));
         let life = longest.duration().saturating_add(drift.allowance(longest)).saturating_add(TRANSIT_MARGIN);
         let late_until = Instant::default();
         Self { node, key, owner, is_reader: false, queue: None, doubt, ends, late_until, life, heard: false }

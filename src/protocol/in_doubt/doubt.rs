@@ -23,8 +23,8 @@ pub struct Doubt {
     written: bool,
     /// The latest expiry of the key, if unanswered commands are executed promptly.
     pub(super) expires_by: Instant,
-    /// The longest TTL requested so far.
-    pub(super) longest: Duration,
+    /// The longest TTL requested so far. A `Duration` would take twice the space, for each node of each lease.
+    longest_millis: u64,
     /// Until when the owner may be in the node's queue and be handed the key, unless a reply shows that it has left.
     pub(super) queued_until: Instant,
 }
@@ -33,7 +33,7 @@ impl Doubt {
     /// The doubt for an owner that may be on the node, with no write in flight.
     pub fn named(now: Instant, ttl: Ttl) -> Self {
         let expires_by = now.after(ttl.duration());
-        Self { granted: true, written: true, expires_by, longest: ttl.duration(), ..Self::default() }
+        Self { granted: true, written: true, expires_by, longest_millis: ttl.as_millis(), ..Self::default() }
     }
 
     /// The doubt for an owner from another process, which may still have a write in flight.
@@ -63,7 +63,11 @@ impl Doubt {
     /// Records an extension, which may prolong an existing key.
     pub fn lengthened(&mut self, now: Instant, ttl: Ttl) {
         self.expires_by = self.expires_by.max(now.after(ttl.duration()));
-        self.longest = self.longest.max(ttl.duration());
+        self.longest_millis = self.longest_millis.max(ttl.as_millis());
+    }
+
+    pub(super) fn longest(&self) -> Duration {
+        Duration::from_millis(self.longest_millis)
     }
 
     /// Records the reply to a set or claim. [`Reply::Unknown`] changes nothing.
@@ -91,7 +95,7 @@ impl Doubt {
                 | Reply::Queued(_)
         ) {
             self.granted = true;
-            self.expires_by = self.expires_by.max(now.after(self.longest));
+            self.expires_by = self.expires_by.max(now.after(self.longest()));
         }
     }
 

@@ -414,7 +414,12 @@ impl Waiter {
 
     /// The next call to make. Report each with [`Waiter::handle_sent`] before the next.
     pub fn poll_send(&mut self) -> Option<ToSend> {
-        self.sends.pop_front()
+        let send = self.sends.pop_front();
+        if send.is_none() {
+            // Most waiters send nothing more for a long time.
+            self.sends.shrink_to_fit();
+        }
+        send
     }
 
     /// Reports whether the node admitted a call.

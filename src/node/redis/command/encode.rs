@@ -15,9 +15,9 @@ use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES}
 /// Commands on keys up to this length need no second allocation.
 const SHORT_KEY: usize = 64;
 
-/// Room for a usual command.
-pub(crate) fn of_usual_length() -> Cmd {
-    Cmd::with_capacity(7, 3 * SHORT_KEY)
+/// Room for the first command of this form. A `SET` gets no more than it needs, because allocators serve small sizes faster.
+pub(crate) fn with_room_for(operation: &Operation, form: Form) -> Cmd {
+    Cmd::with_capacity(7, if form.only_creates() { operation.key().len() + SHORT_KEY } else { 3 * SHORT_KEY })
 }
 
 /// Makes this command, which may have been another before, the operation in this form. `prefix` is the client's.

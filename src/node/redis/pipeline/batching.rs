@@ -91,8 +91,8 @@ impl Pipeline<'_> {
         let operations: SmallVec<[_; MAX_BATCH]> =
             calls.iter().filter_map(|call| Some(&call.request()?.operation)).collect();
         for operation in operations.iter().filter(|_| batch == Batch::Counters) {
-            let mut set = command::of_usual_length();
             form = command::form(operation, self.capabilities);
+            let mut set = command::with_room_for(operation, form);
             command::encode(&mut set, operation, form, prefix);
             self.wire.next.add_command(set);
         }

@@ -157,7 +157,7 @@ impl<'a> Pipeline<'a> {
 
     fn send_as(&mut self, request: Request, form: Form) {
         let Some(operation) = request.operation() else { return };
-        let mut first = command::of_usual_length();
+        let mut first = command::with_room_for(operation, form);
         command::encode(&mut first, operation, form, &self.settings.prefix);
         command::add_rest(self.wire.next.add_command(first), operation, form, &self.settings.prefix);
         self.pending.push_back(Pending::Request(request, form));
