@@ -14,7 +14,7 @@ pub struct Answer {
     pub call: CallId,
     /// The connection on which the call was sent.
     pub connection: ConnectionId,
-    /// Whether the call was a set or claim.
+    /// Whether the call can create a key, as a set, a claim or a queue poll can.
     pub creates: bool,
     /// The outcome.
     pub reply: Reply,

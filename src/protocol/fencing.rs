@@ -76,8 +76,8 @@ impl From<FencingToken> for u64 {
     }
 }
 
-/// How long a node keeps a counter, in milliseconds. It counts from the node's time or from the time that the counter's
-/// value represents, whichever is later.
+/// How long a node keeps a counter, in milliseconds. The counter's value is read as a timestamp, and the retention starts
+/// then or at the node's current time, whichever is later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention(u64);
 
@@ -152,8 +152,8 @@ impl Counter {
         (next < END).then_some(Self { number: next, expires })
     }
 
-    /// The counter after a fenced set, which raises it to the candidate whether or not the set is granted. The flag
-    /// tells whether it rose and has enough TTL left. If so, the candidate is this owner's value; otherwise a claim
+    /// The counter after a fenced set, which raises it to the candidate whether or not the set is granted. The flag tells
+    /// whether it rose and has enough TTL left. If so, the candidate is this node's counter for the owner; otherwise a claim
     /// must follow.
     pub fn met(stored: Option<Self>, candidate: u64, retention: Retention, now: u64) -> (Self, bool) {
         let now = now / 1_000;
@@ -183,9 +183,9 @@ pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
     candidate < END && hindmost.is_some_and(|hindmost| candidate <= hindmost.saturating_add(near))
 }
 
-/// The highest plausible counter, based on the second-highest of the client's and the nodes' clocks; `None` if no node
-/// clock is known. The highest alone will not do, because a node could forge both its counter and its time. With fewer
-/// than three nodes in a list none can be outvoted, so the highest node clock is used.
+/// The highest plausible counter; `None` if no node clock is known. It is based on the second-highest of the client's and
+/// the nodes' clocks, capped at the highest node clock, because one node could forge both its counter and its time. With
+/// fewer than three nodes in a list none can be outvoted, so the highest node clock is used.
 ///
 /// A higher counter may still be genuine, if other clients know clocks that are further ahead. Then a quorum has such
 /// counters, and every later quorum includes one of them.
@@ -338,7 +338,7 @@ impl Fencing {
         self.claimed.contains(node)
     }
 
-    /// Whether Q of the granting nodes have the highest number. If not, the others must be raised to it.
+    /// Whether Q of the granting nodes have the highest counter. If not, the others must be raised to it.
     pub fn is_agreed(&self, quorum: Quorum) -> bool {
         quorum.is_reached_by(self.at_highest)
     }

@@ -59,8 +59,8 @@ impl NodeLists {
         Self(quorum.lists().map(|list| list.map(member).collect()).collect())
     }
 
-    /// Whether clients with these two configurations can never hold a lock at the same time. Only connected nodes can
-    /// grant. If the comparison is impossible, the result is true.
+    /// Whether clients with these two configurations exclude each other, so that they can never hold a lock at the same
+    /// time. Only connected nodes can grant. If there are too many nodes to compare, the result is true.
     pub fn exclude(&self, others: &Self) -> bool {
         let mut nodes: Vec<&Member> = Vec::new();
         let (Some(mine), Some(theirs)) = (self.quorum(&mut nodes), others.quorum(&mut nodes)) else {
@@ -146,7 +146,6 @@ fn is_plain(character: char) -> bool {
     character.is_ascii_graphic() && !matches!(character, '@' | ',' | '|')
 }
 
-/// The kind of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     /// Renewed regularly by the running clients with these lists.
@@ -178,7 +177,7 @@ impl Entry {
     }
 }
 
-/// A snapshot of one node's record.
+/// A snapshot of the entries on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Record {
     /// The node's time, in microseconds.
@@ -292,8 +291,8 @@ impl Record {
         used.find(is_stranger).map(|entry| &entry.lists)
     }
 
-    /// The two lists of the last client to start here, if the fleet may have moved on to the second one without this
-    /// client: that list conflicts with `mine`, and no client takes locks here any more.
+    /// Detects a reconfiguration that this client may have missed. Returns the two lists of the last client to start here,
+    /// if its next list conflicts with `mine` and no client takes locks on this node any more.
     pub fn gone_on(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let is_recent = |entry: &Entry| {
             entry.kind == Kind::Use && self.time.abs_diff(entry.at) <= ENTRY_LIFETIME.as_micros() as u64

@@ -11,13 +11,14 @@ use crate::protocol::validity::Ttl;
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
 pub const INTERVAL_DIVISOR: u32 = 3;
 
-/// It comes up to this share of the interval earlier, at random, so that leases that were acquired together spread out.
+/// An extension is brought forward at random by up to interval / this, so that leases that were acquired together spread
+/// out.
 pub const JITTER_DIVISOR: u32 = 3;
 
-/// It may come earlier still by this share of the TTL, to join a batch.
+/// An extension may be brought forward by another TTL / this, to join a batch.
 const BATCH_WINDOW_DIVISOR: u32 = 100;
 
-/// A failed extension is retried after this share of the TTL, give or take a half. That allows about twenty retries.
+/// A failed extension is retried after TTL / this, with ±50 % jitter. That allows about twenty retries.
 pub const RETRY_DIVISOR: u32 = 30;
 
 /// The resolution of timers.
@@ -41,7 +42,7 @@ pub struct Renewal {
 /// An extension that the holder asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Explicit {
-    /// A verdict may still belong to an earlier, automatic extension.
+    /// Not started yet, so the next verdict may belong to an earlier, automatic extension.
     Wanted(Ttl),
     Started,
 }
@@ -95,7 +96,7 @@ impl Renewal {
         lease.extend(ttl, now);
     }
 
-    /// The time of [`Due::Verdict`] has come.
+    /// Call this once the time of [`Due::Verdict`] has passed.
     pub fn handle_timeout(&self, lease: &mut Lease, now: Instant) {
         lease.handle_timeout(now);
         // The validity may end before the round does. Extending an expired lease ends and releases it.
@@ -163,7 +164,7 @@ pub fn interval(ttl: Ttl) -> Duration {
     (ttl.duration() / INTERVAL_DIVISOR).max(MIN_PAUSE)
 }
 
-/// A uniform duration up to `whole`.
+/// A random duration between zero and `whole`.
 fn share(whole: Duration, random: u32) -> Duration {
     let nanos = whole.as_nanos() * u128::from(random) / u128::from(u32::MAX);
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))

@@ -45,8 +45,8 @@ enum VoteKind {
     Other,
 }
 
-/// The votes on one request to all nodes. Upholds rule 6: the verdict falls as early as possible and never changes.
-/// Later votes only affect the report.
+/// The votes on one request to all nodes. Upholds rule 6: the round is decided as early as possible, and the verdict never
+/// changes. Later votes only affect the report.
 #[derive(Clone, Debug)]
 pub struct Round {
     quorum: Quorum,
@@ -279,7 +279,8 @@ impl Round {
         self.nodes_where(Reply::denies_ownership)
     }
 
-    /// Whether a node's reply to a release shows a revoked value, or leaves that open as a native delete does.
+    /// Whether a reply to a release shows a tombstone, or may hide one: a native compare-and-delete does not report the
+    /// value.
     pub fn may_have_met_tombstone(&self) -> bool {
         let may_be = |reply: &Reply| match reply {
             Reply::Held(holder) => holder.value.revoked().is_some(),
@@ -288,8 +289,8 @@ impl Round {
         !self.nodes_where(may_be).is_empty()
     }
 
-    /// Whether this round of releases is confirmed together with the `replies` to its repetition. On nodes that are known to
-    /// have `kept` the key until then, its absence shows that the first release arrived.
+    /// Whether this round of releases and the `replies` to its repetition together confirm the release. `kept` are the nodes
+    /// that cannot have lost the key in another way; there, a missing key shows that the first release arrived.
     pub fn is_released_after(&self, replies: &[Reply], kept: NodeSet) -> bool {
         let confirms = |node: &NodeId| {
             let reply = replies.get(node.index());

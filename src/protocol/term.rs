@@ -69,7 +69,7 @@ pub enum Term {
 }
 
 impl Term {
-    /// Takes over the lease's state. Call it after each change of the lease, before its commands are sent.
+    /// Updates the term from the lease's state. Call it after each change of the lease, before its commands are sent.
     pub fn follow(&mut self, lease: &Lease) {
         match (lease.validity(), lease.end()) {
             _ if matches!(self, Self::Over(_)) => {}
@@ -126,7 +126,7 @@ impl Term {
         self.has_run_out() && lease.validity().is_some_and(|validity| validity.holds_at(now))
     }
 
-    /// What the holder is told about an extension that ended with `event`, or that nothing was left to carry out.
+    /// The result that the holder gets for an extension that ended with `event`. `None` means that no result arrived.
     pub fn extension_result(self, event: Option<Event>, now: Instant) -> Result<(), NotExtended> {
         match event {
             Some(Event::NotExtended(NotExtended::Lost)) => Err(NotExtended::Lost),

@@ -22,8 +22,8 @@ pub use availability::Availability;
 /// The shortest pause, which lets other tasks on the thread run.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 
-/// Interval between checks while too many nodes are too young. A node that returns or is promoted may change the availability
-/// before the delay ends.
+/// The interval between checks while the restart delay prevents a quorum. A node that returns or is promoted may change the
+/// availability before the delay ends.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A queue that refused permanently is retried after this long, since permissions may change and a full queue may
@@ -211,7 +211,7 @@ impl Acquisition {
         self.queues(now) && now < self.deadline
     }
 
-    /// Whether it had time to wait, and that time is over.
+    /// Whether it was allowed to wait, and its deadline has passed.
     pub fn is_overdue(&self, now: Instant) -> bool {
         self.started < self.deadline && self.deadline <= now
     }

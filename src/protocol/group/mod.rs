@@ -18,7 +18,8 @@ use crate::protocol::restart::{Eligibility, Id, RestartDelay};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 
-/// How long a confirmation lasts, from when it was sent. Successors wait this out, so it must be the same in all releases.
+/// How long a confirmation lasts, from when it was sent. Successors wait this out, so all client versions must use the same
+/// value.
 pub const CONFIRMATION_VALIDITY: Duration = Duration::from_secs(3);
 
 /// How often a connection in use is confirmed. One failed confirmation then interrupts nothing.
@@ -51,7 +52,7 @@ pub struct Term {
     pub since: u64,
 }
 
-/// What the next round trip must send, in addition to the write and the reads that every one has.
+/// The variable part of a confirmation's next round trip. Every round trip also has a write and the reads for a [`Reading`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Request {
     /// A record to store first.
@@ -157,13 +158,12 @@ impl Confirmation {
     }
 }
 
-/// The step that a confirmation is in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Step {
     #[default]
     Read,
-    /// Replicas have connected since the record was written. Waits for enough acknowledgements to prove that a majority never
-    /// left.
+    /// Replicas have connected since the record was written. The term continues only if enough replicas acknowledge to prove
+    /// that the primary never lost its majority.
     Verify {
         history: Id,
         links: u64,
@@ -191,8 +191,9 @@ impl Confirmer {
     pub fn new(confirm: u8, quorum: Quorum, delay: Option<RestartDelay>) -> Self {
         let handover = delay.map_or(Duration::ZERO, |delay| predecessor_wait(delay.drift()));
         let grant_wait = handover.saturating_add(delay.map_or(Duration::ZERO, RestartDelay::least));
-        // With several nodes, a lock may be valid although the predecessor no longer had its key and gave its vote to another
-        // client. The successor's copy of the key must not vote against that.
+        // G5: with several nodes, a lock can stay valid on the others while the old primary expires its key and grants it to
+        // another client. The new primary's stale copy of the key must not confirm an extension until that grant has
+        // expired.
         let extension_wait = if quorum.all().len() == 1 { handover } else { grant_wait };
         let drift = delay.map(RestartDelay::drift).unwrap_or_default();
         Self { confirm: confirm.into(), drift, grant_wait, extension_wait, step: Step::Read }
@@ -219,7 +220,8 @@ impl Confirmer {
         }
         let links = reading.syncs.saturating_sub(reading.syncing);
         let new_term = Term { history, links, since: time };
-        // A record from the future follows a clock step, and one with too many links a reset of the statistics.
+        // Discard a record that is dated in the future (the clock was stepped) or has too many links (the statistics were
+        // reset).
         let is_current =
             |term: &Term| term.history == history && term.since <= time && term.links <= reading.syncs;
         let Some(term) = reading.record.filter(is_current) else {
@@ -230,8 +232,9 @@ impl Confirmer {
         if new_links == 0 {
             return Outcome::Confirmed(self.confirmation(term, reading));
         }
-        // Each new link may be a replica that followed another primary. If `confirm` more than those acknowledge, a majority
-        // stayed. The links must be known before the write, or one could be made while `WAIT` blocks.
+        // G3: each new link may be a replica that followed another primary meanwhile. If `confirm` further replicas
+        // acknowledge, a majority never left. The links must be counted before the write, because a replica can connect
+        // while `WAIT` blocks.
         let needed = confirm.saturating_add(new_links);
         let is_verifying =
             matches!(step, Step::Verify { history: h, links: l, .. } if (h, l) == (history, links));
@@ -245,7 +248,8 @@ impl Confirmer {
 
     fn confirmation(&self, term: Term, reading: &Reading) -> Confirmation {
         let age = Duration::from_micros(reading.time - term.since);
-        // The waits include their own drift allowance. The rest of the age was measured on the server's clock too.
+        // `wait` includes its own drift allowance. Any age beyond it was also measured on the server's clock, so allow for
+        // drift.
         let end_of = |wait: Duration| {
             reading.received.after(wait).before(age - self.drift.share(age.saturating_sub(wait)).min(age))
         };
@@ -262,14 +266,14 @@ pub fn predecessor_wait(drift: Drift) -> Duration {
     CONFIRMATION_VALIDITY.saturating_add(drift.allowance(Ttl::unchecked(CONFIRMATION_VALIDITY)))
 }
 
-/// When one connection is confirmed next, and when it is suspected of leading to a replaced primary.
+/// Schedules the confirmations of one connection, and decides when to suspect that its primary was replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Schedule {
     idle_interval: Duration,
     last_sent: Instant,
     last_request: Option<Instant>,
     is_in_flight: bool,
-    /// When the first of the present run of failures was noticed.
+    /// When the current series of failures began.
     failing_since: Option<Instant>,
 }
 
@@ -313,7 +317,8 @@ impl Schedule {
         self.failing_since.is_some() || (self.is_in_flight && now.since(self.last_sent) > CONFIRM_INTERVAL)
     }
 
-    /// Whether to look for a successor. That starts while `WAIT` still blocks, which shortens the pause after a failover.
+    /// Whether to search for a new primary. The search starts while `WAIT` still blocks, which shortens the outage of a
+    /// failover.
     pub fn should_search(&self, now: Instant) -> bool {
         self.failing_since.is_some() || (self.is_in_flight && now.since(self.last_sent) > SLOW_CONFIRMATION)
     }
@@ -325,8 +330,8 @@ impl Schedule {
     }
 }
 
-/// The pause between two queries for a group's primary, after looking for another one for `elapsed`. It grows so that a long
-/// outage does not keep the Sentinels busy.
+/// The pause between two queries for a group's primary, `elapsed` into the search. It grows so that a long outage does not
+/// keep the Sentinels busy.
 pub fn discovery_pause(elapsed: Duration) -> Duration {
     (elapsed / 64).clamp(Duration::from_millis(250), Duration::from_secs(5))
 }

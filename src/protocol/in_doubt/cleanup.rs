@@ -59,8 +59,8 @@ impl Cleanup {
         self
     }
 
-    /// Prepares the cleanup for the queue. An unanswered set can sit in a paused node's socket buffer indefinitely, so
-    /// its cleanup lasts until the node replies to a release, or for [`LONGEST_SILENCE`].
+    /// Call this when the cleanup enters the cleanup queue. An unanswered set can sit in a paused node's socket buffer
+    /// indefinitely, so its cleanup lasts until the node replies to a release, or for [`LONGEST_SILENCE`].
     pub fn taken_on(mut self, now: Instant) -> Self {
         if !self.heard && !self.doubt.is_answered() {
             self.late_until = now.after(self.life.max(LONGEST_SILENCE));
@@ -68,8 +68,8 @@ impl Cleanup {
         self
     }
 
-    /// The server had closed this client's connections older than `before` at `now`, so their writes are no longer in
-    /// flight. If no others are, the next reply settles the cleanup.
+    /// Records that by `now` the server had closed this client's connections older than `before`, so their writes are no
+    /// longer in flight. If no other write is, the next reply settles the cleanup.
     pub fn handle_forgotten(&mut self, before: ConnectionId, now: Instant) {
         let was_answered = self.doubt.is_answered();
         self.doubt.handle_forgotten(before);

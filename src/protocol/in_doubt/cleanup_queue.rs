@@ -53,8 +53,8 @@ pub struct Settled {
 pub struct Balance {
     /// The number of pending cleanups.
     pub open: usize,
-    /// Until when `close` should wait. Cleanups that remain after that are for nodes that have been silent for a key's
-    /// whole lifetime.
+    /// Until when `close` should wait. After that, each node with pending cleanups has been silent for longer than its keys
+    /// last.
     pub worth_waiting: Instant,
     /// The finished cleanups.
     pub settled: Settled,
@@ -88,9 +88,9 @@ struct NodeCleanups {
     due: BTreeSet<(Instant, CleanupId)>,
     ends: BTreeSet<(Instant, CleanupId)>,
     in_flight: usize,
-    /// The node rejects calls. At this time, try it again with a single cleanup.
+    /// Set while the node rejects calls: when to try it again with a single cleanup.
     blocked_until: Option<Instant>,
-    /// The server has closed all connections older than this one; and when the client learnt that.
+    /// The server has closed all connections older than this ID. The time is when the client learnt that.
     forgotten: (ConnectionId, Instant),
     /// Since when nothing has been listening at the node's address.
     gone: Option<Instant>,
@@ -134,7 +134,7 @@ impl CleanupQueue {
             node.last_activity = now;
         }
         let blocked = match reply {
-            // An overloaded node does not announce when it has room again, which takes only a few round trips.
+            // Nothing signals that a full backlog has drained, and that takes only a few round trips, so retry soon.
             Reply::NotSent(NotSent::Backlog) => Some(FIRST_PAUSE),
             Reply::NotSent(_) => Some(LONGEST_PAUSE),
             _ => None,
@@ -189,7 +189,7 @@ impl CleanupQueue {
         self.nodes.entry(node).or_default().forgotten = (before, now);
         self.change_all(node, |entry| match entry.due {
             Some(_) => entry.cleanup.handle_forgotten(before, now),
-            // The reply in flight may predate those writes.
+            // The reply to the attempt in flight may predate those writes, so apply the change after that reply.
             None => entry.forgotten = true,
         });
         self.handle_usable(node, now);
@@ -214,7 +214,7 @@ impl CleanupQueue {
         }
     }
 
-    /// The next settlement to send, if one is due.
+    /// The next attempt to send, if one is due.
     pub fn poll_send(&mut self, now: Instant) -> Option<Settlement> {
         self.expire(now);
         let (id, node) = self.nodes.iter_mut().find_map(|(id, node)| {

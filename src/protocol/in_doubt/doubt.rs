@@ -6,7 +6,8 @@ use crate::protocol::message::{ConnectionId, Reply};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-/// The writes of one owner to one node: which are unanswered, on which connection, and whether any succeeded.
+/// The writes of one owner to one node: which are unanswered, on which connection, and whether any succeeded. A *set* here
+/// is any command that can create the key, including claims and queue polls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Doubt {
     /// The connection of the latest set.
@@ -53,8 +54,8 @@ impl Doubt {
         self.lengthened(now, ttl);
     }
 
-    /// Records a queue poll that was handed to a connection. The owner may get a reservation of length `hand_over`,
-    /// immediately or at any time within `life`, the lifetime of its entry.
+    /// Records a queue poll that was handed to a connection. The owner may get a reservation with the TTL `hand_over`,
+    /// immediately or at any time within `life`, the TTL of its queue entry.
     pub fn polled(&mut self, connection: ConnectionId, now: Instant, hand_over: Ttl, life: Duration) {
         self.wrote(connection, now, hand_over);
         self.queued_until = self.queued_until.max(now.after(life));
@@ -83,7 +84,7 @@ impl Doubt {
             &mut self.unanswered_earlier
         };
         *unanswered = unanswered.saturating_sub(1);
-        // A waiter in the queue may get the key at any moment until it leaves.
+        // `Queued` counts too: the node may reserve the key for a queued owner at any time.
         if matches!(
             reply,
             Reply::Granted
@@ -147,7 +148,7 @@ impl Doubt {
         self.unanswered_here == 0 && self.unanswered_elsewhere() == 0
     }
 
-    /// Whether the node granted a set, and has answered every other.
+    /// Whether a set succeeded or may have, and none is unanswered.
     pub fn is_granted(&self) -> bool {
         self.granted && self.is_answered()
     }
@@ -172,7 +173,7 @@ impl Doubt {
         let unanswered = elsewhere.saturating_add(self.unanswered_here);
         let open = if connection == self.connection { elsewhere } else { unanswered };
         match reply {
-            // With several candidates, the deleted key may stem from another write than the one in flight.
+            // If several writes can have created the key, the deletion does not prove that the one in flight was executed.
             Reply::Granted | Reply::HandedOver => open == 0 || (unanswered == 1 && !self.granted),
             reply if reply.denies_ownership() => open == 0,
             _ => false,

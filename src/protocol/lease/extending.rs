@@ -25,7 +25,7 @@ impl Lease {
         lease.longest = longest.max(terms.ttl);
         let doubt = if owed { Doubt::owed } else { Doubt::named };
         lease.doubts.fill(doubt(now, lease.longest));
-        // Which grants counted is not transferred, so assume that all did.
+        // The other process does not transfer which grants counted, so assume that all did.
         lease.voters = terms.quorum.all();
         lease
     }

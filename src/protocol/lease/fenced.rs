@@ -14,7 +14,7 @@ impl Lease {
         self.fencing.as_ref().and_then(|fencing| fencing.token())
     }
 
-    /// The token that accompanies every extension and healing claim.
+    /// The token that accompanies every raise, extension and healing claim.
     pub(super) fn carry(&self) -> Option<Carry> {
         self.fencing.as_ref().map(|fencing| fencing.carry())
     }
@@ -37,8 +37,8 @@ impl Lease {
         }
     }
 
-    /// Whether the counter in a reply, if any, is plausible. If it corroborates an earlier implausible one, that node's
-    /// grant is counted now.
+    /// Whether the reply has no counter or an acceptable one. If its counter corroborates another node's implausible one,
+    /// that node's grant is counted now.
     pub(super) fn believes(&mut self, answer: &Answer, reply: &Reply, now: Instant) -> bool {
         let (true, Reply::Fenced(number)) = (self.is_numbering(answer.call), &answer.reply) else {
             return true;
@@ -56,7 +56,7 @@ impl Lease {
         believed
     }
 
-    /// Rejects the implausible grant once no other node is left to corroborate it.
+    /// Rejects a grant with an implausible counter, once no other node is left to corroborate it.
     pub(super) fn give_up_doubted(&mut self, now: Instant) {
         let waits = self.fencing.as_ref().is_some_and(|fencing| fencing.has_doubted());
         if waits && self.round.verdict() == Verdict::Pending && self.round.pending().len() == 1 {
@@ -64,7 +64,7 @@ impl Lease {
         }
     }
 
-    /// Counts the implausible grant as a non-vote.
+    /// Records a grant that still awaits corroboration as [`Uncounted::Implausible`].
     pub(super) fn refuse_doubted(&mut self, now: Instant) {
         if let Some(node) = self.fencing.as_mut().and_then(|fencing| fencing.take_doubted())
             && matches!(self.request, Purpose::Acquire(_))

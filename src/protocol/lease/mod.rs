@@ -53,8 +53,8 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Adapts the timeouts to the slowest node's round trip, but never beyond the point where a grant would be too
-    /// late.
+    /// Adapts the timeouts to the slowest node's round trip. They are capped where a grant would leave less than the minimum
+    /// validity.
     #[must_use]
     pub fn adapted(self, slowest: RoundTrip) -> Self {
         let Timeouts { reply, limit: Some(limit) } = self.timeouts.adapted(slowest) else { return self };
@@ -122,8 +122,8 @@ pub struct Resumed {
     pub owed: bool,
 }
 
-/// The ID of an undo's calls. They belong to no round, so that the report keeps the votes of the failed one. Their
-/// cleanups track the outcome.
+/// The call ID of an undo. An undo starts no round, so that the report keeps the votes of the failed one; its cleanups track
+/// the outcome.
 pub const UNDO: CallId = CallId(u64::MAX);
 
 /// The result of an acquire, extension or release.
@@ -131,7 +131,8 @@ pub const UNDO: CallId = CallId(u64::MAX);
 pub enum Event {
     /// The lock was acquired.
     Held(Validity),
-    /// The acquire failed. The lease is over, and its writes are being undone.
+    /// The acquire or resume failed. After an acquire, the lease is over and its writes are being undone. After a resume,
+    /// the caller decides whether to release.
     Failed(Failure),
     /// The lock was extended.
     Extended(Validity),
@@ -144,7 +145,7 @@ pub enum Event {
 /// Why an acquire failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// Another client holds the lock, or several split the votes.
+    /// Another client holds the lock, or several split the votes. For a resume: the nodes no longer have the owner.
     Contended,
     /// Too few nodes replied.
     Unavailable,
@@ -206,7 +207,7 @@ pub enum End {
     Expired,
     /// Too few nodes still have this owner.
     Lost,
-    /// Too few nodes still have this owner, and most of the others have another one.
+    /// Too few nodes still have this owner, and most of those that deny it have another owner.
     TakenOver,
     /// It reached `max_hold`.
     MaxHoldReached,
@@ -270,8 +271,8 @@ pub struct Lease {
     round_trip: Duration,
     /// The queue node that reserved the key for this claim.
     voted_by: Option<NodeId>,
-    /// The connection and number of the waiter's polls that were still unanswered when the wake-up arrived. Their
-    /// replies go to the waiter, but the first reply to a claim on that connection proves that they were executed.
+    /// The waiter's polls that were unanswered when its claim began: their connection, and how many. Their replies never
+    /// reach the lease, but the first reply to a claim on that connection proves that they were executed.
     unanswered_polls: (ConnectionId, u8),
     /// The claim failed, and the waiter has not yet taken back the reservation.
     can_surrender: bool,
@@ -336,14 +337,15 @@ impl Lease {
         lease
     }
 
-    /// Makes the acquire ask refusing nodes again, as a patient claim does. Call it before the first send.
+    /// Makes the acquire retry refusing nodes within its round, as a claim after a wake-up does. Call it before the first
+    /// send.
     pub fn retry_refusals(&mut self) {
         let started = self.round.started();
         let budget = RetryBudget::new(self.terms.quorum, started, started.after(self.terms.timeouts.reply));
         self.retry_budget = Some(Box::new(budget));
     }
 
-    /// Whether the current round asks refusing nodes again.
+    /// Whether the current round retries refusing nodes.
     pub fn retries_refusals(&self) -> bool {
         self.retry_budget.is_some()
     }
@@ -398,15 +400,15 @@ impl Lease {
         !self.unsent.is_empty()
     }
 
-    /// Whether this is a patient claim's first request to the node. The previous holder has just released there, so a
-    /// plain set is likely to succeed and cheaper than a script. If it fails, the retry is a claim.
+    /// Whether this is the first request to the node in a round that retries refusals. The previous holder has just released
+    /// there, so a plain set is likely to succeed, and is cheaper than a script. If it fails, the retry is a claim.
     fn is_expected_free(&self, node: NodeId) -> bool {
         self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
     }
 
     fn next_unsent(&mut self) -> Option<NodeId> {
-        // Order matters only for releases and for claims after a hand-over: both must visit the nodes in the same
-        // order.
+        // Releases and claims after a hand-over visit the nodes in the same order, so that a claim does not overtake the
+        // release that frees its key. For other requests the order does not matter.
         let ordered = self.voted_by.is_some() || matches!(self.request, Purpose::Release | Purpose::Undo);
         let Some(queues) = self.queues.filter(|_| ordered) else { return self.unsent.pop() };
         let node = queues.next(self.unsent)?;
@@ -414,7 +416,7 @@ impl Lease {
         Some(node)
     }
 
-    /// Whether the node admitted the call: on which connection, or why not.
+    /// Reports whether the node admitted a call: on which connection, or why not.
     pub fn handle_sent(
         &mut self,
         node: NodeId,
@@ -448,7 +450,8 @@ impl Lease {
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
-            // Without the old deadline, a successor's replicated key does not prove that the lock never expired.
+            // G5: without the old deadline, a key that a new primary got by replication does not prove that the lock never
+            // expired.
             Purpose::Resume { before: Instant::FAR_FUTURE }
                 if matches!(eligibility, Eligibility::Confirmed { .. }) =>
             {
@@ -464,8 +467,8 @@ impl Lease {
     /// Processes a reply to a call of this or an earlier round.
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
         let reply = self.weighed(&answer);
-        // The driver may have deferred this grant. Then use the time at which it was read, so that the report shows the
-        // node's real latency.
+        // The mailbox may have held this grant without waking the driver. Record the time at which it was read, so that the
+        // report shows the node's real latency.
         let may_have_waited =
             answer.reply.is_granted() && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let Answer { node, call, connection, creates, .. } = answer;
@@ -618,7 +621,7 @@ impl Lease {
         if call != self.call {
             return;
         }
-        // Both mean that the node removed this owner. Who comes next does not concern this lease.
+        // Both replies mean that the node removed this owner, so they count as grants of the release.
         let taken = matches!(reply, Reply::Awaited | Reply::HandedOver);
         let reply = if taken { Reply::Granted } else { reply };
         let reply = self.weigh_raise(node, reply);
@@ -672,8 +675,7 @@ impl Lease {
         }
     }
 
-    /// Completes an acquire that reached its quorum. The validity is checked only now, after the deciding reply (rule
-    /// 1).
+    /// Completes an acquire that reached its quorum. The validity is checked after the deciding reply (rule 1).
     fn acquired(&mut self, now: Instant) {
         let validity = match self.fresh_validity(now) {
             Ok(validity) => validity,

@@ -42,7 +42,7 @@ impl Lease {
         }
     }
 
-    /// The release without its hand-over, which the pending cleanups carry out.
+    /// The release as a bare deletion, for sending it again. Any hand-over is left to the pending cleanups.
     pub fn plain_release(&self) -> Operation {
         let release = Operation::Release { key: self.key.clone(), owner: self.owner, asks: false };
         self.reader.iter().fold(release, |release, reader| self.for_reader(reader, release))
@@ -55,7 +55,8 @@ impl Lease {
         !{ self.releasing }.any(|node| may_have_set.contains(node) || self.doubts[node.index()].is_granted())
     }
 
-    /// Whether a release went to a node that has replied to nothing yet, so that it may not even have been written.
+    /// Whether an unanswered release is for a node that has not replied in this round. It may still be in the client's send
+    /// queue.
     pub fn has_unwritten_undo(&self) -> bool {
         !(self.releasing & (self.round.pending() | self.round.timed_out())).is_empty()
     }
@@ -131,8 +132,8 @@ impl Lease {
         self.contended || self.end() != Some(End::Released)
     }
 
-    /// Whether the release checks this node for waiters. They queue on the best-ranked node of their list while it is
-    /// healthy, so the others are checked only if that node did not grant. A waiter elsewhere polls within a second.
+    /// Whether the release checks this node for waiters. Waiters queue on the best-ranked node of their list while it is
+    /// healthy, so other nodes are checked only if that one did not grant. A waiter that is missed polls within a second.
     pub(super) fn asks(&self, node: NodeId, queues: QueueNodes) -> bool {
         let is_well = |best: NodeId| self.doubts.get(best.index()).is_some_and(Doubt::is_granted);
         queues.asked.contains(node) || !{ queues.asked }.all(is_well)

@@ -12,13 +12,13 @@ use crate::protocol::time::Instant;
 /// Retries per node without a pause. The round trip is a pause in itself, and timers are coarse.
 const IMMEDIATE_RETRIES: u8 = 2;
 
-/// The first pause is this fraction of a round trip, and doubles from there.
+/// The first pause is the time since the round began divided by this. Each further pause doubles.
 const FIRST_PAUSE_DIVISOR: u32 = 8;
 
 /// About the time that a server needs for a command or two.
 const MIN_PAUSE: Duration = Duration::from_micros(50);
 
-/// The budget, in round trips of the node that completes a quorum of replies: the first request and two more.
+/// How long refusals are retried, as a multiple of the time until a quorum first replied: the first request and two retries.
 const BUDGET_ROUND_TRIPS: u32 = 3;
 
 /// The smallest budget. On a busy machine, round trips vary by more than their own length.

@@ -1,4 +1,4 @@
-//! Auxiliary keys, and operations outside any lease. None of them can grant or free a lock.
+//! Auxiliary keys, and operations outside any lease. None of them can grant a lock, or free one that has not been revoked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub const MAX_READERS: usize = 10_000;
 /// The most bytes of a record that are read.
 pub const MAX_RECORD: usize = 640;
 
-/// The same for a long record.
+/// The most bytes that [`Auxiliary::ReadLongRecord`] reads.
 pub const MAX_LONG_RECORD: usize = 8_192;
 
 /// A request outside any lease. It needs no cleanup if its reply is lost.
@@ -40,9 +40,9 @@ pub enum Auxiliary {
     },
     /// Store a decimal number as a record, without lowering the number or the TTL that it has.
     RaiseCount {
-        /// The least number.
+        /// The number to raise it to.
         count: u32,
-        /// The least TTL.
+        /// The TTL to raise it to.
         ttl: Ttl,
     },
     /// Read a record.
@@ -112,7 +112,7 @@ pub struct Scanned {
     pub record: Option<Arc<[u8]>>,
 }
 
-/// The key that belongs to `key` under this suffix.
+/// The name of the auxiliary key of `key` with this suffix.
 pub fn auxiliary_key(key: &Key, prefix: &[u8], suffix: &[u8]) -> Key {
     let mut name = Vec::new();
     write_auxiliary_key(key, prefix, suffix, |part| name.extend_from_slice(part));

@@ -9,12 +9,12 @@ macro_rules! helper_keys {
     ($($(#[$doc:meta])* $name:ident = $suffix:literal;)*) => {
         $($(#[$doc])* pub const $name: &[u8] = $suffix.as_bytes();)*
 
-        /// How the client's own keys end. A lock with such a name could be overwritten or deleted while it is held.
+        /// The suffixes of the client's own keys. A lock with such a name could be overwritten or deleted while it is held.
         pub const RESERVED_SUFFIXES: &[&str] = &[$($suffix),*];
     };
 }
 
-// Every helper key takes its name from this list. Clients of earlier releases use the same names.
+// Every helper key takes its name from this list. Older client versions use the same names.
 helper_keys! {
     /// The sorted set that is a key's wait queue.
     QUEUE_SUFFIX = ":redquorum:line";
@@ -26,7 +26,7 @@ helper_keys! {
     READERS_SUFFIX = ":redquorum:readers";
     /// The lock that orders the readers and writers of a key.
     GATE_SUFFIX = ":redquorum:gate";
-    /// The key, never set, under which the waiters of a semaphore queue.
+    /// The key under which a semaphore's waiters queue. It is never set.
     PERMITS_SUFFIX = ":redquorum:permits";
     /// The record that describes a key's holder.
     HOLDER_SUFFIX = ":redquorum:holder";

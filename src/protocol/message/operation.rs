@@ -83,9 +83,9 @@ pub enum Operation {
         /// The TTL, counted from execution.
         ttl: Ttl,
     },
-    /// `SET NX`, and raise the fencing counter to the candidate. These are separate plain commands, so the counter
-    /// rises even if the set is refused. If the set succeeds but the counter did not rise, the node follows up with a
-    /// claim. A grant is a [`Reply::Fenced`](super::Reply::Fenced).
+    /// `SET NX`, and raise the fencing counter to the candidate. These are separate plain commands, so the counter rises
+    /// even if the set is refused. If the set succeeds but the counter did not rise, the node layer follows up with a claim.
+    /// A grant is a [`Reply::Fenced`](super::Reply::Fenced).
     SetFenced {
         /// The key.
         key: Key,

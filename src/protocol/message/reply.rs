@@ -61,7 +61,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Whether the reply came from the server, rather than standing in for a missing one.
+    /// Whether the reply came from the server, as opposed to being a placeholder for a missing one.
     pub fn is_an_answer(&self) -> bool {
         !matches!(self, Self::NotSent(_) | Self::Unknown(_))
     }
@@ -150,7 +150,7 @@ impl fmt::Display for Uncounted {
 pub struct Place {
     /// The number of entries before this one. Some of them may be dead.
     pub before: u32,
-    /// The owner of the entry directly before this one, if the node reports it.
+    /// The owner of the entry directly ahead of this one, if the node reports it.
     pub behind: Option<Owner>,
     /// The entry's sort key, which is its arrival time. Sending it again restores the position.
     pub score: u64,

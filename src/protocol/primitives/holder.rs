@@ -58,7 +58,7 @@ pub struct HolderRecord {
     pub acquired: u64,
     /// The caller's text.
     pub metadata: String,
-    /// Whether the holder still waits for another key. Stored as the version `waiting`, which earlier releases ignore.
+    /// Whether the holder still waits for another key. Stored as the version `waiting`, which older client versions ignore.
     pub is_waiting: bool,
 }
 

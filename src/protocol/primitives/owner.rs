@@ -1,5 +1,5 @@
-//! The marks in an owner's leading bits. They tell the scripts what a queue entry waits for, in a form that earlier
-//! releases store and pass on unchanged.
+//! The marks in an owner's leading bits. They tell the scripts what a queue entry waits for, in a form that older client
+//! versions store and pass on unchanged.
 //!
 //! Marks affect only the order of waiters. A random owner may bear one by chance, which is harmless.
 

@@ -1,7 +1,7 @@
-//! Taking a lock from a holder without making a second one.
+//! Revokes a lock without ever allowing two holders.
 //!
-//! Deleting the key would admit the next holder while the first guard is valid. Instead its value becomes a tombstone
-//! with the same expiry: the holder's extensions fail, and its validity stays covered.
+//! Deleting the key would admit the next holder while the first guard is valid. Instead its value becomes a tombstone with
+//! the same expiry: the holder's extensions fail, but the key outlasts its validity.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +53,9 @@ pub fn target(quorum: Quorum, replies: &[Reply], shown: &str) -> Result<Arc<[u8]
     Err(Obstacle::NotRevocable(reason))
 }
 
-/// When the last tombstone expires, if these replies to a revocation confirm it. They do if the nodes without a tombstone
-/// cannot form a quorum: a minority of tombstones would expire and be healed.
+/// The time until the last tombstone expires; `None` unless these replies confirm the revocation. They do if the nodes
+/// without a tombstone cannot form a quorum. Otherwise the holder could keep extending, and heal the keys once the
+/// tombstones expire.
 pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
     let remaining = |reply: &Reply| match reply {
         Reply::Data(Data::Revoked(remaining)) => Some(*remaining),

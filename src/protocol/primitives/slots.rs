@@ -10,7 +10,7 @@ use crate::protocol::quorum::Quorum;
 /// The most permits of a semaphore.
 pub const MAX_PERMITS: usize = 256;
 
-/// Stands between a semaphore's name and the number of a slot.
+/// Separates a semaphore's name from the number of a slot.
 const SLOT_INFIX: &[u8] = b":slot:";
 
 /// The keys of one semaphore.

@@ -1,4 +1,4 @@
-//! Acquiring one lease of a request: carries out the steps of its [`Acquisition`] with attempts and stays in the queue.
+//! Acquires one lease of a request: carries out the steps of its [`Acquisition`], by direct attempts or through the queue.
 
 use super::queued::Queued;
 use super::spec::{Role, Spec};
@@ -14,7 +14,7 @@ use crate::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::{Event as WaiterEvent, Waiter};
 
-/// The contest for one lease.
+/// The state of acquiring one lease.
 #[derive(Clone, Debug)]
 pub(super) struct Contender {
     index: usize,
@@ -29,24 +29,24 @@ pub(super) struct Contender {
 
 #[derive(Clone, Debug)]
 enum Activity {
-    /// The acquisition's step says what it waits for.
+    /// Nothing is in progress here; the acquisition's current step says what comes next.
     Idle,
     Attempting,
-    /// The attempt lacked connections, which may come back.
+    /// The attempt failed for lack of suspect nodes, which may recover. They are checked again at `check_at`.
     AwaitingNodes {
         failed: Box<Failed>,
         check_at: Instant,
     },
-    /// The attempt found its slot taken, and the nodes are being asked for the others.
+    /// The attempt found its semaphore slot taken, and a probe for free slots is in flight.
     Probing(Box<Failed>),
     Claiming,
     Held,
-    /// The host had no owner.
+    /// The host could not supply a new owner, and will report why.
     Stopped,
 }
 
 impl Contender {
-    /// Starts the contest. `refused` says that an attempt has just met another holder.
+    /// Starts acquiring lease `index`. `refused` means that an attempt for this key has just found another holder.
     pub(super) fn start(
         index: usize,
         wait: Wait,
@@ -60,9 +60,9 @@ impl Contender {
             refused || spec.is_contended(role, host) || host.attempts_in_flight(role.queue()) >= crowd
         };
         let contended = match role {
-            // Many readers at once are no contention, and they queue only behind a writer.
+            // Concurrent readers do not contend with each other; they queue only behind a writer.
             Role::Reader { .. } => false,
-            // Each slot may still be free, and entering a large semaphore's queue costs far more than an attempt.
+            // Allow one direct attempt per slot: each may be free, and entering a large semaphore's queue costs far more.
             Role::Permit(semaphore) => is_busy(MAX_DIRECT_ATTEMPTS.max(semaphore.slots().len() as u32)),
             Role::Lock(_) | Role::Gate(_) => is_busy(MAX_DIRECT_ATTEMPTS),
         };
@@ -100,7 +100,7 @@ impl Contender {
         self.queued.as_ref().map(|queued| &queued.waiter)
     }
 
-    /// Why it failed.
+    /// Why the acquisition failed.
     pub(super) fn end(&self) -> End {
         self.acquisition.clone().into_end()
     }
@@ -212,7 +212,7 @@ impl Contender {
     fn advance(&mut self, spec: &Spec, host: &mut impl Host) {
         while matches!(self.activity, Activity::Idle) {
             let step = self.acquisition.step();
-            // A reservation is a key, so a request that fails waits for its release as for an undo.
+            // A reservation occupies the key, so a failing request waits for its release as it does for an undo.
             let is_releasing =
                 step == Step::Fail && self.queued.as_mut().is_some_and(|queued| queued.give_up(host));
             if !is_releasing && !matches!(step, Step::Queue { .. }) {
@@ -265,7 +265,8 @@ impl Contender {
         host.start_lease(self.index, lease, Some(role.queue()));
     }
 
-    /// Repeats the attempt if it lacked connections or another slot may be free. Otherwise the acquisition decides.
+    /// Repeats the attempt if it failed on broken connections, or if another slot may be free. Otherwise reports the failure
+    /// to the acquisition.
     fn handle_failed_attempt(&mut self, failed: Failed, spec: &Spec, host: &mut impl Host) {
         let now = host.now();
         match self.retries.after(&failed.round, spec.terms.quorum, spec.terms.timeouts, host, now) {
@@ -290,8 +291,8 @@ impl Contender {
         self.acquisition.handle_failure(failed, host.random(), now);
     }
 
-    /// Whether to look for another slot. The queue does that if it can be used. The first attempt is always followed up, so that
-    /// a very short wait finds a free permit as a request without a wait does.
+    /// Whether to probe for a free slot. That is unnecessary if the request will queue. The first attempt gets a probe even
+    /// after the deadline, so that a very short wait finds a free permit whenever no wait at all would.
     fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
         let acquisition = &self.acquisition;
         semaphore.slots().len() > 1

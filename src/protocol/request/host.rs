@@ -25,7 +25,7 @@ pub trait NodeStates {
 
 /// The client around a [`Request`](super::Request). The runtime, the simulation and the model checker implement it.
 ///
-/// A host reports facts and carries out commands. No method waits, and none calls back into the request: results arrive later
+/// A host reports its state and carries out commands. No method waits, and none calls back into the request: results arrive later
 /// through the request's `handle_*` methods.
 ///
 /// The host keeps the leases and carries their messages, because they outlive the request. It keeps one for each `index`, which
@@ -40,19 +40,19 @@ pub trait Host: NodeStates {
     /// An owner that was never sent before (rule 2). After `None` the request stops, and the host reports why.
     fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner>;
 
-    /// The client's name in the queues.
+    /// The client's ID in the queues.
     fn client(&self) -> ClientId;
 
     /// Whether the node's wake-ups reach the client.
     fn hears_wake_ups(&self, node: NodeId) -> bool;
 
-    /// Whether the node votes; `None` if it is not connected.
+    /// The node's vote eligibility; `None` if it is not connected.
     fn eligibility(&self, node: NodeId) -> Option<Eligibility>;
 
     /// The round-trip estimate of the slowest usable node.
     fn slowest(&self) -> RoundTrip;
 
-    /// The longest recent time of a queue poll, as reported by [`Observation::PollReplied`].
+    /// The longest recent round trip of a queue poll, as reported by [`Observation::PollReplied`].
     fn slowest_poll(&self) -> Duration;
 
     /// The nodes that may keep the key's queue; `None` if the client uses no queues.
@@ -67,8 +67,9 @@ pub trait Host: NodeStates {
     /// The fencing options for a lease that starts now.
     fn fencing(&mut self) -> Options;
 
-    /// Starts a lease in place of any earlier one. An attempt names the `queue` that it bypasses. A lease of the owner that the
-    /// host listens for takes the listening over until its release is sent.
+    /// Starts a lease, replacing any earlier one at `index`. For a direct attempt, `queue` is the key under which
+    /// [`Host::attempts_in_flight`] counts it. If the lease has the owner that was passed to [`Host::listen`], that owner
+    /// stays registered for wake-ups until the lease's release is sent.
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>);
 
     /// A lease that was started and not dropped.
@@ -96,7 +97,7 @@ pub trait Host: NodeStates {
     /// Asks all nodes which of these keys exist. [`Request::handle_probe`](super::Request::handle_probe) follows.
     fn probe(&mut self, keys: Vec<Key>);
 
-    /// Something happened that logs, metrics or hints may record.
+    /// Reports an event for logs, metrics and hints.
     fn observe(&mut self, observation: Observation<'_>);
 }
 

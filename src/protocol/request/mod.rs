@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | this one | The order of the keys, renewal of the held ones, and the end of the request |
 //! | `contender` | One key: attempts, immediate retries and the search for a free slot |
-//! | `queued` | One stay in a queue |
+//! | `queued` | Waiting in a queue |
 //! | `spec` | What each primitive asks for |
 //! | `host` | What the client around the request provides |
 
@@ -31,12 +31,12 @@ use crate::protocol::validity::Validity;
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::Waiter;
 
-/// A key is extended before the request succeeds if its validity ends this share of the TTL before that of the last key. So the
-/// caller gets nearly a whole TTL.
+/// Before the request succeeds, a key is extended if its validity ends more than TTL / this before that of the last key. So
+/// the caller gets nearly a whole TTL.
 const MAX_LAG_DIVISOR: u32 = 10;
 
-/// Each key of a request allows this many attempts that run ahead of the held keys, and as many again once it is held. This
-/// keeps the work linear in the number of keys, in whatever order they become free.
+/// The budget for trying keys in parallel: this many attempts per key at the start, and as many again for each key that is
+/// acquired. It keeps the work linear in the number of keys, in whatever order they become free.
 const ATTEMPTS_PER_KEY: usize = 2;
 
 /// One request.
@@ -53,7 +53,7 @@ pub struct Request {
     parts: Vec<Part>,
     /// The number of leading parts that are held.
     held: usize,
-    /// How many more keys may be tried at once.
+    /// The remaining budget of parallel attempts. See [`ATTEMPTS_PER_KEY`].
     budget: usize,
     phase: Phase,
 }
@@ -63,7 +63,7 @@ pub struct Request {
 pub enum Outcome {
     /// The host's leases are all held.
     Acquired,
-    /// The nodes that were known to have a key have deleted it, or did not reply in time.
+    /// The request failed. The nodes that were known to have one of its keys have deleted it, or did not reply in time.
     Failed {
         /// The lease that could not be acquired.
         index: usize,
@@ -76,7 +76,7 @@ pub enum Outcome {
 enum Part {
     /// One attempt, made at the same time as those for other keys.
     Trying(Contender),
-    /// The first key that is not held, with the request's wait.
+    /// The first key that is not held. Only this part may queue or back off, within the request's wait limit.
     Waiting(Contender),
     Held {
         renewal: Renewal,
@@ -108,12 +108,12 @@ impl Request {
         request
     }
 
-    /// What it asks for.
+    /// What the request asks for.
     pub fn spec(&self) -> &Spec {
         &self.spec
     }
 
-    /// The result, once.
+    /// Takes the result, if the request has ended.
     pub fn poll_outcome(&mut self) -> Option<Outcome> {
         match &mut self.phase {
             Phase::Acquired => {
@@ -149,7 +149,7 @@ impl Request {
         self.head()?.waiter()
     }
 
-    /// A lease has received replies or timed out, and had this event, if any.
+    /// Call this after lease `index` has processed replies or a timeout, with the event that resulted, if any.
     pub fn handle_lease(&mut self, index: usize, event: Option<Event>, host: &mut impl Host) {
         if let (Some(event), Phase::Acquiring | Phase::Refreshing) = (event, &self.phase) {
             self.handle_event(index, event, host);
@@ -178,7 +178,7 @@ impl Request {
         }
     }
 
-    /// The time of [`Request::poll_timeout`] has come.
+    /// Call this once [`Request::poll_timeout`] has passed.
     pub fn handle_timeout(&mut self, host: &mut impl Host) {
         let now = host.now();
         for index in 0..self.parts.len() {
@@ -211,15 +211,15 @@ impl Request {
         self.spec.wait.deadline(self.started)
     }
 
-    /// When a part has something to do. Held keys are renewed by the request itself, so one that is no longer driven keeps
-    /// nothing beyond a TTL.
+    /// The part's next timeout. The request renews its held keys itself, so they expire within a TTL if it is no longer
+    /// driven.
     fn due(&self, index: usize, host: &impl Host) -> Option<Instant> {
         match &self.parts[index] {
             Part::Trying(contender) | Part::Waiting(contender) => contender.poll_timeout(),
             Part::Held { extending: true, .. } => None,
             Part::Held { renewal, .. } => match renewal.due(host.lease(index)?) {
                 Due::Extension(at) | Due::Verdict(at) => Some(at),
-                // A late reply has shown the loss. Extending reports it.
+                // A late reply has shown that the key is lost. Extend at once, which reports the loss as an event.
                 Due::Nothing => Some(self.started),
             },
         }
@@ -308,7 +308,7 @@ impl Request {
                     .iter()
                     .any(|part| matches!(part, Part::Trying(other) if other.is_attempting()))
                 {
-                    // Only their replies show which nodes the undo has to wait for.
+                    // Wait for the other attempts first: their replies show which nodes the undo has to wait for.
                     return false;
                 } else {
                     self.fail(index, end, host);
@@ -329,8 +329,8 @@ impl Request {
         true
     }
 
-    /// Tries up to `limit` further keys at once. It stops before a key that is known to have waiters, so that their order is
-    /// kept. Returns whether it tried any.
+    /// Tries up to `limit` further keys in parallel, and returns whether it tried any. While the request may still wait, it
+    /// stops before a key that is known to have waiters, so as not to overtake them.
     fn try_next(&mut self, limit: usize, host: &mut impl Host) -> bool {
         let (first, now) = (self.parts.len(), host.now());
         for index in (first..self.spec.target.leases()).take(limit) {
@@ -381,7 +381,7 @@ impl Request {
         if self.parts.iter().any(|part| matches!(part, Part::Held { extending: true, .. })) {
             return false;
         }
-        // The last key has passed this check in its own lease.
+        // Require the minimum validity, but no more than the last key has: that one passed the check in its own lease.
         let now = host.now();
         let needed = now.after(self.spec.terms.min_validity).min(valid_until(self.held - 1, host));
         match self

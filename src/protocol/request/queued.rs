@@ -15,10 +15,10 @@ use crate::protocol::wait_queue::rank::{self, Ranks};
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::{Event, QueueVote, Waiter, WaiterSettings};
 
-/// How long a waiter for a permit stays in one slot's own queue before it asks the semaphore's queue again.
+/// How long a waiter for a permit stays in one slot's own queue before it returns to the semaphore's queue.
 const SLOT_QUEUE_STAY: Duration = Duration::from_secs(2);
 
-/// One stay in one queue.
+/// A request's waiter in one queue.
 #[derive(Clone, Debug)]
 pub(super) struct Queued {
     pub(super) waiter: Waiter,
@@ -29,7 +29,7 @@ pub(super) struct Queued {
 }
 
 impl Queued {
-    /// A stay in the queue of `role`. A `score` keeps the position from an earlier queue.
+    /// Prepares to enter the queue of `role`. `score` is the position to keep from an earlier queue.
     pub(super) fn new(spec: &Spec, role: Role<'_>, score: Option<u64>, host: &mut impl Host) -> Option<Self> {
         let mut waiter = waiter(spec, role, role.queue(), role.ranks(host)?, score, host);
         if let Role::Reader { .. } | Role::Permit(_) = role {
@@ -39,7 +39,8 @@ impl Queued {
         Some(Self { waiter, slot_queue_until: None, is_releasing: false })
     }
 
-    /// A stay in the queue of one slot. Plain locks and earlier releases wait there, and serve only those who do so too.
+    /// Prepares to enter the queue of one slot. Plain locks and older client versions wait there, and hand over only to that
+    /// queue.
     pub(super) fn for_slot(
         spec: &Spec,
         role: Role<'_>,
@@ -61,7 +62,7 @@ impl Queued {
         self.waiter.poll_timeout().into_iter().chain(self.slot_queue_until).min()
     }
 
-    /// Sends the waiter's commands and supplies its owners. Returns whether the host had enough of them.
+    /// Sends the waiter's commands and supplies the owners that it needs. Returns false if the host could not supply one.
     pub(super) fn flush(&mut self, role: Role<'_>, host: &mut impl Host) -> bool {
         self.send(host);
         if let Some((node, waited)) = self.waiter.poll_missed() {
@@ -79,7 +80,8 @@ impl Queued {
         true
     }
 
-    /// Returns whether the node took the waiter's release, if there was one.
+    /// Sends the waiter's pending commands. Returns whether they included a release of its current owner that the node
+    /// admitted.
     fn send(&mut self, host: &mut impl Host) -> bool {
         let mut has_left = false;
         while let Some(send) = self.waiter.poll_send() {
@@ -101,7 +103,7 @@ impl Queued {
         self.waiter.poll_event()
     }
 
-    /// Tells the waiter what may have changed during a long wait.
+    /// Updates the waiter's ranking, reply timeout and wake-up mode, which may change during a long wait.
     fn refresh(&mut self, spec: &Spec, role: Role<'_>, host: &impl Host) {
         let ranks =
             if self.slot_queue_until.is_some() { host.ranks(self.waiter.key()) } else { role.ranks(host) };
@@ -138,7 +140,7 @@ impl Queued {
         self.waiter.handle_timeout(host.now());
     }
 
-    /// Takes the waiter's place among the other waiters of its client.
+    /// Reports a poll's result to the client's groups, which add the waiter to one and decide whether it leads.
     pub(super) fn join_group(&mut self, place: &Place, dropped: bool, host: &mut impl Host) {
         host.observe(Observation::Queued { waiter: &self.waiter, place, dropped });
         let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();
@@ -162,7 +164,7 @@ impl Queued {
             let key = self.waiter.key().clone();
             return Some(Lease::acquire(terms, key, owner, Asking::Claim, options, host.now()));
         }
-        // A turn reserves nothing under the lock's key, so the claim is an attempt with an owner of its own.
+        // Readers and permit waiters have no reservation on the key that they lock, so they claim it with a new owner.
         let owner = host.new_owner(OwnerKind::Plain)?;
         let key = if let Role::Reader { key, .. } = role { key.clone() } else { self.waiter.offered_key() };
         let mut lease = Lease::acquire(terms, key, owner, Asking::Claim, options, host.now());
@@ -176,7 +178,7 @@ impl Queued {
         Some(lease)
     }
 
-    /// The claim of lease `index` failed in this round.
+    /// Reports to the waiter that its claim, lease `index`, failed with the votes in `round`.
     pub(super) fn handle_failed_claim(
         &mut self,
         index: usize,
@@ -191,7 +193,7 @@ impl Queued {
         self.waiter.claim_failed(doubt, failure, host.now());
     }
 
-    /// Sends what takes the waiter out of the queue. Returns whether that releases a reservation and has had no reply yet.
+    /// Takes the waiter out of the queue. Returns whether the release of a reservation still awaits its reply.
     pub(super) fn give_up(&mut self, host: &mut impl Host) -> bool {
         let had_reservation = self.waiter.keeps_reservation();
         self.waiter.give_up();

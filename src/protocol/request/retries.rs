@@ -1,4 +1,4 @@
-//! Repeating a round at once if it failed only because connections ended or stalled under it.
+//! Repeats a round immediately if it failed only because connections broke or stalled.
 
 use std::time::Duration;
 
@@ -20,9 +20,9 @@ const MAX_RECHECK: Duration = Duration::from_millis(50);
 pub enum Retry {
     /// Another round. An acquire uses a new owner for it, so no write with an unknown outcome is repeated.
     Now,
-    /// Ask again at this time: suspect nodes may only be slow.
+    /// Call [`Retries::after`] again at this time: suspect nodes may only be slow.
     CheckAt(Instant),
-    /// The failure stands.
+    /// Do not retry.
     No,
 }
 
@@ -31,7 +31,7 @@ pub enum Retry {
 pub struct Retries(u8);
 
 impl Retries {
-    /// Decides about a failed round. Only adaptive `timeouts` wait for suspect nodes, up to their limit.
+    /// Decides whether to repeat a failed round. Only adaptive `timeouts` wait for suspect nodes, up to their limit.
     pub fn after(
         &mut self,
         round: &Round,

@@ -36,7 +36,7 @@ pub struct Spec {
     pub fenced: bool,
     /// The longest time for which each lease may be held.
     pub max_hold: Option<Duration>,
-    /// Others usually wait for the key, as in an election.
+    /// Whether to assume that the key has waiters, as in an election.
     pub contended: bool,
 }
 
@@ -88,7 +88,7 @@ impl Target {
         }
     }
 
-    /// The index of the first lease that the caller depends on. A gate before it only orders.
+    /// The index of the first lease that provides exclusion. A writer's gate comes before it, and affects only the order.
     pub fn first_guarded(&self) -> usize {
         usize::from(matches!(self, Self::Write { .. }))
     }
@@ -122,8 +122,8 @@ impl<'a> Role<'a> {
         }
     }
 
-    /// The nodes that may keep that queue. A semaphore uses those of its first slot, where it sees the waiters of earlier
-    /// releases.
+    /// The nodes that may keep that queue. A semaphore uses those of its first slot, so that its queue can see the waiters
+    /// of older client versions, which queue per slot.
     pub(super) fn ranks(self, host: &impl Host) -> Option<Ranks> {
         match self {
             Self::Permit(semaphore) => host.ranks(&semaphore.slot(0)),
@@ -175,7 +175,8 @@ impl Spec {
                 (queues.map(|queues| QueueNodes { nodes: self.terms.quorum.all(), ..queues }), true)
             }
             Role::Reader { key, .. } => (queues, host.is_contended(key)),
-            // Readers arrive during a write unnoticed. Asking for them first would delay them all by a round trip.
+            // Readers may have queued without the writer knowing. Checking for waiters before the hand-over would cost them
+            // a round trip.
             Role::Gate(_) => (queues, true),
             Role::Lock(_) => (queues, self.is_contended(role, host)),
         };

@@ -56,8 +56,8 @@ impl Paused {
         self.jump.within
     }
 
-    /// Converts a time from before the correction to the corrected clock. `None` if it is unknown on which side of the
-    /// pause it lies.
+    /// Converts a time that was read from the uncorrected clock to the corrected one. `None` if it may lie on either side of
+    /// the pause.
     pub fn on_corrected(self, moment: Instant) -> Option<Instant> {
         if moment <= self.jump.after {
             Some(moment)

@@ -30,7 +30,7 @@ pub enum Eligibility {
         /// Extensions count in rounds that began at this time or later.
         extends_from: Instant,
     },
-    /// They do not count: the node is a replicated group, and another server may be its primary.
+    /// They do not count: the node is a replicated group without a valid confirmation, so another server may be its primary.
     Unconfirmed,
 }
 
@@ -87,8 +87,8 @@ impl Eligibility {
         }
     }
 
-    /// The same for an extension. The restart delay does not apply: a node that lost other keys can still attest that
-    /// it has this one. Replicas and duplicates remain excluded, since each server has one vote.
+    /// Like [`Eligibility::weigh`], for an extension. The restart delay does not apply: a node that lost other keys can
+    /// still attest that it has this one. Replicas and duplicates remain excluded, since each server has one vote.
     pub fn weigh_extension(self, reply: Reply, started: Instant) -> Reply {
         match self {
             Self::CountsFrom(_) => reply,

@@ -1,12 +1,12 @@
-//! Groups the signs of one data loss into one event, so that it is logged and counted once. A single flush shows up as
-//! a missing marker, then a recent marker, then a lower probe counter.
+//! Groups the symptoms of one data loss into one event, so that it is logged and counted once. A single flush shows up as a
+//! missing marker, then a recent marker, then a lower probe counter.
 
 use std::time::Duration;
 
 use super::{Eligibility, Evidence};
 use crate::protocol::time::Instant;
 
-/// Signs that appear within this time belong to one event.
+/// Symptoms that appear within this time belong to one event.
 const SAME_EVENT_WINDOW: Duration = Duration::from_secs(2);
 
 /// A node's current restart delay, and when it was last reported.

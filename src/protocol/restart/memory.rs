@@ -80,7 +80,8 @@ impl Memory {
         Self { delay, ..Self::default() }
     }
 
-    /// Declares the node a replicated group. A primary that returns is then a failback and no sign of a load balancer.
+    /// Declares the node a replicated group. A run ID that returns is then a failback, and does not indicate a load
+    /// balancer.
     pub fn expect_failovers(&mut self) {
         self.expects_failovers = true;
     }
@@ -123,7 +124,7 @@ impl Memory {
 
     fn postpone_vote(&mut self, bound: &AgeBound, now: Instant) -> Option<Evidence> {
         let (delay, age) = (self.delay?, bound.age?);
-        // An age beyond the delay was reached before this probe, so a round that waited for the connection counts too.
+        // If the age exceeds the delay, backdate the eligibility, so that a round that began while connecting counts too.
         let excess = age.saturating_sub(delay.min_age);
         let from = now
             .after(delay.min_age.saturating_sub(age))
@@ -138,7 +139,8 @@ impl Memory {
         self.marker.is_some_and(|marker| self.outdated_marker == Some(marker.id))
     }
 
-    /// Whether a clock jump has yet to be attributed, which calls for an early probe.
+    /// Whether it is still open which clock caused a jump, the node's or the client's. The next probe should then come
+    /// early.
     pub fn awaits_clock(&self) -> bool {
         self.pending_step.is_some()
     }
@@ -310,7 +312,8 @@ impl Memory {
         self.last_probe_sent.is_some_and(|probed| start.since(probed) <= MAX_RESTART_GAP)
     }
 
-    /// A run ID never comes back after a restart. If one does, several servers share the address.
+    /// Remembers the previous run ID. A restart never reuses one, so if `run` was seen before, several servers share the
+    /// address.
     fn record_run_change(&mut self, before: Option<Id>, run: Option<Id>, now: Instant) {
         if !self.expects_failovers && run.is_some() && self.earlier_runs.contains(&run) {
             let least = self.delay.map(RestartDelay::least).unwrap_or_default();
@@ -345,9 +348,9 @@ impl Memory {
         ahead
     }
 
-    /// Decides whether the marker must be replaced. A new client can detect a restart or a missing marker by itself,
-    /// but other losses are visible only to clients that knew the node. `before` is the marker and the node's time at
-    /// the previous probe.
+    /// Decides whether the marker must be replaced. A new client can detect a restart or a missing marker by itself, but
+    /// other losses are visible only to clients that knew the node. `before` is the marker and the node's time at the
+    /// previous probe, and `ahead` whether the node's clock has jumped forward since.
     fn check_marker_date(
         &mut self,
         before: (Option<Marker>, Option<u64>),

@@ -9,7 +9,7 @@
 //! | `memory` | The memory age of one node, from its probes |
 //! | `adoption`, `marker_policy` | Whether a node without a marker is new; when a marker is replaced |
 //! | `probe_counter` | Whether a node's data was rolled back |
-//! | `episode` | Which signs of data loss belong to one event, for the log |
+//! | `episode` | Which symptoms of data loss belong to one event, for the log |
 //! | `identity` | Which nodes are the same server, or have a replicated marker |
 //! | `client_clock` | Whether a clock jump was the node's or the client's |
 //! | `eligibility` | Whether a reply counts as a vote |
@@ -169,7 +169,7 @@ impl Reading {
     }
 }
 
-/// The reason for which a node's restart delay began.
+/// Why a node's restart delay began.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Evidence {
     /// Its uptime is shorter than the delay.

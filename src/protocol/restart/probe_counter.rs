@@ -16,7 +16,7 @@ pub(super) struct ProbeCounter {
 /// What the counter shows about a node's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
-    /// It includes the last probe's write.
+    /// The data includes the last probe's write.
     Intact,
     RolledBack,
     Unknown,

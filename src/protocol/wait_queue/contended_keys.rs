@@ -13,14 +13,15 @@ use crate::protocol::quorum::NodeId;
 /// The most keys remembered, about half a megabyte. On overflow an arbitrary one is evicted.
 const MAX_KEYS: usize = 4_096;
 
-/// With this many attempts of one client in flight for a key, further acquisitions enter the queue at once. Otherwise a crowd
-/// that starts together would overrun the nodes' backlog, and retry instead of waiting.
+/// With this many attempts of one client in flight for a key, further acquisitions enter the queue directly. Otherwise a
+/// burst of requests would exceed the nodes' admission limit, and retry instead of waiting.
 pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 
-/// What a queue node's reply to a release says about waiters.
+/// Maps a queue node's reply to a release to the hint for [`ContendedKeys::released`].
 ///
-/// A holder that finds another owner there has probably overtaken a waiter with a reservation. Unless it queues next time, it
-/// can do so again without limit. A failed attempt always finds another owner, so its undo says nothing.
+/// If a holder finds another owner there, it has probably overtaken a waiter with a reservation, and could do so
+/// indefinitely unless it queues next time. So that reply counts as "has waiters". An undo is exempt: a failed attempt
+/// expects another owner.
 pub fn as_hint(call: CallId, reply: &Reply) -> &Reply {
     match reply {
         Reply::Held(_) | Reply::NotOurs if call != UNDO => &Reply::Awaited,
@@ -57,7 +58,7 @@ impl ContendedKeys {
         if !matches!(reply, Reply::Awaited | Reply::HandedOver | Reply::Granted) {
             return;
         }
-        // Requests for a permit look up their semaphore's queue, and plain locks the slot.
+        // Mark both keys: requests for a permit check the semaphore's queue key, and plain locks the slot's key.
         let semaphore = Semaphore::of_slot(key).map(|(queue, _)| queue);
         for key in semaphore.iter().chain([key]) {
             if *reply != Reply::Granted {

@@ -43,8 +43,8 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 /// A leader is replaced this long after it should have polled or claimed.
 const LEADER_GRACE: Duration = Duration::from_millis(400);
 
-/// The most hand-overs within the client that may precede the queue node's wake-ups. Without a limit, a client would never notice
-/// that the node has reserved the key for someone who re-entered ahead of its waiters.
+/// The most consecutive hand-overs within the client without a wake-up from the queue node. Without a limit, a client would
+/// never notice that the node has reserved the key for someone who re-entered ahead of its waiters.
 const MAX_UNCONFIRMED_HAND_OVERS: u8 = 2;
 
 /// The result of a waiter's poll.
@@ -114,7 +114,7 @@ struct OwnerState {
     unconfirmed: bool,
     /// See [`PollResult::predecessor`].
     predecessor: Option<Owner>,
-    /// The client woke it on a release of its own, and the node's wake-up is still to come.
+    /// The client woke this owner directly, on releasing the lock before it. The node's wake-up is still to come.
     woken_early: bool,
 }
 
@@ -131,7 +131,7 @@ struct Former {
     key: Key,
     /// When each node's reservation for this owner was last passed on.
     passed_on: BTreeMap<NodeId, Instant>,
-    /// The node's regular wake-up is still to come.
+    /// See [`OwnerState::woken_early`].
     woken_early: bool,
 }
 
@@ -301,7 +301,7 @@ impl Groups {
         Some(cleanup.in_queue(self.client, Ttl::unchecked(PASSED_ON_RESERVATION)))
     }
 
-    /// Whether this is the one wake-up that a regular hand-over brings. Those are exempt from the rate limit.
+    /// Whether this is the first wake-up for an owner that is due one. Such wake-ups are exempt from the rate limit.
     fn expects_wake_up(&mut self, owner: Owner) -> bool {
         let Some(place) = self.owners.get(&owner) else {
             return self
@@ -330,8 +330,9 @@ impl Groups {
         self.signals.push_back((owner, signal));
     }
 
-    /// The releases of a lock of this client have been handed to the nodes. If the next in the queue is a waiter of this client,
-    /// it claims at once: its commands follow the releases on the same connections, which saves the round trip of the wake-up.
+    /// Call this once the releases of one of this client's locks have been handed to the nodes. If the next waiter belongs
+    /// to this client, it claims at once: its commands follow the releases on the same connections, so it need not await the
+    /// wake-up.
     pub fn handle_release(&mut self, released: Owner, key: &Key, now: Instant) {
         let next = self.pacers.keys().find_map(|node| {
             let group = self.groups.get_mut(&(*node, key.clone()))?;
@@ -457,7 +458,8 @@ impl Groups {
         at_once
     }
 
-    /// A waiter sends this command. The poll of a member that can be woken is a heartbeat for its whole group.
+    /// Call this for each queue command that a waiter sends. Unless the waiter gets no wake-ups, its poll is a heartbeat for
+    /// its whole group.
     pub fn handle_send(&mut self, operation: &Operation, now: Instant) {
         if let Operation::Queue { owner, polls: false, .. } = operation
             && let Some((name, _)) = self.owners.get(owner).and_then(|place| place.group.as_ref())
@@ -472,7 +474,7 @@ impl Groups {
         self.pacer(node).took(took);
     }
 
-    /// Signals the waiters that the pacers release. Obsolete requests are skipped without using up a turn.
+    /// Signals the waiters whose paced requests are due. Obsolete requests are skipped, and do not count against the rate.
     fn give_turns(&mut self, now: Instant) {
         for (node, pacer) in &mut self.pacers {
             while let Some((owner, request)) = pacer.pop(now) {
@@ -527,7 +529,7 @@ impl Groups {
     /// The waiter of `owner` continues with a new owner on the node `to`. If it led and `to` ranks worse, its group
     /// follows.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
-        // A replaced leader counts too: waiting for a silent node makes every leader overdue before it moves.
+        // This includes a leader that was replaced: waiting for a silent node makes every leader overdue before it moves.
         if let Some((name, score)) = self.owners.get(&owner).and_then(|place| place.group.clone())
             && name.0 != to
             && let Some(group) = self.groups.get(&name)
@@ -549,7 +551,8 @@ impl Groups {
             && !place.woken_early
             && let Some(group) = self.groups.get_mut(&name)
         {
-            // It claims without a wake-up, so the node may have dropped the others. The next leader polls to find out.
+            // It leaves without a wake-up, so the node may have dropped this client's entries. The next leader polls to find
+            // out.
             group.heartbeat = None;
         }
         self.remove(&name, (score, owner), now);
@@ -559,7 +562,7 @@ impl Groups {
         let Some(group) = self.groups.get_mut(name) else { return };
         let led = group.members.first() == Some(&member);
         group.members.remove(&member);
-        // The next leader does not repeat a due poll that was already sent.
+        // If the due poll has already been sent, the next leader waits a full interval instead of repeating it.
         let poll = group
             .heartbeat
             .filter(|sent| *sent >= group.poll)
@@ -600,7 +603,7 @@ impl Groups {
         }
     }
 
-    /// When a leader may be overdue, or the next turn is due.
+    /// When a leader may be overdue, or the next paced request is due.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let turns = self.pacers.values().filter_map(EnqueuePacer::due);
         turns.chain([self.overdue_from]).min().filter(|due| *due != Instant::FAR_FUTURE)
@@ -628,7 +631,8 @@ impl Groups {
     }
 }
 
-/// The signal of a wake-up that names `key`, for a waiter in the queue of `awaited`. `None` if the two do not belong together.
+/// The signal for a wake-up that names `key`, to a waiter in the queue of `awaited`. `None` if `key` is neither that key nor
+/// a slot of that semaphore.
 fn wake_up_signal(awaited: &Key, key: &Key) -> Option<Signal> {
     if !awaited.ends_with(message::PERMITS_SUFFIX) {
         return (awaited == key).then_some(Signal::Woken);

@@ -58,7 +58,7 @@ impl EnqueuePacer {
         Self { keys, requests, next: Instant::default(), interval: INITIAL_INTERVAL, burst, unanswered: 0 }
     }
 
-    /// Whether a request may go immediately. If so, it uses up a turn.
+    /// Whether a request may be sent immediately. If so, it is counted as sent.
     pub fn enter_at_once(&mut self, now: Instant) -> bool {
         let free = self.keys.is_empty() && self.next <= now;
         if free {
@@ -92,7 +92,7 @@ impl EnqueuePacer {
         request
     }
 
-    /// Uses up a turn.
+    /// Counts a request as sent, and schedules the next.
     pub fn gone(&mut self, now: Instant) {
         self.unanswered = self.unanswered.saturating_add(1);
         if self.unanswered >= MAX_UNANSWERED {

@@ -29,7 +29,7 @@ impl NodeName {
         Self(mix(fnv(marker)))
     }
 
-    /// The name as a number. It is never zero, which stands for "unknown".
+    /// The name as a number. It is never zero, which callers use for "unknown".
     pub fn to_bits(self) -> u64 {
         self.0.max(1)
     }
@@ -181,9 +181,8 @@ impl QueueNodes {
         self
     }
 
-    /// The next node to send to: first a quorum that ends with the best node, then the rest. Releasing on the best node
-    /// last would delay the wake-up, and first would let the waiter's claims overtake the other releases. Claims use
-    /// the same order.
+    /// The next node to send to: those in `early`, then `best`, then the rest. Releasing on `best` last would delay the
+    /// wake-up; releasing there first would let the waiter's claims overtake the other releases. Claims use the same order.
     pub(crate) fn next(&self, unsent: NodeSet) -> Option<NodeId> {
         let early = unsent.filter(|node| self.early.contains(*node)).min();
         early.or_else(|| unsent.contains(self.best).then_some(self.best)).or_else(|| { unsent }.pop())

@@ -10,7 +10,7 @@ pub enum Signal {
     Woken,
     /// A semaphore's queue has offered this slot to the owner.
     Offered(u8),
-    /// Poll now.
+    /// Poll now: the node may have dropped the waiter's entry, or the group's leader was replaced.
     Nudged,
     /// The waiter now leads its group and polls at this time; with `None`, it no longer leads.
     Leads(Option<Instant>),

@@ -35,7 +35,7 @@ use crate::protocol::wait_queue::rank::{QUEUE_LIFE, Ranks};
 /// The poll interval of a group's leader, less up to 40 ms of jitter. Its polls are also the client's heartbeat.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(1_050);
 
-/// The poll interval of a waiter that gets no wake-ups, multiplied by its position in the queue.
+/// The poll interval of a waiter that gets no wake-ups, multiplied by its position in the queue, up to 20.
 const UNWOKEN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The pause after a poll that could not skip all dead entries, plus up to as much jitter. It lets the server run other
@@ -114,7 +114,7 @@ pub enum Event {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum State {
-    /// Waiting for the pacer to let it enter. There is no timeout, which would let a slow crowd enter all at once.
+    /// Waiting for the pacer to let it enter. There is no timeout, because all delayed waiters would then enter at once.
     Entering,
     /// A poll is in flight.
     Polling {
@@ -126,7 +126,7 @@ enum State {
     Queued {
         poll: Instant,
     },
-    /// A claim is in progress, and its lease has taken over the doubt.
+    /// A claim is in progress. Its lease now tracks the owner's writes to the queue node.
     Claiming,
     /// The claim failed. The waiter keeps its reservation, and claims again at this time.
     Reserved {
@@ -177,15 +177,15 @@ pub struct Waiter {
     score: Option<u64>,
     /// Whether it has had an entry on this node.
     had_entry: bool,
-    /// Whether the pacer has already let it enter.
+    /// Whether the pacer has already let it enter its next queue.
     turn: bool,
-    /// A node that did not reply in time, and the timeout.
+    /// A node that did not reply in time, and how long the waiter waited; kept for [`Waiter::poll_missed`].
     missed: Option<(NodeId, Duration)>,
     /// While the holder's key has no TTL: when that was first seen, or when the waiter last claimed.
     endless: Option<Instant>,
     /// Whether the last claim failed on keys without a TTL.
     blocked_by_no_ttl: bool,
-    /// Whether the client gets no wake-ups from this node.
+    /// Whether the client gets no wake-ups from this node, so that the waiter relies on polling.
     polls: bool,
     /// Whether it leads its group, and so polls for all its client's waiters.
     leads: bool,
@@ -256,13 +256,13 @@ impl Waiter {
         self.score
     }
 
-    /// Makes it wait for a turn to acquire another key: a slot of the semaphore, or the key behind the gate. That claim has an
-    /// owner of its own, so the waiter has to leave the queue even after a success.
+    /// Makes it a waiter that locks another key than the one it queues under: a semaphore's slot, or the key behind a gate.
+    /// Its claim uses a separate owner, so it has to leave the queue explicitly even after a success.
     pub fn wait_for_turns(&mut self) {
         self.waits_for_turns = true;
     }
 
-    /// See [`Waiter::wait_for_turns`].
+    /// Whether [`Waiter::wait_for_turns`] was called.
     pub fn waits_for_turns(&self) -> bool {
         self.waits_for_turns
     }
@@ -276,7 +276,8 @@ impl Waiter {
         Semaphore::of_waiter(&self.key, self.own.owner)
     }
 
-    /// A semaphore's queue names the slot that the next claim is for. Returns whether the waiter has such a slot.
+    /// Records the slot that a semaphore's queue offers for the next claim. Returns false if the waiter's semaphore has no
+    /// such slot.
     fn accept_offer(&mut self, slot: u8) -> bool {
         let exists = self.semaphore().is_some_and(|semaphore| semaphore.slots().contains(&slot));
         if exists {
@@ -298,7 +299,7 @@ impl Waiter {
         matches!(self.state, State::Wanting(_))
     }
 
-    /// Its present or next node.
+    /// The node on which it queues, or is about to.
     pub fn node(&self) -> NodeId {
         let rank = match self.state {
             State::Wanting(Want::Enter(rank)) => rank,
@@ -394,7 +395,7 @@ impl Waiter {
         }
     }
 
-    /// Takes the node that last timed out, and the timeout.
+    /// Takes the last poll timeout, for the pacer: the node, and how long the waiter waited.
     pub fn poll_missed(&mut self) -> Option<(NodeId, Duration)> {
         self.missed.take()
     }
@@ -416,7 +417,7 @@ impl Waiter {
     pub fn poll_send(&mut self) -> Option<ToSend> {
         let send = self.sends.pop_front();
         if send.is_none() {
-            // Most waiters send nothing more for a long time.
+            // Free the buffer: most waiters send nothing more for a long time.
             self.sends.shrink_to_fit();
         }
         send
@@ -566,7 +567,8 @@ impl Waiter {
         let dropped = place.entered && self.had_entry;
         (self.score, self.had_entry) = (Some(place.score), true);
         if self.semaphore().is_some() {
-            // The queue paces the claims for a slot that failed, and the next offer may be for another one.
+            // Reset the backoff: the semaphore's queue delays offers of a failed slot itself, and may offer another one
+            // next.
             self.failed_claims = 0;
         }
         let mut pause = if self.polls {
@@ -601,12 +603,13 @@ impl Waiter {
         if place.unfinished {
             pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));
         }
-        // Assume the lead; `Groups` removes the timer if another waiter has it.
+        // Set the timer as if this waiter led its group; `Groups` removes it otherwise.
         self.state = State::Queued { poll: now.after(pause) };
         self.event = Some(Event::Queued { place, dropped });
     }
 
-    /// Handles a timeout, a failure to send, or a temporary refusal: retry once, then move to the next node.
+    /// Handles a timeout, a failure to send, or a temporary refusal. A waiter that had an entry on the node retries once;
+    /// otherwise it moves to the next node.
     fn missed(&mut self, renaming: Option<Entry>, reply: Reply, now: Instant) {
         self.misses += 1;
         if let Reply::Unknown(Unknown::Timeout(waited)) = reply {

@@ -41,7 +41,7 @@ pub struct Terms {
 pub struct Context {
     /// The nodes of the lock, or of the client while it has none.
     pub quorum: Quorum,
-    /// The steady clock.
+    /// The client's monotonic time.
     pub now: Instant,
     /// Milliseconds since 1970, for the history.
     pub wall: u64,
@@ -105,7 +105,7 @@ pub enum End {
     },
     /// Too few of these replies tell whether it is due.
     Unknown(Vec<Reply>),
-    /// Too few of these replies confirm the start, or they came after the lock had ended.
+    /// The start was not recorded: too few of these replies confirm it, or they came after the lock had ended.
     StartUnrecorded(Vec<Reply>),
     /// The work has ended.
     Finished {
@@ -114,7 +114,7 @@ pub enum End {
     },
 }
 
-/// One caller's way through one period. It begins with [`Step::Connect`], and each handler returns the next step.
+/// The state machine of one caller for one period. It begins with [`Step::Connect`], and each handler returns the next step.
 #[derive(Clone, Debug)]
 pub struct Job {
     terms: Terms,
@@ -123,7 +123,7 @@ pub struct Job {
     /// When the current read was sent.
     sent: Instant,
     history: History,
-    /// When the records that were read under the lock expire. No write brings that forward.
+    /// When the records that were read under the lock expire. Later writes never shorten their TTL.
     expiries: Vec<(Key, Instant)>,
     run: Run,
 }
@@ -165,7 +165,8 @@ impl Job {
         self.run.attempt
     }
 
-    /// A period that is done needs no lock, and so does not wait for the run of another period.
+    /// Starts with a read without the lock, so that a period that is already done does not wait for the run of another
+    /// period.
     pub fn handle_connected(&mut self, context: Context) -> Step {
         self.peek(Step::Lock, context)
     }
@@ -239,7 +240,8 @@ impl Job {
         (!self.terms.again).then(|| self.send_before(Step::End(End::AlreadyDone), repair, Until::Replied))
     }
 
-    /// While another client has the lock, the last attempt may still succeed, unless it has failed or a later run has begun.
+    /// Detects used-up attempts without the lock. The last attempt must have failed or been followed by a later run;
+    /// otherwise it may still succeed.
     fn skip_if_exhausted(&self, reading: &Reading<'_>, context: Context) -> Option<Step> {
         let (limit, attempts, history) = (self.terms.max_attempts?, reading.attempts(), reading.history());
         let (position, last) =
@@ -315,12 +317,13 @@ impl Job {
         Step::Send(Batch { delay: Duration::ZERO, calls, until })
     }
 
-    /// Drops writes that could replace those of the next holder.
+    /// Returns the calls only while the lock is valid. Later, they could overwrite the next holder's records.
     fn under_lock(&self, calls: impl IntoIterator<Item = Call>, context: Context) -> Vec<Call> {
         calls.into_iter().filter(|_| !context.validity.is_zero()).collect()
     }
 
-    /// A limit needs a count that a late write cannot lower. That takes a script, which other jobs must not depend on.
+    /// The write of the attempt count. With a limit, a late write must not lower it, which takes a script. Jobs without a
+    /// limit use a plain write, so that they work without scripts.
     fn count(&self, context: Context) -> Call {
         let (count, ttl) = (self.run.attempt, self.terms.retention);
         let plain = self.write(&self.keys.attempts, &count.to_string(), context);

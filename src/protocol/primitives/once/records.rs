@@ -16,7 +16,8 @@ use crate::protocol::validity::Ttl;
 /// The longest period id, in bytes.
 pub const MAX_PERIOD: usize = 128;
 
-/// The record of a period's success. Its existence is what counts: release 09c2398 stores `1` and ignores the value.
+/// The key of a period's success record. Only its existence counts: an older client version stores `1` and ignores the
+/// value.
 pub fn record_key(key: &Key, prefix: &[u8], period: &[u8]) -> Key {
     period_key(key, prefix, period, DONE_SUFFIX)
 }
@@ -199,7 +200,8 @@ impl<'a> Reading<'a> {
         (!nodes.is_empty()).then(|| Call { nodes, key: keys.attempts.clone(), request })
     }
 
-    /// The TTL of a copy that expires with its original. With a full retention, copies would renew each other for ever.
+    /// The TTL for a copy, so that it expires with its original. With the full retention, copies would renew each other
+    /// forever.
     fn left(&self, reply: &Reply) -> Option<Ttl> {
         let Reply::Data(Data::Ttl(ttl)) = reply else { return None };
         let millis = u64::try_from(ttl.saturating_sub(self.age).as_millis()).ok()?;

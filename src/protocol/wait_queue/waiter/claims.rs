@@ -21,10 +21,10 @@ const MAX_CLAIMS_WITHOUT_HOLDER: u32 = 8;
 pub(super) const FIRST_RETRY: Duration = Duration::from_millis(1);
 const LONGEST_RETRY: Duration = Duration::from_millis(250);
 
-/// The facts about a failed claim that decide the waiter's next step.
+/// The summary of a failed claim that decides the waiter's next step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClaimFailure {
-    /// No better-ranked node replied, so this is the right queue.
+    /// No better-ranked node replied, so the waiter is on the right queue node.
     pub best: bool,
     /// Some node has the key for another client.
     pub refused: bool,
@@ -52,13 +52,14 @@ impl Waiter {
 
     /// Handles a failed claim. `doubt` is the queue node's, handed back by the lease.
     ///
-    /// A waiter in the right queue keeps its reservation and retries. One in another queue gives it up without a
-    /// hand-over. After many futile claims any waiter does so at random, or two first waiters that each take their own
-    /// node for the best would block each other forever. If no other client was in the way, this one cannot reach a
-    /// quorum, and hands over to the next waiter.
+    /// - On the best reachable node, the waiter keeps its reservation and retries.
+    /// - On any other node, it gives the reservation up without a hand-over, backs off, and re-enters on the best node.
+    /// - After many claims that show no holder, it gives the reservation up with probability ½. Otherwise two first waiters
+    ///   that each take their own node for the best would block each other forever. If no node refused, this client cannot
+    ///   reach a quorum, so it hands over to the next waiter.
     ///
-    /// If the holder's keys have no TTL, the waiter claims once a second and keeps a longer reservation. Giving it up
-    /// would make every waiter in the queue claim in turn.
+    /// If the holder's keys have no TTL, the waiter claims once a second and keeps a longer reservation. Giving it up would
+    /// make every waiter in the queue claim in turn.
     pub fn claim_failed(&mut self, doubt: Doubt, claim_failure: ClaimFailure, now: Instant) {
         self.own.doubt = doubt;
         self.failed_claims = self.failed_claims.saturating_add(1);
@@ -80,7 +81,7 @@ impl Waiter {
             self.leave();
         } else {
             let (key, owner) = (self.offered_key(), self.own.owner);
-            // This only frees the key. The hand-over that follows removes the queue entry and carries the cleanup.
+            // This only frees the key. The hand-over after the backoff removes the queue entry and carries the cleanup.
             self.push(Operation::Release { key, owner, asks: false }, None);
             self.leaves = true;
         }

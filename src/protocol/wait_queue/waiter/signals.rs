@@ -18,8 +18,8 @@ impl Waiter {
             self.claim(true);
         }
         match signals.leads {
-            // A poll that is due is made at once. It is the heartbeat of the whole client, and with quick hand-overs no leader
-            // stays long enough for a later one.
+            // Send an overdue poll at once instead of skipping it. It is the client's heartbeat, and with quick hand-overs
+            // no leader stays long enough for the next one.
             Some(Some(poll)) => self.set_leads(true, poll.max(now)),
             Some(None) => self.set_leads(false, now),
             None => {}
@@ -49,7 +49,7 @@ impl Waiter {
         matches!(self.state, State::Queued { .. } | State::Polling { renaming: None, .. })
     }
 
-    /// Polls now, because the connection came back or the node dropped this client's entries.
+    /// Polls now, because the node may have dropped this waiter's entry or the group's leader was replaced.
     pub(super) fn handle_nudge(&mut self, now: Instant) {
         if let State::Queued { .. } = self.state {
             self.ask(None, now);
