@@ -61,7 +61,7 @@ impl ContendedKeys {
 
     /// As [`contended_keys::ContendedKeys::released`].
     pub(crate) fn released(&self, key: &Key, node: NodeId, reply: &Reply) {
-        // No other reply can add a key, so skip the mutex while there are none.
+        // Only these two replies can add a key. For the others, skip the mutex if there is no key to remove.
         if matches!(reply, Reply::Awaited | Reply::HandedOver) || self.count.load(Ordering::Relaxed) > 0 {
             self.change(|keys| keys.released(key, node, reply));
         }

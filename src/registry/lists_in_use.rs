@@ -108,8 +108,8 @@ impl ListsInUse {
         let mut seen = self.lock();
         let mine = self.mine(&seen, now);
         let place = seen.get_mut(node.index())?;
-        // A client with `allow_other_lists`, such as a health check of one node, is recorded only if it outlives a
-        // probe.
+        // A client with `allow_other_lists`, such as a health check of one node, is recorded only if it still runs at the
+        // probe after its first lock.
         if !self.announces && !place.reread {
             return None;
         }

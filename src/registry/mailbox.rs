@@ -146,7 +146,7 @@ impl Mailbox {
     }
 }
 
-/// Unlocks first, because a woken task may poll at once.
+/// Wakes the driver after unlocking, because a woken task may poll at once.
 fn wake(mut state: MutexGuard<'_, State>) {
     let waker = state.waker.take();
     drop(state);

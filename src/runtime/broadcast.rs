@@ -17,10 +17,10 @@ pub(crate) struct Broadcast<'a> {
     shared: &'a Shared,
     mailbox: std::sync::Arc<Mailbox>,
     pending: NodeSet,
-    /// One per node; a timeout until the node has replied.
+    /// One per node, initialised to a timeout that the node's reply replaces.
     replies: Vec<Reply>,
     timeouts: Timeouts,
-    /// Whether replies from replicas and duplicate servers count as refusals.
+    /// Whether replies from replicas, duplicate servers and unconfirmed primaries count as refusals.
     voters_only: bool,
 }
 
@@ -61,7 +61,7 @@ impl<'a> Broadcast<'a> {
         Self { shared, mailbox, pending, replies, timeouts, voters_only: true }
     }
 
-    /// Gives a minority as long to reply as a quorum would get.
+    /// Waits the full timeout for the remaining nodes, even after a quorum has replied.
     pub(crate) fn exhaustive(mut self) -> Self {
         self.timeouts.reply = self.timeouts.longest();
         self

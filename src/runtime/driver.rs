@@ -42,7 +42,7 @@ pub(crate) struct Driver {
     /// Keeps a former waiter's owner registered for wake-ups until its releases have been handed to the nodes.
     listening: Option<Box<Listening>>,
     extras: Option<Box<extras::Extras>>,
-    /// `None` until the lease has a guard.
+    /// Whether the lease's guard renews it automatically; `None` until it has a guard.
     pub(crate) is_renewed: Option<bool>,
     shared: Arc<Shared>,
 }
@@ -105,7 +105,7 @@ impl Driver {
         &self.watched
     }
 
-    /// Keeps the owner registered for wake-ups while the driver lives.
+    /// Keeps the owner registered for wake-ups until the acquire fails or the driver is dropped.
     pub(crate) fn listen(&mut self, listening: Option<Listening>) {
         self.listening = listening.map(Box::new);
     }
@@ -163,7 +163,7 @@ impl Driver {
         self.hold.happened(event, || self.shared.clock.now());
         match event {
             Event::Extended(_) => self.publish(),
-            // Even without an undo, the owner must not be sent again: its waiter moves on to a new one.
+            // Retire the owner even if no undo was sent: its waiter continues with a new one (rule 2).
             Event::Failed(_) if self.lease.end().is_some() => {
                 self.mailbox().end();
                 self.listening = None;
@@ -179,7 +179,7 @@ impl Driver {
             return Poll::Ready(Some(event));
         }
         let Some(mailbox) = &self.mailbox else { return Poll::Pending };
-        // After the verdict any reply may complete an undo.
+        // Defer grants only until the verdict. After it, any reply may complete an undo.
         let deferrable = self.lease.deferrable_grants().filter(|_| self.lease.poll_timeout().is_some());
         let mut answers = Answers::new();
         ready!(mailbox.poll_round(cx, deferrable, &mut answers));

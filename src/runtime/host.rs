@@ -32,7 +32,7 @@ use crate::protocol::wait_queue::rank::Ranks;
 use crate::protocol::wait_queue::waiter::ToSend;
 use crate::registry::{Attempt, Listening, Mailbox};
 
-/// After such a wait for a lock that this client holds itself, the log says so: the waiting task may be the holder.
+/// After waiting this long for a lock that the client itself holds, a request logs that: the waiting task may be the holder.
 const LONG_WAIT_FOR_OWN_LOCK: Duration = Duration::from_secs(10);
 
 /// The held leases of a request, which have no guards yet.
@@ -41,7 +41,7 @@ pub(crate) type Leases = SmallVec<[(Driver, Counted); 1]>;
 /// Why a request ended without the lock.
 #[derive(Debug)]
 pub(crate) enum NotAcquired {
-    /// The client is closing, or has other nodes for new locks.
+    /// The client is closing, or `change_nodes` has replaced this epoch.
     Closed,
     /// The client's tasks have ended with their runtime.
     RuntimeEnded,
@@ -56,26 +56,26 @@ pub(super) struct RequestHost<'a> {
     shared: &'a Arc<Shared>,
     metrics_kind: metrics::Kind,
     leases: SmallVec<[Option<Running<'a>>; 1]>,
-    /// Counts the lease or waiter of the last new owner, until that has started.
+    /// Created with each new owner so that `close` waits for it, and then moved to that owner's lease or waiter.
     counted: Option<Counted>,
     waiting: Option<Box<Waiting>>,
     probe: Option<BoxFuture<'a, Vec<Reply>>>,
     stopped: Option<Box<NotAcquired>>,
 }
 
-/// The driver is dropped first, so that its releases are with the nodes before the client counts one lease less.
+/// A started lease. The field order matters: the driver must hand its releases to the nodes before the lease count falls.
 struct Running<'a> {
     driver: Driver,
     counted: Counted,
     in_flight: Option<Attempt<'a>>,
 }
 
-/// A stay in a queue.
+/// The resources of a request while it is in a queue.
 struct Waiting {
-    /// One for each owner, so that a released owner's commands are never sent again in another form.
+    /// A new mailbox for each owner, because its release ends the mailbox, which blocks fallback writes (rule 2).
     mailbox: Arc<Mailbox>,
     listening: Option<Listening>,
-    /// `None` once the log has said that the client holds the lock itself.
+    /// When the wait began; `None` once it was logged that the client holds the lock itself.
     since: Option<Instant>,
     _counted: Option<Counted>,
     _gauge: metrics::Waiting,
@@ -105,7 +105,7 @@ impl<'a> RequestHost<'a> {
         self.stopped.get_or_insert_with(|| Box::new(why));
     }
 
-    /// Tells observers that the held keys belong to a request that still waits.
+    /// Marks the held keys' holder records as belonging to a request that still waits.
     pub(super) fn describe_early_keys(&mut self, metadata: &str) {
         let held =
             self.leases.iter_mut().flatten().filter(|running| running.driver.lease().validity().is_some());
@@ -117,7 +117,7 @@ impl<'a> RequestHost<'a> {
         self.leases.drain(..).flatten().map(|running| (running.driver, running.counted)).collect()
     }
 
-    /// The error of a failed request. The process may exit on it, so undos to silent nodes get time to be written.
+    /// Builds the error of a failed request. The caller may exit on it, so first let the node tasks write any unsent undos.
     pub(super) async fn error(&mut self, spec: &Spec, index: usize, end: End) -> NotAcquired {
         if self.leases.iter().flatten().any(|running| running.driver.lease().has_unwritten_undo()) {
             self.shared.clock.yield_to_io().await;
@@ -175,7 +175,7 @@ impl<'a> RequestHost<'a> {
         progress
     }
 
-    /// Logs a lease's verdict. Returns why the request cannot go on, if so.
+    /// Logs a lease's event. Returns a reason if the request must stop.
     fn report(&self, index: usize, event: Event) -> Option<NotAcquired> {
         let key = self.lease(index)?.key();
         match event {
@@ -233,7 +233,7 @@ impl Host for RequestHost<'_> {
 
     /// The bits come from the operating system, because `fork` would copy a generator in this process.
     fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner> {
-        // Counted before the check, so that a closing client sees this owner or this owner sees the closing.
+        // Count before checking `closing`, so that either `close` sees this owner or the check sees `close`.
         self.counted = Some(Counted::new(self.shared.clone()));
         let mut bytes = [0; 16];
         match SysRng.try_fill_bytes(&mut bytes) {

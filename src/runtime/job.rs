@@ -10,7 +10,7 @@ use crate::node::State;
 use crate::protocol::message::Reply;
 use crate::protocol::primitives::once::{Batch, Context, Until, is_recorded};
 
-/// The present moment, for a job whose lock has this `validity` left.
+/// The current time and quorum, for a job whose lock has this `validity` left.
 pub(crate) fn context(shared: &Shared, validity: Duration) -> Context {
     Context {
         quorum: shared.quorum,

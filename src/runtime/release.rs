@@ -1,4 +1,4 @@
-//! What follows a release that its round did not confirm.
+//! Follow-ups to a release: repeating an unconfirmed one, and clearing the tombstones of a revocation.
 
 use super::broadcast::Broadcast;
 use super::driver::Driver;
@@ -25,7 +25,7 @@ pub(crate) async fn repeat(shared: &Shared, driver: &Driver, was_valid: bool) ->
     )
 }
 
-/// Deletes the tombstones that a revocation left of this owner, who has stopped working. Returns each node's reply.
+/// Deletes the tombstones of a revoked owner, who must have stopped working. Returns each node's reply.
 pub(crate) async fn clear_tombstones(shared: &Shared, key: &Key, owner: Owner) -> Vec<Reply> {
     Broadcast::send(shared, shared.quorum.all(), key, Auxiliary::ClearTombstone(owner)).all().await
 }

@@ -18,7 +18,7 @@ pub(crate) struct Request {
     pub(crate) keeping: KeepAlive,
     /// The lock's fencing token, if it has one.
     pub(crate) carry: Option<Carry>,
-    /// `None` if the parts are from another machine and not portable.
+    /// The transferred state; `None` if the parts are from another machine and not portable.
     pub(crate) resumed: Option<Resumed>,
 }
 

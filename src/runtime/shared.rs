@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     pub(crate) restart_delay_is_short: AtomicBool,
     /// Whether the current wait for the restart delay has been logged.
     pub(crate) waits_for_young_nodes: AtomicBool,
-    /// When the next expired guard may be logged, in nanoseconds.
+    /// The earliest time, in nanoseconds, for the next warning about a guard that was dropped after its expiry.
     pub(crate) next_expiry_warning: AtomicU64,
     pub(crate) clock: Clock,
     /// Cancelled when this epoch takes no new locks, because the client is closing or has changed its nodes.
@@ -215,8 +215,8 @@ impl Shared {
         tracing::info!(%remaining, "locks wait until enough nodes may vote: after a restart that takes one restart delay");
     }
 
-    /// Whether no lease, call or cleanup is open, and no cleanup was discarded. A lease can leave a call and a call a
-    /// cleanup, each counted before its predecessor ends, so they must be checked in that order.
+    /// Whether no lease, call or cleanup is open, and no cleanup was discarded. A lease can leave a call behind, and a call
+    /// a cleanup. Each is counted before its predecessor ends, so they must be checked in that order.
     pub(crate) fn is_idle(&self) -> bool {
         self.only_cleanups_remain() && !self.cleanups.were_left() && self.balance.borrow().open == 0
     }

@@ -120,7 +120,7 @@ pub(crate) fn start(
     );
     spawn(&ends, janitor_task);
     let stop_waiting = closing.child_token();
-    // Dropped with the task, if the runtime ends.
+    // If the runtime ends, it drops the task and this guard, which cancels `stop_waiting`.
     let alive = stop_waiting.clone().drop_guard();
     spawn(&ends, overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
     let (renewal, orders) = Renewal::channel();

@@ -3,16 +3,16 @@
 use crate::clock::Clock;
 use crate::protocol::time::Instant;
 
-/// One timeout.
 pub(super) struct Timer {
     due: Instant,
     ends_a_round: bool,
-    /// Thousands of requests may be queued, and they need not notice a suspend at once.
+    /// Whether to reread the clock only rarely. Thousands of requests may be queued, and they need not notice a suspend at
+    /// once.
     pub(super) dozes: bool,
 }
 
 impl Timer {
-    /// A timer for `due`, at which missing replies count as timeouts if it `ends_a_round`.
+    /// A timer for `due`. `ends_a_round` means that replies still missing at that time count as timeouts.
     pub(super) fn new(due: Option<Instant>, ends_a_round: bool) -> Self {
         Self { due: due.unwrap_or(Instant::FAR_FUTURE), ends_a_round, dozes: false }
     }
@@ -24,7 +24,7 @@ impl Timer {
             clock.sleep_until(self.due).await
         }
         if self.ends_a_round {
-            // If this process was paused, replies may be waiting in the sockets.
+            // If this process was paused, replies may be waiting in the sockets. Let the node tasks read them first.
             Box::pin(clock.yield_to_io()).await;
         }
     }

@@ -12,7 +12,7 @@ use crate::protocol::time::Instant;
 /// The offset of a node whose clock has not been read.
 const UNREAD: i64 = i64::MIN;
 
-/// The pauses of the client's clock. All tables of a client share this, so that each pause is corrected once.
+/// The pauses of the client's clock. The node tables of all epochs share this, so that each pause is corrected once.
 #[derive(Debug, Default)]
 struct Pauses {
     /// Lets tasks notice a new pause without locking `last`.

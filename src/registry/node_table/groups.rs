@@ -12,10 +12,10 @@ use crate::protocol::time::Instant;
 /// What is known of a node's replication.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupInfo {
-    /// Whether the address has discovery or needs confirmation.
+    /// Whether the address names a replicated group: its primary is discovered, or must be confirmed.
     pub(crate) is_group: bool,
     pub(crate) confirm: Option<u8>,
-    /// The discovered server of the latest connection.
+    /// The primary that discovery returned for the latest connection.
     pub(crate) primary: Option<Arc<str>>,
     pub(crate) replicas: Vec<Replica>,
     /// Why the primary is not confirmed.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Driver;
 use crate::runtime::loss::Lost;
 
-/// Code that outlives its locks does so on every call, so a client warns of it no more often than this.
+/// The shortest interval between a client's warnings. Code that outlives its lock tends to do so on every call.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Driver {

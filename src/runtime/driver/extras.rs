@@ -24,14 +24,14 @@ impl Driver {
         self.set_record(metadata, false);
     }
 
-    /// The same for a key whose request still waits for another one.
+    /// Publishes the metadata for a key whose request still waits for another key, unless a record is already set.
     pub(crate) fn describe_as_waiting(&mut self, metadata: &str) {
         if self.extras.is_none() {
             self.set_record(metadata, true);
         }
     }
 
-    /// Overwrites the published record with one that describes nobody.
+    /// Overwrites the published record with a placeholder that matches no owner.
     pub(crate) fn withdraw_description(&mut self) {
         if let Some((key, _)) = self.extras.as_mut().and_then(|extras| extras.record.take()) {
             let write = Auxiliary::WriteRecord { value: (*b"-").into(), ttl: self.lease.longest() };
@@ -47,7 +47,7 @@ impl Driver {
         self.publish();
     }
 
-    /// Goes on publishing the metadata that another process stored for this owner.
+    /// Reads the holder record that another process stored for this owner, and keeps publishing it.
     pub(crate) async fn adopt_record(&mut self) {
         let (shared, owner) = (&*self.shared, self.lease.owner());
         let key = auxiliary_key(self.lease.key(), &shared.config.prefix, HOLDER_SUFFIX);
@@ -77,7 +77,7 @@ impl Driver {
         self.lease.hold_until(self.shared.clock.now().after(duration));
         self.extras.get_or_insert_default().runtime = Some(runtime.clone());
         if let Some(until) = self.release_postponed() {
-            // A change of nodes must wait for it, even when the guard is gone.
+            // `change_nodes` must wait for the minimum hold, even after the guard is dropped.
             self.shared.hand_on(until);
         }
     }

@@ -1,11 +1,11 @@
 //! The guards' side of automatic renewal. One task per client, in [`work`], extends all auto-renewed leases.
 //!
-//! [`renewal::Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task only batches
-//! the leases that are due together into one call per node.
+//! [`renewal::Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task only batches the
+//! leases that are due together into one call per node.
 //!
-//! That task sends everything for its leases in order, so no extension follows a release (rule 2). A guard ends its
-//! lease's validity immediately, before the task hears of it. If the task's runtime is stalled, the guard takes the
-//! lease back itself.
+//! A dropped guard ends its lease's validity immediately. It releases the lease itself unless an extension is in progress;
+//! then the task does, so that no extension follows the release. If the task's runtime is stalled, an explicit release takes
+//! the lease back without it.
 
 pub(crate) mod work;
 
@@ -48,7 +48,7 @@ enum Order {
     Close { any: oneshot::Sender<bool> },
 }
 
-/// An auto-renewed lease, shared by the renewal task and the guard. Only the task changes it until it is given back.
+/// An auto-renewed lease, shared by the renewal task and the guard. The guard only reads the driver or takes it out.
 /// Dropping the last reference drops the driver, which releases the lock.
 struct RenewedLease {
     driver: Mutex<Option<Driver>>,
@@ -62,7 +62,8 @@ impl RenewedLease {
         self.driver.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Take the driver first, so that its releases are queued before the client's lease count falls.
+    /// Takes the lease's entry in the client's lease count. Drop the driver first, so that its releases are queued before
+    /// the count falls.
     fn take_count(&self) -> Option<Counted> {
         self.counted.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -129,7 +130,7 @@ impl RenewalHandle {
     pub(crate) async fn extend(&self, ttl: Ttl, reply_timeout: Duration, clock: &Clock) -> Option<Event> {
         let (told, event) = oneshot::channel();
         self.renewal.orders.send(Order::Extend { id: self.id, ttl, told }).ok()?;
-        // Allow for two rounds, since this extension may have to wait for room.
+        // Allow for two rounds: with too many extensions in flight, this one has to wait for others to finish.
         let longest = reply_timeout.saturating_mul(2).saturating_add(LINGER);
         tokio::select! {
             biased;
@@ -138,7 +139,8 @@ impl RenewalHandle {
         }
     }
 
-    /// Hands the releases to the nodes before it returns. An extension may still follow them, which revives nothing.
+    /// Hands the releases to the nodes before returning. An extension may still follow them, but cannot recreate the key
+    /// (rule 7).
     pub(crate) fn release_now(self) {
         drop(self.kept.lock().take());
     }
@@ -171,7 +173,8 @@ impl Drop for RenewalHandle {
     fn drop(&mut self) {
         // End the validity before the release, which may be sent later by the task.
         self.watched.over(Lost::Released);
-        // The runtime may end before the renewal runs again. With no extension under way, none can follow this release.
+        // Release here if possible, because the runtime may end before the renewal task runs again. That is safe while no
+        // extension is in progress: none can then follow the release.
         if let Ok(mut kept) = self.kept.driver.try_lock() {
             drop(kept.take_if(|driver| driver.lease().reply_deadline().is_none()));
         }

@@ -24,8 +24,8 @@ use crate::registry::Mailbox;
 use crate::runtime::driver::Driver;
 use crate::runtime::loss::Lost;
 
-/// The most undecided extensions: half of a node's admission limit, so that releases always find room. At a round trip
-/// of 10 ms this allows 200,000 a second.
+/// The most undecided extensions: about half of a node's admission limit for releases, so that those always find room. At a
+/// round trip of 10 ms this allows 200,000 a second.
 pub(crate) const MAX_EXTENSIONS_IN_FLIGHT: usize = 2_000;
 
 /// The most extensions started in one pass, before yielding to other tasks.
@@ -34,7 +34,7 @@ const MAX_STARTS_PER_PASS: usize = 4 * MAX_BATCH_EXTENSIONS;
 /// When a new lease's mailbox is first freed. By then the slower nodes have usually replied.
 const FREE_MAILBOX_AFTER: Duration = Duration::from_millis(10);
 
-/// The interval between further tries, while replies are outstanding.
+/// The interval between further tries to free it, while replies are outstanding.
 const FREE_MAILBOX_RETRY: Duration = Duration::from_millis(250);
 
 /// Renews leases until the client shuts down.
@@ -109,7 +109,7 @@ struct Renewing {
     waits: Due,
 }
 
-/// Releases a lease that has outlived its term. Returns whether it did so.
+/// Releases a lease that is still valid although its holder was told that it had expired. Returns whether it did so.
 fn give_up(driver: &mut Driver, now: Instant) -> bool {
     let gives_up = driver.watched().term().is_outlived_by(driver.lease(), now);
     if gives_up {
@@ -232,7 +232,7 @@ impl Work {
         while begun < MAX_STARTS_PER_PASS && self.under_way.len() < MAX_EXTENSIONS_IN_FLIGHT {
             let Some((due, id)) = self.due.first().copied() else { break };
             let joins = self.leases.get(&id).is_some_and(|entry| entry.keep.may_join(now));
-            // At least one lease must be due before others join.
+            // Leases that are nearly due may join a batch, but only one that is due starts it.
             if due > now && (first || !joins) {
                 break;
             }
@@ -374,7 +374,7 @@ impl Work {
     }
 }
 
-/// The extensions to send, by node and by whether they are readers', which each need their own call.
+/// The extensions to send, keyed by node and by whether the leases are readers. Readers' extensions cannot be batched.
 type Batches = BTreeMap<(NodeId, bool), Vec<(LeaseId, CallId, Extension)>>;
 
 /// The operation for one batch; `None` if it is empty.
