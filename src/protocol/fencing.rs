@@ -172,15 +172,15 @@ impl Counter {
 /// issue a smaller token than the last. The client's cap is too low only if every clock that it knows is behind.
 pub fn candidate(wall: u64, nodes: impl IntoIterator<Item = u64>) -> u64 {
     let ahead = u64::try_from(MAX_CLOCK_LEAD.as_micros()).unwrap_or(u64::MAX);
-    nodes.into_iter().max().map_or(wall, |foremost| wall.min(foremost.saturating_add(ahead)))
+    nodes.into_iter().max().map_or(wall, |highest| wall.min(highest.saturating_add(ahead)))
 }
 
 /// Whether a fenced set may be used: the candidate is below [`END`], and no known node clock lags it by more than
 /// [`MAX_CLOCK_LAG`].
 pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
     let near = u64::try_from(MAX_CLOCK_LAG.as_micros()).unwrap_or_default();
-    let hindmost = nodes.into_iter().min();
-    candidate < END && hindmost.is_some_and(|hindmost| candidate <= hindmost.saturating_add(near))
+    let lowest = nodes.into_iter().min();
+    candidate < END && lowest.is_some_and(|lowest| candidate <= lowest.saturating_add(near))
 }
 
 /// The highest plausible counter; `None` if no node clock is known. It is based on the second-highest of the client's and

@@ -27,14 +27,17 @@ pub(crate) enum Notice {
 pub(crate) struct CleanupChannel {
     notices: mpsc::UnboundedSender<Notice>,
     under_way: AtomicUsize,
-    left: AtomicBool,
+    has_discarded: AtomicBool,
 }
 
 impl CleanupChannel {
     /// Creates the sender and the janitor's receiver.
     pub(crate) fn channel() -> (Arc<Self>, mpsc::UnboundedReceiver<Notice>) {
         let (notices, receiver) = mpsc::unbounded_channel();
-        (Arc::new(Self { notices, under_way: AtomicUsize::new(0), left: AtomicBool::new(false) }), receiver)
+        (
+            Arc::new(Self { notices, under_way: AtomicUsize::new(0), has_discarded: AtomicBool::new(false) }),
+            receiver,
+        )
     }
 
     /// The number of notices that the janitor has not processed yet.
@@ -44,7 +47,7 @@ impl CleanupChannel {
 
     /// Whether a cleanup was discarded because the janitor had ended.
     pub(crate) fn were_left(&self) -> bool {
-        self.left.load(Ordering::SeqCst)
+        self.has_discarded.load(Ordering::SeqCst)
     }
 
     /// Called by the janitor once the cleanup queue accounts for these notices.
@@ -57,7 +60,7 @@ impl CleanupChannel {
         if let Err(refused) = self.notices.send(notice) {
             // The janitor has ended, so the key is left to expire.
             if matches!(refused.0, Notice::Owed(_)) {
-                self.left.store(true, Ordering::SeqCst);
+                self.has_discarded.store(true, Ordering::SeqCst);
             }
             self.arrived(1);
         }

@@ -32,7 +32,7 @@ pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
 pub(crate) struct HeldLock {
     watched: Arc<Watched>,
     /// The [`Shared::id`] of the epoch in which it was acquired.
-    on: usize,
+    epoch: usize,
 }
 
 /// The state of one epoch. Dropping the last reference stops its tasks.
@@ -160,7 +160,7 @@ impl Shared {
         let now = self.clock.now();
         let (leases, over) = {
             let held = self.held();
-            let here = held.values().filter(|lock| lock.on == self.id()).map(|lock| &lock.watched);
+            let here = held.values().filter(|lock| lock.epoch == self.id()).map(|lock| &lock.watched);
             let over: Vec<_> = here.filter(|watched| watched.lost_by(now).is_some()).cloned().collect();
             // Read while holding the mutex, because a lease leaves the map before the count falls.
             (self.leases.load(Ordering::SeqCst), over)
@@ -274,7 +274,7 @@ impl Counted {
     /// Registers the lock as held by this owner.
     pub(crate) fn hold(&mut self, owner: Owner, watched: Arc<Watched>) {
         self.owner = Some(owner);
-        self.shared.held().insert(owner, HeldLock { watched, on: self.shared.id() });
+        self.shared.held().insert(owner, HeldLock { watched, epoch: self.shared.id() });
     }
 }
 

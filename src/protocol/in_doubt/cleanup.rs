@@ -35,9 +35,9 @@ pub struct Cleanup {
     /// The latest expiry of a key created by an unanswered write that is executed late.
     late_until: Instant,
     /// The longest lifetime of such a key: its TTL, the drift allowance and [`TRANSIT_MARGIN`].
-    life: Duration,
+    key_lifetime: Duration,
     /// Whether the node has replied to a release of this cleanup.
-    heard: bool,
+    has_replied: bool,
 }
 
 impl Cleanup {
@@ -48,9 +48,21 @@ impl Cleanup {
         let ends = doubt.expires_by.after(allowance).after(TRANSIT_MARGIN);
         // A departing waiter may also have an unanswered claim, whose TTL is longer than a reservation's.
         let longest = Ttl::unchecked(ttl.duration().max(doubt.longest()));
-        let life = longest.duration().saturating_add(drift.allowance(longest)).saturating_add(TRANSIT_MARGIN);
+        let key_lifetime =
+            longest.duration().saturating_add(drift.allowance(longest)).saturating_add(TRANSIT_MARGIN);
         let late_until = Instant::default();
-        Self { node, key, owner, is_reader: false, queue: None, doubt, ends, late_until, life, heard: false }
+        Self {
+            node,
+            key,
+            owner,
+            is_reader: false,
+            queue: None,
+            doubt,
+            ends,
+            late_until,
+            key_lifetime,
+            has_replied: false,
+        }
     }
 
     /// Makes the cleanup a hand-over, for a node that may keep the key's queue. That also removes the owner's entry.
@@ -62,8 +74,8 @@ impl Cleanup {
     /// Call this when the cleanup enters the cleanup queue. An unanswered set can sit in a paused node's socket buffer
     /// indefinitely, so its cleanup lasts until the node replies to a release, or for [`LONGEST_SILENCE`].
     pub fn taken_on(mut self, now: Instant) -> Self {
-        if !self.heard && !self.doubt.is_answered() {
-            self.late_until = now.after(self.life.max(LONGEST_SILENCE));
+        if !self.has_replied && !self.doubt.is_answered() {
+            self.late_until = now.after(self.key_lifetime.max(LONGEST_SILENCE));
         }
         self
     }
@@ -74,18 +86,18 @@ impl Cleanup {
         let was_answered = self.doubt.is_answered();
         self.doubt.handle_forgotten(before);
         if self.doubt.is_answered() && !was_answered {
-            self.late_until = now.after(self.life);
+            self.late_until = now.after(self.key_lifetime);
         }
     }
 
     /// Nothing listened at the node's address at `now`, so the process that could execute a late set is gone.
     pub fn handle_gone(&mut self, now: Instant) {
-        self.late_until = self.late_until.min(now.after(self.life));
+        self.late_until = self.late_until.min(now.after(self.key_lifetime));
     }
 
     /// The longest lifetime of this owner's key, including the margins.
     pub fn life(&self) -> Duration {
-        self.life
+        self.key_lifetime
     }
 
     /// Whether every set was answered.
@@ -95,7 +107,7 @@ impl Cleanup {
 
     /// Whether the node has replied to a release.
     pub fn is_heard(&self) -> bool {
-        self.heard
+        self.has_replied
     }
 
     /// When the cleanup is given up, unless a reply settles it first.
@@ -118,12 +130,12 @@ impl Cleanup {
         if *reply == Reply::Awaited && self.doubt.is_settled_by(connection, &Reply::Granted) {
             self.doubt.handle_deleted();
             self.is_reader = false;
-            self.late_until = self.late_until.min(now.after(self.life));
+            self.late_until = self.late_until.min(now.after(self.key_lifetime));
         }
         if reply.answers_release() {
             self.doubt.queued_until = Instant::default();
-            if !std::mem::replace(&mut self.heard, true) && !self.doubt.is_answered() {
-                self.late_until = now.after(self.life);
+            if !std::mem::replace(&mut self.has_replied, true) && !self.doubt.is_answered() {
+                self.late_until = now.after(self.key_lifetime);
             }
         }
         Some(self)

@@ -97,7 +97,7 @@ struct NodeCleanups {
     /// When a cleanup was last added, or the node last replied.
     last_activity: Instant,
     /// The longest key lifetime among the pending cleanups.
-    longest_life: Duration,
+    longest_key_lifetime: Duration,
 }
 
 impl CleanupQueue {
@@ -110,8 +110,8 @@ impl CleanupQueue {
         let (before, since) = node.forgotten;
         cleanup.handle_forgotten(before, since);
         node.gone.into_iter().for_each(|since| cleanup.handle_gone(since));
-        let others = if node.ends.is_empty() { Duration::ZERO } else { node.longest_life };
-        (node.last_activity, node.longest_life) = (now, others.max(cleanup.life()));
+        let others = if node.ends.is_empty() { Duration::ZERO } else { node.longest_key_lifetime };
+        (node.last_activity, node.longest_key_lifetime) = (now, others.max(cleanup.life()));
         node.due.insert((now, id));
         node.ends.insert((cleanup.ends(), id));
         let full = node.ends.len() > MAX_CLEANUPS_PER_NODE;
@@ -268,9 +268,9 @@ impl CleanupQueue {
 
     /// A snapshot of the counts.
     pub fn balance(&self) -> Balance {
-        let owed = self.nodes.values().filter(|node| !node.ends.is_empty());
-        let give_up_at = |node: &NodeCleanups| node.last_activity.after(node.longest_life);
-        let worth_waiting = owed.map(give_up_at).max().unwrap_or_default();
+        let with_cleanups = self.nodes.values().filter(|node| !node.ends.is_empty());
+        let give_up_at = |node: &NodeCleanups| node.last_activity.after(node.longest_key_lifetime);
+        let worth_waiting = with_cleanups.map(give_up_at).max().unwrap_or_default();
         Balance { open: self.open(), worth_waiting, settled: self.settled }
     }
 

@@ -22,7 +22,7 @@ impl Lease {
     /// Lets the counter in a reply raise the token, whether or not its grant counts. Counters that arrive after the
     /// verdict are ignored, since Q nodes with the token suffice.
     pub(super) fn see_number(&mut self, call: CallId, reply: &Reply) {
-        if let (true, Reply::Fenced(number)) = (self.is_numbering(call), reply)
+        if let (true, Reply::Fenced(number)) = (self.collects_counters(call), reply)
             && let Some(fencing) = &mut self.fencing
         {
             fencing.seen(*number);
@@ -31,16 +31,16 @@ impl Lease {
 
     /// Records the counter of a grant that counts.
     pub(super) fn note_number(&mut self, node: NodeId, call: CallId, reply: &Reply) {
-        let numbering = self.is_numbering(call);
+        let is_collecting = self.collects_counters(call);
         if let (Reply::Fenced(number), Some(fencing)) = (reply, &mut self.fencing) {
-            if numbering { fencing.granted(node, *number) } else { fencing.granted_late(node) }
+            if is_collecting { fencing.granted(node, *number) } else { fencing.granted_late(node) }
         }
     }
 
     /// Whether the reply has no counter or an acceptable one. If its counter corroborates another node's implausible one,
     /// that node's grant is counted now.
     pub(super) fn believes(&mut self, answer: &Answer, reply: &Reply, now: Instant) -> bool {
-        let (true, Reply::Fenced(number)) = (self.is_numbering(answer.call), &answer.reply) else {
+        let (true, Reply::Fenced(number)) = (self.collects_counters(answer.call), &answer.reply) else {
             return true;
         };
         let Some(fencing) = &mut self.fencing else { return true };
@@ -82,7 +82,7 @@ impl Lease {
         }
     }
 
-    fn is_numbering(&self, call: CallId) -> bool {
+    fn collects_counters(&self, call: CallId) -> bool {
         let acquiring = matches!(self.request, Purpose::Acquire(_));
         acquiring && call == self.call && self.round.verdict() == Verdict::Pending
     }

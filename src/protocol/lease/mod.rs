@@ -270,7 +270,7 @@ pub struct Lease {
     /// The slowest round trip among the granting nodes, which sizes the next waiter's reservation.
     round_trip: Duration,
     /// The queue node that reserved the key for this claim.
-    voted_by: Option<NodeId>,
+    reserved_by: Option<NodeId>,
     /// The waiter's polls that were unanswered when its claim began: their connection, and how many. Their replies never
     /// reach the lease, but the first reply to a claim on that connection proves that they were executed.
     unanswered_polls: (ConnectionId, u8),
@@ -296,8 +296,8 @@ impl Lease {
         now: Instant,
     ) -> Self {
         let mut doubts = PerNode::<Doubt>::new(terms.quorum.places());
-        let voted = options.vote.and_then(|vote| Some((vote, doubts.get_mut(vote.node.index())?)));
-        let voted_by = voted.map(|(vote, own)| {
+        let reservation = options.vote.and_then(|vote| Some((vote, doubts.get_mut(vote.node.index())?)));
+        let reserved_by = reservation.map(|(vote, own)| {
             *own = vote.doubt;
             vote.node
         });
@@ -317,10 +317,10 @@ impl Lease {
             event: None,
             limit: options.longest.map_or(Instant::FAR_FUTURE, |longest| now.after(longest)),
             // Others may be queued behind this waiter on its node, even if that node no longer ranks first.
-            queues: options.queues.map(|queues| voted_by.map_or(queues, |node| queues.and(node))),
+            queues: options.queues.map(|queues| reserved_by.map_or(queues, |node| queues.and(node))),
             contended: options.contended || options.vote.is_some(),
             round_trip: Duration::ZERO,
-            voted_by,
+            reserved_by,
             unanswered_polls,
             can_surrender: false,
             releasing: NodeSet::EMPTY,
@@ -409,7 +409,7 @@ impl Lease {
     fn next_unsent(&mut self) -> Option<NodeId> {
         // Releases and claims after a hand-over visit the nodes in the same order, so that a claim does not overtake the
         // release that frees its key. For other requests the order does not matter.
-        let ordered = self.voted_by.is_some() || matches!(self.request, Purpose::Release | Purpose::Undo);
+        let ordered = self.reserved_by.is_some() || matches!(self.request, Purpose::Release | Purpose::Undo);
         let Some(queues) = self.queues.filter(|_| ordered) else { return self.unsent.pop() };
         let node = queues.next(self.unsent)?;
         self.unsent.remove(node);
@@ -484,7 +484,8 @@ impl Lease {
             doubt.answered(connection, &reply, now);
             let (polled_on, unanswered_polls) = self.unanswered_polls;
             let is_answer = !matches!(reply, Reply::Unknown(_));
-            if unanswered_polls > 0 && is_answer && self.voted_by == Some(node) && connection == polled_on {
+            if unanswered_polls > 0 && is_answer && self.reserved_by == Some(node) && connection == polled_on
+            {
                 doubt.executed(connection, unanswered_polls);
                 self.unanswered_polls = (polled_on, 0);
             }
@@ -651,7 +652,9 @@ impl Lease {
             (_, Verdict::Pending) | (Purpose::Heal(_) | Purpose::Undo, _) => {}
             (Purpose::Acquire(_), Verdict::Reached) if !self.is_agreed() => self.raise(now),
             (Purpose::Acquire(_) | Purpose::Raise(_), Verdict::Reached) => self.acquired(now),
-            (Purpose::Acquire(_) | Purpose::Raise(_), Verdict::OutOfReach) => self.fail(self.refusal()),
+            (Purpose::Acquire(_) | Purpose::Raise(_), Verdict::OutOfReach) => {
+                self.fail(self.acquire_failure())
+            }
             (Purpose::Resume { before }, Verdict::Reached) => self.resumed(before, now),
             (Purpose::Resume { .. }, Verdict::OutOfReach) => {
                 let lost = self.is_denied_by_each_list();
@@ -665,7 +668,7 @@ impl Lease {
     }
 
     /// Classifies a failed acquire.
-    fn refusal(&self) -> Failure {
+    fn acquire_failure(&self) -> Failure {
         let round = &self.round;
         match round.delayed_until() {
             Some(until) if round.is_young_only() => Failure::TooYoung { until },

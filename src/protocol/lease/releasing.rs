@@ -13,7 +13,7 @@ impl Lease {
     /// After a failed claim, hands the queue node's [`Doubt`] back to the waiter, which keeps its reservation there. If
     /// this is not called, [`Lease::abandon`] releases on that node too.
     pub fn surrender(&mut self) -> Option<Doubt> {
-        let node = self.voted_by.filter(|_| std::mem::take(&mut self.can_surrender))?;
+        let node = self.reserved_by.filter(|_| std::mem::take(&mut self.can_surrender))?;
         self.doubts.get(node.index()).copied()
     }
 
@@ -37,7 +37,7 @@ impl Lease {
             self.hand_on();
         } else if self.end().is_none() {
             self.start_release(now);
-        } else if let (true, Some(node)) = (std::mem::take(&mut self.can_surrender), self.voted_by) {
+        } else if let (true, Some(node)) = (std::mem::take(&mut self.can_surrender), self.reserved_by) {
             self.unsent.insert(node);
         }
     }
@@ -74,7 +74,7 @@ impl Lease {
     /// Fails the acquire. The undo follows the sets on the same connections, so it cannot overtake them.
     pub(super) fn fail(&mut self, failure: Failure) {
         self.start_undo(End::NotAcquired);
-        if let Some(node) = self.voted_by {
+        if let Some(node) = self.reserved_by {
             self.unsent.remove(node);
             self.can_surrender = true;
         }
@@ -135,8 +135,8 @@ impl Lease {
     /// Whether the release checks this node for waiters. Waiters queue on the best-ranked node of their list while it is
     /// healthy, so other nodes are checked only if that one did not grant. A waiter that is missed polls within a second.
     pub(super) fn asks(&self, node: NodeId, queues: QueueNodes) -> bool {
-        let is_well = |best: NodeId| self.doubts.get(best.index()).is_some_and(Doubt::is_granted);
-        queues.asked.contains(node) || !{ queues.asked }.all(is_well)
+        let has_granted = |best: NodeId| self.doubts.get(best.index()).is_some_and(Doubt::is_granted);
+        queues.asked.contains(node) || !{ queues.asked }.all(has_granted)
     }
 
     pub(super) fn hand_over(&self) -> Ttl {

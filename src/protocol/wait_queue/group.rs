@@ -95,7 +95,7 @@ pub struct Groups {
     signals: VecDeque<(Owner, Signal)>,
     retired: Retired,
     /// For each node: the start of the rate limit's window, and the wake-ups accepted in it.
-    heard: BTreeMap<NodeId, (Instant, u32)>,
+    wake_up_windows: BTreeMap<NodeId, (Instant, u32)>,
     dropped: u64,
 }
 
@@ -225,7 +225,7 @@ impl Groups {
             overdue_from: Instant::FAR_FUTURE,
             signals,
             retired: Retired::default(),
-            heard: BTreeMap::new(),
+            wake_up_windows: BTreeMap::new(),
             dropped: 0,
         }
     }
@@ -247,11 +247,11 @@ impl Groups {
 
     /// Unregisters `owner`, once its last release has been handed to the nodes.
     pub fn forget(&mut self, owner: Owner, now: Instant) {
-        if let Some(place) = self.owners.get_mut(&owner) {
-            if let Some(key) = place.listens.take() {
-                self.retired.insert(owner, key, place.woken_early, now);
+        if let Some(state) = self.owners.get_mut(&owner) {
+            if let Some(key) = state.listens.take() {
+                self.retired.insert(owner, key, state.woken_early, now);
             }
-            if place.group.is_none() {
+            if state.group.is_none() {
                 self.owners.remove(&owner);
             }
         }
@@ -265,7 +265,7 @@ impl Groups {
     /// [counted](Groups::dropped).
     #[must_use = "the vote is passed on by settling this"]
     pub fn handle_wake_up(&mut self, node: NodeId, owner: Owner, key: Key, now: Instant) -> Option<Cleanup> {
-        let (since, count) = self.heard.entry(node).or_insert((now, 0));
+        let (since, count) = self.wake_up_windows.entry(node).or_insert((now, 0));
         if now.since(*since) >= Duration::from_secs(1) {
             (*since, *count) = (now, 0);
         }
@@ -277,17 +277,17 @@ impl Groups {
             self.dropped += 1;
             return None;
         }
-        let count = &mut self.heard.entry(node).or_default().1;
-        if let Some(place) = self.owners.get_mut(&owner)
-            && let Some(awaited) = &place.listens
+        let count = &mut self.wake_up_windows.entry(node).or_default().1;
+        if let Some(state) = self.owners.get_mut(&owner)
+            && let Some(awaited) = &state.listens
         {
-            let is_new = place.woken.is_none_or(|last| now.since(last) >= WAKE_UP_REPEAT_INTERVAL);
+            let is_new = state.woken.is_none_or(|last| now.since(last) >= WAKE_UP_REPEAT_INTERVAL);
             let Some(signal) = wake_up_signal(awaited, &key).filter(|_| is_new) else {
                 self.dropped += 1;
                 return None;
             };
             *count += 1;
-            place.woken = Some(now);
+            state.woken = Some(now);
             self.wake(owner, signal, now);
             return None;
         }
@@ -303,7 +303,7 @@ impl Groups {
 
     /// Whether this is the first wake-up for an owner that is due one. Such wake-ups are exempt from the rate limit.
     fn expects_wake_up(&mut self, owner: Owner) -> bool {
-        let Some(place) = self.owners.get(&owner) else {
+        let Some(state) = self.owners.get(&owner) else {
             return self
                 .retired
                 .owners
@@ -314,18 +314,18 @@ impl Groups {
             |(name, _): &(GroupName, u64)| self.groups.get(name).and_then(Group::leader) == Some(owner);
         let is_one_of_many =
             matches!(OwnerKind::of(owner), OwnerKind::QueuedReader | OwnerKind::QueuedForPermit { .. });
-        place.woken.is_none()
-            && (is_one_of_many || place.woken_early || place.group.as_ref().is_some_and(leads))
+        state.woken.is_none()
+            && (is_one_of_many || state.woken_early || state.group.as_ref().is_some_and(leads))
     }
 
     /// Signals a waiter. A leader that then does not claim is replaced.
     fn wake(&mut self, owner: Owner, signal: Signal, now: Instant) {
-        if let Some((name, _)) = self.owners.get(&owner).and_then(|place| place.group.clone())
+        if let Some((name, _)) = self.owners.get(&owner).and_then(|state| state.group.clone())
             && let Some(group) = self.groups.get_mut(&name)
             && group.leader() == Some(owner)
         {
             group.woken.get_or_insert(now);
-            self.watch(&name);
+            self.update_overdue(&name);
         }
         self.signals.push_back((owner, signal));
     }
@@ -337,11 +337,11 @@ impl Groups {
         let next = self.pacers.keys().find_map(|node| {
             let group = self.groups.get_mut(&(*node, key.clone()))?;
             let leader = group.leader()?;
-            let place = self.owners.get_mut(&leader)?;
-            let is_next = place.predecessor.take_if(|predecessor| *predecessor == released).is_some();
+            let state = self.owners.get_mut(&leader)?;
+            let is_next = state.predecessor.take_if(|predecessor| *predecessor == released).is_some();
             (is_next && group.unconfirmed_hand_overs < MAX_UNCONFIRMED_HAND_OVERS).then(|| {
                 group.unconfirmed_hand_overs += 1;
-                place.woken_early = true;
+                state.woken_early = true;
                 leader
             })
         });
@@ -364,11 +364,11 @@ impl Groups {
         let (owner, better) = (waiter.owner(), waiter.better());
         let name = (waiter.node(), waiter.key().clone());
         let poll = waiter.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
-        let leads = self.take_place(&name, (result.score, owner), poll, better, now);
+        let leads = self.upsert_member(&name, (result.score, owner), poll, better, now);
         waiter.set_leads(leads, poll);
-        let was_unconfirmed = self.owners.get_mut(&owner).is_some_and(|place| {
-            place.predecessor = result.predecessor;
-            std::mem::take(&mut place.unconfirmed)
+        let was_unconfirmed = self.owners.get_mut(&owner).is_some_and(|state| {
+            state.predecessor = result.predecessor;
+            std::mem::take(&mut state.unconfirmed)
         });
         if self.is_clock_stopped(name.0, result.time, waiter.asked(), now) {
             if leads {
@@ -395,7 +395,7 @@ impl Groups {
         let behind =
             self.groups.get(name).into_iter().flat_map(|group| group.members.range(member..).skip(1));
         for (_, owner) in behind {
-            self.owners.entry(*owner).and_modify(|place| place.unconfirmed = unconfirmed);
+            self.owners.entry(*owner).and_modify(|state| state.unconfirmed = unconfirmed);
         }
     }
 
@@ -443,13 +443,13 @@ impl Groups {
         for (_, owner) in members.filter(|(_, owner)| Some(*owner) != but) {
             pacer.push(&name.1, *owner, request);
         }
-        self.give_turns(now);
+        self.run_pacers(now);
     }
 
     /// Whether the [registered](Groups::listen) `owner` may enter this node's queue immediately. If not, it gets a
     /// signal when it may.
     pub fn enter(&mut self, owner: Owner, node: NodeId, now: Instant) -> bool {
-        let Some(key) = self.owners.get(&owner).and_then(|place| place.listens.clone()) else { return true };
+        let Some(key) = self.owners.get(&owner).and_then(|state| state.listens.clone()) else { return true };
         let pacer = self.pacer(node);
         let at_once = pacer.enter_at_once(now);
         if !at_once {
@@ -462,7 +462,7 @@ impl Groups {
     /// its whole group.
     pub fn handle_send(&mut self, operation: &Operation, now: Instant) {
         if let Operation::Queue { owner, polls: false, .. } = operation
-            && let Some((name, _)) = self.owners.get(owner).and_then(|place| place.group.as_ref())
+            && let Some((name, _)) = self.owners.get(owner).and_then(|state| state.group.as_ref())
             && let Some(group) = self.groups.get_mut(name)
         {
             group.heartbeat = Some(now);
@@ -475,19 +475,19 @@ impl Groups {
     }
 
     /// Signals the waiters whose paced requests are due. Obsolete requests are skipped, and do not count against the rate.
-    fn give_turns(&mut self, now: Instant) {
+    fn run_pacers(&mut self, now: Instant) {
         for (node, pacer) in &mut self.pacers {
             while let Some((owner, request)) = pacer.pop(now) {
-                let Some(place) = self.owners.get(&owner) else { continue };
-                let group = place.group.as_ref().and_then(|(name, _)| self.groups.get(name));
-                let (has_purpose, signal) = match request {
-                    QueueRequest::Enter => (place.listens.is_some(), Signal::Enter(*node)),
+                let Some(state) = self.owners.get(&owner) else { continue };
+                let group = state.group.as_ref().and_then(|(name, _)| self.groups.get(name));
+                let (is_needed, signal) = match request {
+                    QueueRequest::Enter => (state.listens.is_some(), Signal::Enter(*node)),
                     QueueRequest::Follow => {
                         (group.is_some_and(|group| group.follows == Some(*node)), Signal::Enter(*node))
                     }
-                    QueueRequest::Poll => (group.is_some() && place.unconfirmed, Signal::Nudged),
+                    QueueRequest::Poll => (group.is_some() && state.unconfirmed, Signal::Nudged),
                 };
-                if has_purpose {
+                if is_needed {
                     pacer.gone(now);
                     self.signals.push_back((owner, signal));
                 }
@@ -496,7 +496,7 @@ impl Groups {
     }
 
     /// Adds or updates a member, and returns whether it leads.
-    fn take_place(
+    fn upsert_member(
         &mut self,
         name: &GroupName,
         member: (u64, Owner),
@@ -505,9 +505,9 @@ impl Groups {
         now: Instant,
     ) -> bool {
         let (score, owner) = member;
-        let place = self.owners.entry(owner).or_default();
-        let stays = place.group.as_ref().is_some_and(|(group, old)| group == name && *old == score);
-        let earlier = if stays { None } else { place.group.replace((name.clone(), score)) };
+        let state = self.owners.entry(owner).or_default();
+        let stays = state.group.as_ref().is_some_and(|(group, old)| group == name && *old == score);
+        let earlier = if stays { None } else { state.group.replace((name.clone(), score)) };
         let group = self.groups.entry(name.clone()).or_default();
         let before = group.members.first().copied();
         group.members.insert(member);
@@ -522,7 +522,7 @@ impl Groups {
         if let Some((group, score)) = earlier {
             self.remove(&group, (score, owner), now);
         }
-        self.watch(name);
+        self.update_overdue(name);
         leads
     }
 
@@ -530,7 +530,7 @@ impl Groups {
     /// follows.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
         // This includes a leader that was replaced: waiting for a silent node makes every leader overdue before it moves.
-        if let Some((name, score)) = self.owners.get(&owner).and_then(|place| place.group.clone())
+        if let Some((name, score)) = self.owners.get(&owner).and_then(|state| state.group.clone())
             && name.0 != to
             && let Some(group) = self.groups.get(&name)
             && group.members.first().is_some_and(|first| *first >= (score, owner))
@@ -543,12 +543,12 @@ impl Groups {
 
     /// Removes `owner` from its group, because it claims or gives up. If it led, the next member takes over.
     pub fn leave(&mut self, owner: Owner, now: Instant) {
-        let Some(place) = self.owners.get_mut(&owner) else { return };
-        let Some((name, score)) = place.group.take() else { return };
-        if place.listens.is_none() {
+        let Some(state) = self.owners.get_mut(&owner) else { return };
+        let Some((name, score)) = state.group.take() else { return };
+        if state.listens.is_none() {
             self.owners.remove(&owner);
-        } else if place.woken.is_none()
-            && !place.woken_early
+        } else if state.woken.is_none()
+            && !state.woken_early
             && let Some(group) = self.groups.get_mut(&name)
         {
             // It leaves without a wake-up, so the node may have dropped this client's entries. The next leader polls to find
@@ -576,7 +576,7 @@ impl Groups {
             Some((_, next)) if led => self.signals.push_back((*next, Signal::Leads(Some(poll)))),
             Some(_) => {}
         }
-        self.watch(name);
+        self.update_overdue(name);
     }
 
     /// Removes overdue leaders from their groups until they poll again, makes their successors poll, and runs the
@@ -587,7 +587,7 @@ impl Groups {
             let overdue = self.groups.values().filter_map(Group::overdue).min();
             self.overdue_from = overdue.unwrap_or(Instant::FAR_FUTURE);
         }
-        self.give_turns(now);
+        self.run_pacers(now);
     }
 
     fn replace_leaders(&mut self, now: Instant) {
@@ -610,7 +610,7 @@ impl Groups {
     }
 
     /// Updates the timer after a group's deadline has changed.
-    fn watch(&mut self, name: &GroupName) {
+    fn update_overdue(&mut self, name: &GroupName) {
         let overdue = self.groups.get(name).and_then(Group::overdue);
         self.overdue_from = overdue.map_or(self.overdue_from, |overdue| overdue.min(self.overdue_from));
     }

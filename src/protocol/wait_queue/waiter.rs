@@ -178,11 +178,11 @@ pub struct Waiter {
     /// Whether it has had an entry on this node.
     had_entry: bool,
     /// Whether the pacer has already let it enter its next queue.
-    turn: bool,
+    passed_pacer: bool,
     /// A node that did not reply in time, and how long the waiter waited; kept for [`Waiter::poll_missed`].
     missed: Option<(NodeId, Duration)>,
     /// While the holder's key has no TTL: when that was first seen, or when the waiter last claimed.
-    endless: Option<Instant>,
+    no_ttl_since: Option<Instant>,
     /// Whether the last claim failed on keys without a TTL.
     blocked_by_no_ttl: bool,
     /// Whether the client gets no wake-ups from this node, so that the waiter relies on polling.
@@ -201,7 +201,7 @@ pub struct Waiter {
     claims_without_holder: u32,
     jitter: u64,
     /// It gave up its reservation, but may still have a queue entry, which it must remove before it re-enters.
-    leaves: bool,
+    must_leave: bool,
     /// See [`Waiter::wait_for_turns`].
     waits_for_turns: bool,
     /// The slot that a semaphore's queue offered last.
@@ -223,9 +223,9 @@ impl Waiter {
             own: Entry::of(Owner::from_bytes([0; 16])),
             score: None,
             had_entry: false,
-            turn: false,
+            passed_pacer: false,
             missed: None,
-            endless: None,
+            no_ttl_since: None,
             blocked_by_no_ttl: false,
             polls: false,
             leads: true,
@@ -237,7 +237,7 @@ impl Waiter {
             failed_claims: 0,
             claims_without_holder: 0,
             jitter,
-            leaves: false,
+            must_leave: false,
             waits_for_turns: false,
             slot: 0,
             sends: VecDeque::new(),
@@ -319,7 +319,7 @@ impl Waiter {
     /// Call it before [`Waiter::handle_signals`], [`Waiter::handle_timeout`] and [`Waiter::claim_failure`]. Only a
     /// group's leader polls, so the others would otherwise keep a stale ranking indefinitely.
     pub fn rank_anew(&mut self, ranks: Ranks) {
-        let node = self.node_now();
+        let node = self.current_node();
         let ranks = ranks.and(node);
         let rank = ranks.as_slice().iter().position(|ranked| *ranked == node);
         // `Want::Enter` refers to its node by rank, so the ranking must not change under it.
@@ -365,7 +365,7 @@ impl Waiter {
 
     /// Whether it is about to enter a queue, and must go through the pacer.
     pub fn wants_turn(&self) -> bool {
-        matches!(self.state, State::Wanting(Want::Enter(_))) && !self.turn
+        matches!(self.state, State::Wanting(Want::Enter(_))) && !self.passed_pacer
     }
 
     /// Supplies the new owner that it wants, which must already be registered for wake-ups.
@@ -387,9 +387,9 @@ impl Waiter {
         };
         self.own = Entry::of(owner);
         self.first_call = CallId(self.call.0 + 1);
-        if at_once || self.turn || renaming.is_some() {
-            self.turn = false;
-            self.ask(renaming, now);
+        if at_once || self.passed_pacer || renaming.is_some() {
+            self.passed_pacer = false;
+            self.send_poll(renaming, now);
         } else {
             self.state = State::Entering;
         }
@@ -508,11 +508,11 @@ impl Waiter {
             State::Polling { renaming, .. } => {
                 self.missed(renaming, Reply::Unknown(Unknown::Timeout(self.settings.reply_timeout)), now);
             }
-            State::Queued { .. } => self.ask(None, now),
+            State::Queued { .. } => self.send_poll(None, now),
             State::Reserved { .. } => self.claim(false),
             State::BackingOff { .. } => {
                 // After giving up a reservation, start again from the best node.
-                let rank = if self.leaves { 0 } else { self.rank };
+                let rank = if self.must_leave { 0 } else { self.rank };
                 self.leave_if_pending();
                 self.state = State::Wanting(Want::Enter(rank));
             }
@@ -541,7 +541,7 @@ impl Waiter {
         }
     }
 
-    fn ask(&mut self, renaming: Option<Entry>, now: Instant) {
+    fn send_poll(&mut self, renaming: Option<Entry>, now: Instant) {
         let WaiterSettings { client, hand_over, .. } = self.settings;
         let operation = Operation::Queue {
             key: self.key.clone(),
@@ -560,7 +560,8 @@ impl Waiter {
 
     fn claim(&mut self, patient: bool) {
         self.state = State::Claiming;
-        self.event = Some(Event::Claim(QueueVote { node: self.node_now(), doubt: self.own.doubt, patient }));
+        self.event =
+            Some(Event::Claim(QueueVote { node: self.current_node(), doubt: self.own.doubt, patient }));
     }
 
     fn handle_place(&mut self, place: Place, now: Instant) {
@@ -588,10 +589,10 @@ impl Waiter {
             pause = pause.min(FOREIGN_HOLDER_POLL_INTERVAL);
         }
         let endless = place.before == 0 && place.holder.is_some() && remaining.is_none();
-        self.endless = endless.then(|| self.endless.unwrap_or(now));
-        if let Some(since) = self.endless {
+        self.no_ttl_since = endless.then(|| self.no_ttl_since.unwrap_or(now));
+        if let Some(since) = self.no_ttl_since {
             if now.since(since) >= NO_TTL_CLAIM_INTERVAL {
-                self.endless = Some(now);
+                self.no_ttl_since = Some(now);
                 if let Some(semaphore) = self.semaphore() {
                     self.slot = semaphore.random_slot(self.draw(u64::MAX));
                 }
@@ -613,12 +614,12 @@ impl Waiter {
     fn missed(&mut self, renaming: Option<Entry>, reply: Reply, now: Instant) {
         self.misses += 1;
         if let Reply::Unknown(Unknown::Timeout(waited)) = reply {
-            self.missed = Some((self.node_now(), waited));
+            self.missed = Some((self.current_node(), waited));
         }
-        let lost_vote = renaming.is_some();
+        let loses_reservation = renaming.is_some();
         self.release_renamed(renaming);
         if self.misses == 1 && self.had_entry {
-            if lost_vote {
+            if loses_reservation {
                 // Both owners are released, which loses the reservation. The score will restore the position.
                 self.leave();
                 self.state = State::BackingOff { until: now.after(FAILOVER_GRACE) };
@@ -641,7 +642,7 @@ impl Waiter {
         self.event = Some(Event::Unable(reply));
     }
 
-    fn node_now(&self) -> NodeId {
+    fn current_node(&self) -> NodeId {
         self.ranks.as_slice().get(self.rank).copied().unwrap_or(NodeId::new(0))
     }
 
@@ -649,7 +650,7 @@ impl Waiter {
         // Releases need no call ID, because their cleanups track the outcome.
         let call = if operation.releases() { CallId::default() } else { self.call };
         let leaves = operation.releases() && operation.owner() == Some(self.own.owner);
-        self.sends.push_back(ToSend { node: self.node_now(), call, operation, cleanup, leaves });
+        self.sends.push_back(ToSend { node: self.current_node(), call, operation, cleanup, leaves });
     }
 
     fn poll_interval(&mut self) -> Duration {

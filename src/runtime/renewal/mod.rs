@@ -41,10 +41,10 @@ pub(crate) struct Renewal {
 
 /// A guard's request to the renewal task. Their number is bounded by the number of guards.
 enum Order {
-    Keep { id: LeaseId, kept: Arc<RenewedLease>, keep: renewal::Renewal },
-    Extend { id: LeaseId, ttl: Ttl, told: oneshot::Sender<Event> },
-    GiveBack { id: LeaseId, given: oneshot::Sender<()> },
-    LetGo { id: LeaseId },
+    Renew { id: LeaseId, renewed: Arc<RenewedLease>, schedule: renewal::Renewal },
+    Extend { id: LeaseId, ttl: Ttl, result_sender: oneshot::Sender<Event> },
+    GiveBack { id: LeaseId, done: oneshot::Sender<()> },
+    Release { id: LeaseId },
     Close { any: oneshot::Sender<bool> },
 }
 
@@ -72,7 +72,7 @@ impl RenewedLease {
 /// A guard's handle on an auto-renewed lease. Dropping it releases the lock.
 pub(crate) struct RenewalHandle {
     id: LeaseId,
-    kept: Arc<RenewedLease>,
+    renewed: Arc<RenewedLease>,
     watched: Arc<Watched>,
     renewal: Arc<Renewal>,
 }
@@ -87,14 +87,14 @@ impl Renewal {
     /// Hands a held lease to the renewal task, which keeps extending it to `ttl`.
     pub(crate) fn keep(self: &Arc<Self>, driver: Driver, counted: Counted, ttl: Ttl) -> RenewalHandle {
         let id = LeaseId(self.next.fetch_add(1, Ordering::Relaxed));
-        let keep = renewal::Renewal::new(driver.lease(), ttl, random());
+        let schedule = renewal::Renewal::new(driver.lease(), ttl, random());
         let watched = driver.watched().clone();
         let (driver, counted) = (Mutex::new(Some(driver)), Mutex::new(Some(counted)));
-        let kept = Arc::new(RenewedLease { driver, counted });
-        let order = Order::Keep { id, kept: kept.clone(), keep };
+        let renewed = Arc::new(RenewedLease { driver, counted });
+        let order = Order::Renew { id, renewed: renewed.clone(), schedule };
         // If the client's runtime has ended, the lease simply expires.
         let _ = self.orders.send(order);
-        RenewalHandle { id, kept, watched, renewal: self.clone() }
+        RenewalHandle { id, renewed, watched, renewal: self.clone() }
     }
 
     /// Releases every auto-renewed lease, and any that is added later. Returns whether there were any.
@@ -113,12 +113,12 @@ impl RenewalHandle {
 
     /// The current round, with the replies so far.
     pub(crate) fn round(&self) -> Option<Round> {
-        self.kept.lock().as_ref().map(Driver::round)
+        self.renewed.lock().as_ref().map(Driver::round)
     }
 
     /// The lease's owner.
     pub(crate) fn owner(&self) -> Option<Owner> {
-        self.kept.lock().as_ref().map(|driver| driver.lease().owner())
+        self.renewed.lock().as_ref().map(|driver| driver.lease().owner())
     }
 
     /// Extends the lease to `ttl` now. `None` if the renewal task has ended or does not respond. `reply_timeout` is
@@ -128,8 +128,8 @@ impl RenewalHandle {
     ///
     /// If the future is dropped, the extension and the renewal continue.
     pub(crate) async fn extend(&self, ttl: Ttl, reply_timeout: Duration, clock: &Clock) -> Option<Event> {
-        let (told, event) = oneshot::channel();
-        self.renewal.orders.send(Order::Extend { id: self.id, ttl, told }).ok()?;
+        let (result_sender, event) = oneshot::channel();
+        self.renewal.orders.send(Order::Extend { id: self.id, ttl, result_sender }).ok()?;
         // Allow for two rounds: with too many extensions in flight, this one has to wait for others to finish.
         let longest = reply_timeout.saturating_mul(2).saturating_add(LINGER);
         tokio::select! {
@@ -142,7 +142,7 @@ impl RenewalHandle {
     /// Hands the releases to the nodes before returning. An extension may still follow them, but cannot recreate the key
     /// (rule 7).
     pub(crate) fn release_now(self) {
-        drop(self.kept.lock().take());
+        drop(self.renewed.lock().take());
     }
 
     /// Takes the lease back from the renewal task, which sends nothing more for it. `None` if it is already gone.
@@ -153,8 +153,8 @@ impl RenewalHandle {
     pub(crate) async fn take_back(self, clock: &Clock) -> Option<(Driver, Option<Counted>)> {
         // End the validity now, whatever the renewal task hears later.
         self.watched.over(Lost::Released);
-        let (given, back) = oneshot::channel();
-        let order = Order::GiveBack { id: self.id, given };
+        let (done, back) = oneshot::channel();
+        let order = Order::GiveBack { id: self.id, done };
         // If the task has ended, nothing else uses the lease.
         if self.renewal.orders.send(order).is_ok() {
             tokio::select! {
@@ -164,8 +164,8 @@ impl RenewalHandle {
                 () = clock.pause(LINGER) => {}
             }
         }
-        let driver = self.kept.lock().take()?;
-        Some((driver, self.kept.take_count()))
+        let driver = self.renewed.lock().take()?;
+        Some((driver, self.renewed.take_count()))
     }
 }
 
@@ -175,10 +175,10 @@ impl Drop for RenewalHandle {
         self.watched.over(Lost::Released);
         // Release here if possible, because the runtime may end before the renewal task runs again. That is safe while no
         // extension is in progress: none can then follow the release.
-        if let Ok(mut kept) = self.kept.driver.try_lock() {
-            drop(kept.take_if(|driver| driver.lease().reply_deadline().is_none()));
+        if let Ok(mut renewed) = self.renewed.driver.try_lock() {
+            drop(renewed.take_if(|driver| driver.lease().reply_deadline().is_none()));
         }
-        let _ = self.renewal.orders.send(Order::LetGo { id: self.id });
+        let _ = self.renewal.orders.send(Order::Release { id: self.id });
     }
 }
 

@@ -50,12 +50,12 @@ pub(crate) async fn run(
         mailbox: Mailbox::new(),
         leases: HashMap::new(),
         due: BTreeSet::new(),
-        under_way: BTreeSet::new(),
+        in_flight: BTreeSet::new(),
         batches: HashMap::new(),
         next_batch: CallId::default(),
-        asked: HashMap::new(),
-        fresh: VecDeque::new(),
-        stale: VecDeque::new(),
+        result_senders: HashMap::new(),
+        mailboxes_to_free: VecDeque::new(),
+        mailbox_retries: VecDeque::new(),
         closed: false,
     };
     loop {
@@ -68,7 +68,7 @@ pub(crate) async fn run(
             tokio::task::yield_now().await;
             continue;
         }
-        let wake = work.wake();
+        let wake = work.next_timeout();
         tokio::select! {
             biased;
             () = shutdown.cancelled() => return,
@@ -91,22 +91,22 @@ struct Work {
     /// Leases that wait for their next extension, or for their end.
     due: BTreeSet<(Instant, LeaseId)>,
     /// Leases that wait for the verdict on an extension, with its deadline.
-    under_way: BTreeSet<(Instant, LeaseId)>,
+    in_flight: BTreeSet<(Instant, LeaseId)>,
     /// The leases and call IDs in each batch, in order.
     batches: HashMap<CallId, Vec<(LeaseId, CallId)>>,
     next_batch: CallId,
     /// Where the results of explicit extensions go.
-    asked: HashMap<LeaseId, oneshot::Sender<Event>>,
-    /// New leases whose mailbox is still to be freed, and when. `stale` has those that need another try.
-    fresh: VecDeque<(Instant, LeaseId)>,
-    stale: VecDeque<(Instant, LeaseId)>,
+    result_senders: HashMap<LeaseId, oneshot::Sender<Event>>,
+    /// New leases whose mailbox is still to be freed, and when. `mailbox_retries` has those that need another try.
+    mailboxes_to_free: VecDeque<(Instant, LeaseId)>,
+    mailbox_retries: VecDeque<(Instant, LeaseId)>,
     closed: bool,
 }
 
 struct Renewing {
-    kept: Arc<RenewedLease>,
-    keep: Renewal,
-    waits: Due,
+    renewed: Arc<RenewedLease>,
+    schedule: Renewal,
+    waits_for: Due,
 }
 
 /// Releases a lease that is still valid although its holder was told that it had expired. Returns whether it did so.
@@ -136,29 +136,29 @@ fn log(event: Event, driver: &Driver, now: Instant) {
 impl Work {
     fn take_order(&mut self, order: Order) {
         match order {
-            Order::Keep { id, kept, keep } => {
-                self.leases.insert(id, Renewing { kept, keep, waits: Due::Nothing });
-                self.fresh.push_back((self.clock.now().after(FREE_MAILBOX_AFTER), id));
+            Order::Renew { id, renewed, schedule } => {
+                self.leases.insert(id, Renewing { renewed, schedule, waits_for: Due::Nothing });
+                self.mailboxes_to_free.push_back((self.clock.now().after(FREE_MAILBOX_AFTER), id));
                 if self.closed {
                     return self.end(id);
                 }
-                self.settle(id);
+                self.process_event(id);
             }
-            Order::Extend { id, ttl, told } => {
+            Order::Extend { id, ttl, result_sender } => {
                 if let Some(entry) = self.leases.get_mut(&id) {
-                    entry.keep.request(ttl);
-                    self.asked.insert(id, told);
-                    self.settle(id);
+                    entry.schedule.request(ttl);
+                    self.result_senders.insert(id, result_sender);
+                    self.process_event(id);
                 }
             }
-            Order::GiveBack { id, given } => {
+            Order::GiveBack { id, done } => {
                 self.forget(id);
-                let _ = given.send(());
+                let _ = done.send(());
             }
-            Order::LetGo { id } => {
+            Order::Release { id } => {
                 if let Some(entry) = self.forget(id) {
-                    drop(entry.kept.lock().take());
-                    drop(entry.kept.take_count());
+                    drop(entry.renewed.lock().take());
+                    drop(entry.renewed.take_count());
                 }
             }
             Order::Close { any } => {
@@ -171,21 +171,21 @@ impl Work {
     }
 
     fn forget(&mut self, id: LeaseId) -> Option<Renewing> {
-        self.wait(id, Due::Nothing);
-        self.asked.remove(&id);
+        self.reschedule(id, Due::Nothing);
+        self.result_senders.remove(&id);
         self.leases.remove(&id)
     }
 
     /// Releases a lease because the client is closing. The entry stays, so that its guard can learn the reason.
     fn end(&mut self, id: LeaseId) {
-        self.wait(id, Due::Nothing);
-        self.asked.remove(&id);
+        self.reschedule(id, Due::Nothing);
+        self.result_senders.remove(&id);
         let Some(entry) = self.leases.get(&id) else { return };
-        if let Some(driver) = entry.kept.lock().as_mut() {
+        if let Some(driver) = entry.renewed.lock().as_mut() {
             driver.watched().over(Lost::Closed);
             driver.abandon();
         }
-        drop(entry.kept.take_count());
+        drop(entry.renewed.take_count());
     }
 
     /// Splits the replies to batches among their leases.
@@ -198,10 +198,10 @@ impl Work {
                     reply => Some(reply.clone()),
                 };
                 if let (Some(entry), Some(reply)) = (self.leases.get(&id), reply) {
-                    if let Some(driver) = entry.kept.lock().as_mut() {
+                    if let Some(driver) = entry.renewed.lock().as_mut() {
                         driver.answered(Answer { call, reply, ..answer });
                     }
-                    self.settle(id);
+                    self.process_event(id);
                 }
             }
         }
@@ -210,28 +210,28 @@ impl Work {
     /// Times out overdue rounds and starts the extensions that are due. Returns whether more are due.
     fn pass(&mut self) -> bool {
         let now = self.clock.now();
-        while let Some((_, id)) = self.under_way.first().copied().filter(|(at, _)| *at <= now) {
-            self.wait(id, Due::Nothing);
+        while let Some((_, id)) = self.in_flight.first().copied().filter(|(at, _)| *at <= now) {
+            self.reschedule(id, Due::Nothing);
             if let Some(entry) = self.leases.get(&id)
-                && let Some(driver) = entry.kept.lock().as_mut()
+                && let Some(driver) = entry.renewed.lock().as_mut()
             {
-                driver.mutate(|lease, _| entry.keep.handle_timeout(lease, now));
+                driver.mutate(|lease, _| entry.schedule.handle_timeout(lease, now));
             }
-            self.settle(id);
+            self.process_event(id);
         }
         let is_due = |queue: &VecDeque<(Instant, LeaseId)>| queue.front().is_some_and(|(at, _)| *at <= now);
-        while let Some((_, id)) = match is_due(&self.fresh) {
-            true => self.fresh.pop_front(),
-            false if is_due(&self.stale) => self.stale.pop_front(),
+        while let Some((_, id)) = match is_due(&self.mailboxes_to_free) {
+            true => self.mailboxes_to_free.pop_front(),
+            false if is_due(&self.mailbox_retries) => self.mailbox_retries.pop_front(),
             false => None,
         } {
-            self.rest(id, now);
+            self.free_mailbox(id, now);
         }
         let mut batches = BTreeMap::new();
         let (mut begun, mut first) = (0, true);
-        while begun < MAX_STARTS_PER_PASS && self.under_way.len() < MAX_EXTENSIONS_IN_FLIGHT {
+        while begun < MAX_STARTS_PER_PASS && self.in_flight.len() < MAX_EXTENSIONS_IN_FLIGHT {
             let Some((due, id)) = self.due.first().copied() else { break };
-            let joins = self.leases.get(&id).is_some_and(|entry| entry.keep.may_join(now));
+            let joins = self.leases.get(&id).is_some_and(|entry| entry.schedule.may_join(now));
             // Leases that are nearly due may join a batch, but only one that is due starts it.
             if due > now && (first || !joins) {
                 break;
@@ -245,24 +245,24 @@ impl Work {
     }
 
     /// Frees a lease's mailbox once its acquire has had all replies.
-    fn rest(&mut self, id: LeaseId, now: Instant) {
+    fn free_mailbox(&mut self, id: LeaseId, now: Instant) {
         let Some(entry) = self.leases.get(&id) else { return };
-        let rests = entry.kept.lock().as_mut().is_none_or(Driver::rest);
-        if !rests {
-            self.stale.push_back((now.after(FREE_MAILBOX_RETRY), id));
+        let is_freed = entry.renewed.lock().as_mut().is_none_or(Driver::rest);
+        if !is_freed {
+            self.mailbox_retries.push_back((now.after(FREE_MAILBOX_RETRY), id));
         }
-        self.settle(id);
+        self.process_event(id);
     }
 
     /// Starts one extension, and adds its commands to the batches.
     fn begin(&mut self, id: LeaseId, now: Instant, batches: &mut Batches) {
         let Some(entry) = self.leases.get_mut(&id) else { return };
-        if let Some(driver) = entry.kept.lock().as_mut() {
+        if let Some(driver) = entry.renewed.lock().as_mut() {
             if give_up(driver, now) {
                 // No event will follow, so drop the channel on which a guard may be waiting.
-                self.asked.remove(&id);
+                self.result_senders.remove(&id);
             } else {
-                let extend = |lease: &mut _| entry.keep.extend(lease, now);
+                let extend = |lease: &mut _| entry.schedule.extend(lease, now);
                 driver.extend_in_batch(extend, |send| {
                     let (is_reader, extension) = match send.operation {
                         Operation::Extend { key, owner, ttl, carry } => {
@@ -277,7 +277,7 @@ impl Work {
                 });
             }
         }
-        self.settle(id);
+        self.process_event(id);
     }
 
     /// Sends each node its extensions, in as few calls as possible.
@@ -310,65 +310,67 @@ impl Work {
         for (node, calls, admitted) in sent {
             for (id, call) in calls {
                 if let Some(entry) = self.leases.get(&id)
-                    && let Some(driver) = entry.kept.lock().as_mut()
+                    && let Some(driver) = entry.renewed.lock().as_mut()
                 {
                     driver.sent(node, call, admitted.clone());
                 }
-                self.settle(id);
+                self.process_event(id);
             }
         }
     }
 
     /// Handles a lease's pending event, and reschedules it.
-    fn settle(&mut self, id: LeaseId) {
+    fn process_event(&mut self, id: LeaseId) {
         let Some(entry) = self.leases.get_mut(&id) else { return };
-        let Renewing { kept, keep, .. } = entry;
-        let mut kept = kept.lock();
-        let waits = match kept.as_mut() {
+        let Renewing { renewed, schedule, .. } = entry;
+        let mut renewed = renewed.lock();
+        let waits_for = match renewed.as_mut() {
             Some(driver) => {
                 if give_up(driver, self.clock.now()) {
-                    self.asked.remove(&id);
+                    self.result_senders.remove(&id);
                 }
                 if let Some(event) = driver.poll_event() {
                     let now = self.clock.now();
                     log(event, driver, now);
-                    if keep.handle_event(event, driver.lease(), random(), now)
-                        && let Some(told) = self.asked.remove(&id)
+                    if schedule.handle_event(event, driver.lease(), random(), now)
+                        && let Some(result_sender) = self.result_senders.remove(&id)
                     {
-                        let _ = told.send(event);
+                        let _ = result_sender.send(event);
                     }
                 }
-                keep.due(driver.lease())
+                schedule.due(driver.lease())
             }
             None => Due::Nothing,
         };
-        drop(kept);
-        self.wait(id, waits);
+        drop(renewed);
+        self.reschedule(id, waits_for);
     }
 
     /// Replaces what a lease is scheduled for.
-    fn wait(&mut self, id: LeaseId, waits: Due) {
-        let Some(entry) = self.leases.get_mut(&id).filter(|entry| entry.waits != waits) else { return };
-        match std::mem::replace(&mut entry.waits, waits) {
+    fn reschedule(&mut self, id: LeaseId, waits_for: Due) {
+        let Some(entry) = self.leases.get_mut(&id).filter(|entry| entry.waits_for != waits_for) else {
+            return;
+        };
+        match std::mem::replace(&mut entry.waits_for, waits_for) {
             Due::Extension(at) => self.due.remove(&(at, id)),
-            Due::Verdict(at) => self.under_way.remove(&(at, id)),
+            Due::Verdict(at) => self.in_flight.remove(&(at, id)),
             Due::Nothing => false,
         };
-        match waits {
+        match waits_for {
             Due::Extension(at) => self.due.insert((at, id)),
-            Due::Verdict(at) => self.under_way.insert((at, id)),
+            Due::Verdict(at) => self.in_flight.insert((at, id)),
             Due::Nothing => false,
         };
     }
 
     /// The task's next timeout.
-    fn wake(&self) -> Instant {
-        let due = self.due.first().filter(|_| self.under_way.len() < MAX_EXTENSIONS_IN_FLIGHT);
+    fn next_timeout(&self) -> Instant {
+        let due = self.due.first().filter(|_| self.in_flight.len() < MAX_EXTENSIONS_IN_FLIGHT);
         let moments = due
             .into_iter()
-            .chain(self.under_way.first())
-            .chain(self.fresh.front())
-            .chain(self.stale.front())
+            .chain(self.in_flight.first())
+            .chain(self.mailboxes_to_free.front())
+            .chain(self.mailbox_retries.front())
             .map(|(at, _)| *at);
         moments.min().unwrap_or(Instant::FAR_FUTURE)
     }

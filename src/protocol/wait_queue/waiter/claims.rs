@@ -44,7 +44,7 @@ impl Waiter {
         ClaimFailure {
             best: !self.better().any(answered),
             refused: !round.held().is_empty(),
-            holder: round.shows_a_holder(self.node_now()),
+            holder: round.shows_a_holder(self.current_node()),
             remaining: round.shortest_remaining(),
             endless: round.is_endless(),
         }
@@ -83,7 +83,7 @@ impl Waiter {
             let (key, owner) = (self.offered_key(), self.own.owner);
             // This only frees the key. The hand-over after the backoff removes the queue entry and carries the cleanup.
             self.push(Operation::Release { key, owner, asks: false }, None);
-            self.leaves = true;
+            self.must_leave = true;
         }
         let pause = self.retry_pause() + Duration::from_millis(self.draw(40));
         self.state = State::BackingOff { until: now.after(pause) };

@@ -37,7 +37,7 @@ impl Waiter {
 
     /// Removes the entry that may remain after the reservation was given up.
     pub(super) fn leave_if_pending(&mut self) {
-        if std::mem::take(&mut self.leaves) {
+        if std::mem::take(&mut self.must_leave) {
             self.leave();
         }
     }
@@ -60,7 +60,7 @@ impl Waiter {
 
     fn cleanup(&self, Entry { owner, doubt }: Entry) -> Cleanup {
         let WaiterSettings { client, hand_over, drift, .. } = self.settings;
-        let cleanup = Cleanup::new(self.node_now(), self.offered_key(), owner, doubt, hand_over, drift);
+        let cleanup = Cleanup::new(self.current_node(), self.offered_key(), owner, doubt, hand_over, drift);
         cleanup.in_queue(client, hand_over)
     }
 }

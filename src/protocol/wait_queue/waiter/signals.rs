@@ -52,7 +52,7 @@ impl Waiter {
     /// Polls now, because the node may have dropped this waiter's entry or the group's leader was replaced.
     pub(super) fn handle_nudge(&mut self, now: Instant) {
         if let State::Queued { .. } = self.state {
-            self.ask(None, now);
+            self.send_poll(None, now);
         }
     }
 
@@ -63,15 +63,18 @@ impl Waiter {
             (Some(rank), State::Queued { .. } | State::BackingOff { .. }) if rank < self.rank => {
                 self.go_to(rank)
             }
-            (Some(rank), State::Queued { .. }) if rank == self.rank && self.leads => self.ask(None, now),
+            (Some(rank), State::Queued { .. }) if rank == self.rank && self.leads => {
+                self.send_poll(None, now)
+            }
             _ => {}
         }
     }
 
     /// The node's clock has stopped, so the waiter moves to the next one, if there is one.
     fn handle_useless(&mut self, node: NodeId) {
-        let (stands, is_last) = (node == self.node_now(), self.rank + 1 >= self.ranks.as_slice().len());
-        if stands && !is_last && matches!(self.state, State::Queued { .. }) {
+        let (is_current, is_last) =
+            (node == self.current_node(), self.rank + 1 >= self.ranks.as_slice().len());
+        if is_current && !is_last && matches!(self.state, State::Queued { .. }) {
             self.go_to(self.rank + 1);
         }
     }
@@ -80,12 +83,12 @@ impl Waiter {
     fn handle_turn(&mut self, node: NodeId, now: Instant) {
         let Some(rank) = self.ranks.as_slice().iter().position(|ranked| *ranked == node) else { return };
         match self.state {
-            State::Entering if rank == self.rank => self.ask(None, now),
+            State::Entering if rank == self.rank => self.send_poll(None, now),
             State::Entering | State::Queued { .. } | State::Polling { renaming: None, .. }
                 if rank != self.rank =>
             {
                 self.go_to(rank);
-                self.turn = true;
+                self.passed_pacer = true;
             }
             _ => {}
         }
