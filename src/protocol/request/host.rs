@@ -25,8 +25,8 @@ pub trait NodeStates {
 
 /// The client around a [`Request`](super::Request). The runtime, the simulation and the model checker implement it.
 ///
-/// A host reports its state and carries out commands. No method waits, and none calls back into the request: results arrive later
-/// through the request's `handle_*` methods.
+/// A host reports its state and carries out commands. No method waits, and none calls back into the request: results arrive
+/// later through the request's `handle_*` methods.
 ///
 /// The host keeps the leases and carries their messages, because they outlive the request. It keeps one for each `index`, which
 /// numbers the request's keys from zero.
