@@ -217,6 +217,16 @@ fn failures_are_counted_by_kind_and_sustain_no_rate() {
     assert!(value["highest_sustained_per_second"].is_null() && rate["what_if"]["suggested_ttl_ms"].is_null());
 }
 
+#[test]
+fn a_run_shorter_than_one_interval_achieves_no_more_than_its_rate() {
+    let cluster = Cluster::start(3);
+
+    let bench = spawn(cli_with(&cluster.urls(), &words("--json bench --rate 1 --duration 100ms")));
+
+    let rate = &load_result(&bench.end(), 0)["rates"][0];
+    assert_eq!(number(&rate["achieved_per_second"]), 1.0, "{rate:#}");
+}
+
 /// With requests in flight on every node.
 #[test]
 fn ctrl_c_reports_what_was_measured_and_leaves_no_key() {

@@ -48,6 +48,8 @@ impl Step {
         // A backlog lengthens the run. The time that even the quickest request takes does not.
         let last = latency.points.iter().map(|(at, took)| *at + *took).max().unwrap_or_default();
         let planned = run.interrupted.map_or(run.schedule.duration, |at| at.min(run.schedule.duration));
+        // Each request has its whole interval, also if the run ends within it.
+        let planned = planned.max(Duration::from_secs(run.samples.len() as u64) / run.schedule.rate.max(1));
         let achieved = latency.len() as f64 / planned.max(last.saturating_sub(latency.least())).as_secs_f64();
         for sample in run.samples.iter().filter(|sample| sample.outcome == INTERRUPTED) {
             latency.add(sample.scheduled, sample.latency());
