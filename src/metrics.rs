@@ -22,7 +22,7 @@ mod on {
     };
 
     use super::Kind;
-    use crate::protocol::in_doubt::Balance;
+    use crate::protocol::in_doubt::CleanupCounts;
     use crate::protocol::lease::{End, Event, Lease, NotExtended, Released};
     use crate::protocol::message::Reply;
     use crate::protocol::time::Instant;
@@ -135,7 +135,7 @@ mod on {
             | Reply::Awaited
             | Reply::HandedOver
             | Reply::Offered(_)
-            | Reply::Voted => "granted",
+            | Reply::Reserved => "granted",
             Reply::CounterExhausted => "tokens_exhausted",
             Reply::Held(_) => "held",
             Reply::Absent | Reply::NotOurs => "not_ours",
@@ -179,7 +179,7 @@ mod on {
     }
 
     /// Records the change between two snapshots of a client's cleanup counts.
-    pub(crate) fn cleanups(before: Balance, now: Balance) {
+    pub(crate) fn cleanups(before: CleanupCounts, now: CleanupCounts) {
         gauge!("redquorum_pending_cleanups").increment(now.open as f64 - before.open as f64);
         let dropped = now.settled.dropped.saturating_sub(before.settled.dropped);
         if dropped > 0 {
@@ -303,7 +303,7 @@ mod off {
     use std::time::Duration;
 
     use super::Kind;
-    use crate::protocol::in_doubt::Balance;
+    use crate::protocol::in_doubt::CleanupCounts;
     use crate::protocol::lease::{Event, Lease};
     use crate::protocol::message::Reply;
     use crate::protocol::time::Instant;
@@ -343,7 +343,7 @@ mod off {
     pub(crate) fn too_young(_: &Arc<str>) {}
 
     #[inline(always)]
-    pub(crate) fn cleanups(_: Balance, _: Balance) {}
+    pub(crate) fn cleanups(_: CleanupCounts, _: CleanupCounts) {}
 
     #[inline(always)]
     pub(crate) fn queue_position(_: u32) {}

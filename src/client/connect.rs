@@ -82,11 +82,11 @@ pub(super) async fn refuse_if_behind(shared: &Shared) -> Result<(), BuildError> 
     while !shared.config.allow_other_lists && clock.now() < until {
         match lists.compatibility(&first, clock.now()) {
             Compatibility::Clear => break,
-            Compatibility::Behind(in_use) => {
+            Compatibility::Conflict(in_use) => {
                 let given = lists.given();
                 return Err(BuildError::OtherLists { given, in_use: in_use.to_string() });
             }
-            Compatibility::Open => {}
+            Compatibility::Undecided => {}
         }
         if !std::mem::replace(&mut is_told, true) {
             tracing::info!(

@@ -411,7 +411,7 @@ impl NodeReport {
 impl Outcome {
     fn new(reply: &Reply, answered: Instant) -> Self {
         match reply {
-            Reply::Granted | Reply::Fenced(_) | Reply::Awaited | Reply::HandedOver | Reply::Voted => {
+            Reply::Granted | Reply::Fenced(_) | Reply::Awaited | Reply::HandedOver | Reply::Reserved => {
                 Self::Granted
             }
             Reply::Uncounted(Uncounted::TooYoung { until }) => {

@@ -158,7 +158,7 @@ impl Node {
         let connection = match self.admit(request.operation.creates(), keys) {
             Ok(connection) => connection,
             Err(reason) => {
-                self.admission.owe(request.cleanup);
+                self.admission.add_cleanup(request.cleanup);
                 return Err(reason);
             }
         };
@@ -166,7 +166,7 @@ impl Node {
         self.queue.send(call).map(|()| connection).map_err(|mut refused| {
             // The task has ended. The call must not report to its mailbox, because the caller is told here.
             let request = refused.0.request.take();
-            self.admission.owe(request.and_then(|request| request.cleanup));
+            self.admission.add_cleanup(request.and_then(|request| request.cleanup));
             self.admission.inside.0.fetch_sub(keys, Ordering::SeqCst);
             NotSent::Closed
         })
@@ -254,7 +254,7 @@ impl Admission {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn owe(&self, cleanup: Option<Cleanup>) {
+    fn add_cleanup(&self, cleanup: Option<Cleanup>) {
         if let Some(cleanup) = cleanup {
             self.cleanups.send(Notice::Owed(cleanup));
         }
@@ -442,7 +442,8 @@ impl Call {
     /// Answers the call in place; afterwards [`Call::request`] is `None`.
     pub(crate) fn answer(&mut self, reply: Reply, at: Instant) {
         let Some(request) = self.request.take() else { return };
-        self.admission.owe(request.cleanup.and_then(|cleanup| cleanup.after(self.connection, &reply, at)));
+        self.admission
+            .add_cleanup(request.cleanup.and_then(|cleanup| cleanup.after(self.connection, &reply, at)));
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } =
             &request.operation
         {

@@ -155,7 +155,12 @@ impl Counter {
     /// The counter after a fenced set, which raises it to the candidate whether or not the set is granted. The flag tells
     /// whether it rose and has enough TTL left. If so, the candidate is this node's counter for the owner; otherwise a claim
     /// must follow.
-    pub fn met(stored: Option<Self>, candidate: u64, retention: Retention, now: u64) -> (Self, bool) {
+    pub fn after_fenced_set(
+        stored: Option<Self>,
+        candidate: u64,
+        retention: Retention,
+        now: u64,
+    ) -> (Self, bool) {
         let now = now / 1_000;
         let Some(stored) = stored else {
             return (Self { number: candidate, expires: now.saturating_add(retention.given_millis()) }, true);
@@ -277,7 +282,7 @@ impl Fencing {
     /// Accepting a lone counter would let one node exhaust the key's tokens on all of them. Ignoring it is safe: an
     /// issued token is on Q nodes, so Q grants with lower counters are impossible unless nodes lost theirs, and then
     /// clocks decide as usual.
-    pub fn believes(&mut self, grant: Doubted, quorum: Quorum) -> (bool, Option<Doubted>) {
+    pub fn accepts_counter(&mut self, grant: Doubted, quorum: Quorum) -> (bool, Option<Doubted>) {
         let number = grant.number.0;
         if number <= self.expected || quorum.lists().any(|list| list.len() < 3) {
             return (true, None);
@@ -414,7 +419,7 @@ mod tests {
     /// retention.
     #[test]
     fn a_fenced_set_takes_its_candidate_or_none() {
-        let met = |stored, candidate| Counter::met(stored, candidate, WEEK, NOW);
+        let met = |stored, candidate| Counter::after_fenced_set(stored, candidate, WEEK, NOW);
         let lives = |number, life| Some(Counter { number, expires: NOW / 1_000 + life });
         let (new, taken) = met(None, NOW);
         assert_eq!((new.number, new.expires, taken), (NOW, NOW / 1_000 + WEEK.given_millis(), true));

@@ -212,9 +212,9 @@ pub enum Compatibility {
     /// No conflict: the client may start.
     Clear,
     /// Conflicting clients may be running. Read the record again.
-    Open,
+    Undecided,
     /// All running clients conflict with the starting one; these are the lists of one of them.
-    Behind(NodeLists),
+    Conflict(NodeLists),
 }
 
 impl Record {
@@ -256,7 +256,7 @@ impl Record {
 
     /// Judges a client that starts with the lists `mine`. `first` is its first reading of this record.
     ///
-    /// The client is [`Compatibility::Behind`] only if all of these hold:
+    /// The client is [`Compatibility::Conflict`] only if all of these hold:
     ///
     /// - The last client to start here conflicts with it. So after a power failure, one stale client that starts first
     ///   cannot lock out the others.
@@ -278,8 +278,8 @@ impl Record {
             return Compatibility::Clear;
         }
         match others.iter().find(|(liveness, _)| *liveness == Liveness::Alive) {
-            Some((_, lists)) if compatible.is_empty() => Compatibility::Behind((*lists).clone()),
-            _ => Compatibility::Open,
+            Some((_, lists)) if compatible.is_empty() => Compatibility::Conflict((*lists).clone()),
+            _ => Compatibility::Undecided,
         }
     }
 
@@ -458,8 +458,8 @@ mod tests {
         // All other clients have moved to the new list.
         let then = [started(&new), used(&new, 99), used(&both, 60)];
         let renewed = [started(&new), used(&new, 104), used(&both, 60)];
-        assert_eq!(compatibility(&old, &then, &then), Compatibility::Open, "they may have ended");
-        assert_eq!(compatibility(&old, &then, &renewed), Compatibility::Behind(new.clone()));
+        assert_eq!(compatibility(&old, &then, &then), Compatibility::Undecided, "they may have ended");
+        assert_eq!(compatibility(&old, &then, &renewed), Compatibility::Conflict(new.clone()));
         for mine in [&both, &new] {
             assert_eq!(compatibility(mine, &then, &renewed), Compatibility::Clear);
         }
@@ -472,7 +472,7 @@ mod tests {
         );
         assert_eq!(
             compatibility(&old, &compatible, &[started(&new), used(&new, 104), used(&both, 98)]),
-            Compatibility::Open
+            Compatibility::Undecided
         );
 
         // After a power failure, one stale client with the old list locks nobody out.

@@ -133,14 +133,16 @@ impl ListsInUse {
             let (Some(record), Some(first)) = (&seen.record, first) else { continue };
             match record.compatibility(&mine, first) {
                 Compatibility::Clear => {}
-                Compatibility::Open => open += 1,
-                Compatibility::Behind(lists) => behind.push(lists),
+                Compatibility::Undecided => open += 1,
+                Compatibility::Conflict(lists) => behind.push(lists),
             }
         }
         let is_majority = |nodes: usize| 2 * nodes > self.quorum.all().len();
         match behind.pop() {
-            Some(lists) if is_majority(behind.len() + 1) => Compatibility::Behind(lists),
-            last if is_majority(behind.len() + usize::from(last.is_some()) + open) => Compatibility::Open,
+            Some(lists) if is_majority(behind.len() + 1) => Compatibility::Conflict(lists),
+            last if is_majority(behind.len() + usize::from(last.is_some()) + open) => {
+                Compatibility::Undecided
+            }
             _ => Compatibility::Clear,
         }
     }
@@ -192,14 +194,14 @@ mod tests {
         (0..3).for_each(|node| saw(node, Some(9_000_000)));
         let first = lists.records();
         let compatibility = || lists.compatibility(&first, Instant::default());
-        assert_eq!(compatibility(), Compatibility::Open, "they may have ended");
+        assert_eq!(compatibility(), Compatibility::Undecided, "they may have ended");
 
         saw(0, Some(9_500_000));
         saw(2, None);
-        assert_eq!(compatibility(), Compatibility::Open, "one runs, and one may");
+        assert_eq!(compatibility(), Compatibility::Undecided, "one runs, and one may");
         saw(1, None);
         assert_eq!(compatibility(), Compatibility::Clear, "one is no majority");
         saw(1, Some(9_500_000));
-        assert!(matches!(compatibility(), Compatibility::Behind(_)), "{:?}", compatibility());
+        assert!(matches!(compatibility(), Compatibility::Conflict(_)), "{:?}", compatibility());
     }
 }

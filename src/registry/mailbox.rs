@@ -125,8 +125,8 @@ impl Mailbox {
     }
 
     /// Visits the replies without taking them.
-    pub(crate) fn look(&self, mut look: impl FnMut(&Answer)) {
-        self.lock().news.answers.iter().for_each(&mut look);
+    pub(crate) fn peek(&self, mut visit: impl FnMut(&Answer)) {
+        self.lock().news.answers.iter().for_each(&mut visit);
     }
 
     /// Forbids further writes for this driver; call it before its first release is handed to a node. A node task that

@@ -71,7 +71,7 @@ impl Driver {
 
     /// Processes pending replies, and frees the mailbox if no call is in flight. Returns whether it is gone. Rule 2
     /// still holds, since no call remains that could be resent after a release.
-    pub(crate) fn rest(&mut self) -> bool {
+    pub(crate) fn free_mailbox(&mut self) -> bool {
         // A call drops its reference after delivering its reply. Processing a reply may start new calls, so check
         // twice.
         let alone = |mailbox: &Arc<Mailbox>| Arc::strong_count(mailbox) == 1;
@@ -91,7 +91,7 @@ impl Driver {
     pub(crate) fn round(&self) -> Round {
         let mut round = self.lease.round().clone();
         if let Some(mailbox) = &self.mailbox {
-            mailbox.look(|answer| {
+            mailbox.peek(|answer| {
                 if answer.call == self.lease.call() {
                     round.record(answer.node, self.lease.weighed(answer), answer.read);
                 }
@@ -142,7 +142,7 @@ impl Driver {
     /// Starts an extension whose commands go to `batch`, to be sent with those of other leases. Their results come back through
     /// [`Driver::sent`] and [`Driver::answered`].
     pub(crate) fn extend_in_batch(&mut self, extend: impl FnOnce(&mut Lease), batch: impl FnMut(ToSend)) {
-        self.rest();
+        self.free_mailbox();
         extend(&mut self.lease);
         self.pump_with_batch(Some(batch));
     }

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
-use crate::protocol::in_doubt::{Balance, CleanupId, CleanupQueue};
+use crate::protocol::in_doubt::{CleanupCounts, CleanupId, CleanupQueue};
 use crate::protocol::message::{CallId, ConnectionId, Reply};
 use crate::protocol::time::Instant;
 use crate::registry::{CleanupChannel, Mailbox, Notice, Wakeups};
@@ -21,7 +21,7 @@ pub(crate) async fn run(
     cleanups: Arc<CleanupChannel>,
     clock: Clock,
     shutdown: CancellationToken,
-    balance: watch::Sender<Balance>,
+    balance: watch::Sender<CleanupCounts>,
     wakeups: Arc<Wakeups>,
 ) {
     let mut taken = 0;
@@ -63,13 +63,13 @@ fn take(queue: &mut CleanupQueue, wakeups: &Wakeups, notice: Notice, now: Instan
     match notice {
         Notice::Owed(cleanup) => {
             tracing::debug!(node = %cleanup.node, key = %cleanup.key, owner = %cleanup.owner, "a release or undo has no answer yet, it is repeated");
-            queue.owe(cleanup, now);
+            queue.push(cleanup, now);
         }
         Notice::Usable(node) => {
             queue.handle_usable(node, now);
             wakeups.usable(node);
         }
-        Notice::Forgotten(node, before) => queue.handle_forgotten(node, before, now),
+        Notice::Forgotten(node, before) => queue.handle_connections_closed(node, before, now),
         Notice::Gone(node) => queue.handle_gone(node, now),
     }
 }
@@ -91,12 +91,12 @@ fn settle(queue: &mut CleanupQueue, nodes: &[Node], mailbox: &Arc<Mailbox>, now:
 
 /// Publishes the cleanup counts. On drop it subtracts the pending cleanups from the gauge, which all clients of the
 /// process share.
-struct Published(watch::Sender<Balance>);
+struct Published(watch::Sender<CleanupCounts>);
 
 impl Drop for Published {
     fn drop(&mut self) {
         let left = *self.0.borrow();
-        metrics::cleanups(left, Balance { open: 0, ..left });
+        metrics::cleanups(left, CleanupCounts { open: 0, ..left });
     }
 }
 
@@ -159,16 +159,16 @@ mod tests {
     #[test]
     fn dropped_cleanups_are_logged_once() {
         let (warnings, _listening) = Warnings::listen();
-        let (balance, seen) = watch::channel(Balance::default());
+        let (balance, seen) = watch::channel(CleanupCounts::default());
         let balance = Published(balance);
         let (mut queue, now) = (CleanupQueue::default(), Instant::default());
         for _ in 0..MAX_CLEANUPS_PER_NODE {
-            queue.owe(cleanup(now), now);
+            queue.push(cleanup(now), now);
         }
         publish(&balance, &queue);
         assert_eq!((seen.borrow().open, warnings.count("")), (MAX_CLEANUPS_PER_NODE, 0));
 
-        queue.owe(cleanup(now), now);
+        queue.push(cleanup(now), now);
         publish(&balance, &queue);
         publish(&balance, &queue);
         assert_eq!((seen.borrow().open, seen.borrow().settled.dropped), (MAX_CLEANUPS_PER_NODE, 1));

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::node::{Node, State};
 use crate::protocol::acquire::Availability;
 use crate::protocol::fencing;
-use crate::protocol::in_doubt::Balance;
+use crate::protocol::in_doubt::CleanupCounts;
 use crate::protocol::message::{Holder, HolderValue, Key, Owner};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::request::NodeStates;
@@ -64,7 +64,7 @@ pub(crate) struct Shared {
     /// The latest deadline, in nanoseconds, of a lock that has outlived its guard: transferred, or in a minimum hold.
     pub(crate) handed_on: AtomicU64,
     pub(crate) cleanups: Arc<CleanupChannel>,
-    pub(crate) balance: watch::Receiver<Balance>,
+    pub(crate) balance: watch::Receiver<CleanupCounts>,
     pub(crate) wakeups: Arc<Wakeups>,
     pub(crate) contended_keys: Arc<ContendedKeys>,
     pub(crate) node_table: Arc<NodeTable>,
@@ -230,7 +230,7 @@ impl Shared {
 
     /// Whether only cleanups remain, and their nodes have been silent for a key's whole lifetime.
     pub(crate) fn only_silent_nodes_remain(&self) -> bool {
-        let Balance { open, worth_waiting, .. } = *self.balance.borrow();
+        let CleanupCounts { open, worth_waiting, .. } = *self.balance.borrow();
         self.only_cleanups_remain() && open > 0 && worth_waiting <= self.clock.now()
     }
 

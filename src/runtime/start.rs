@@ -15,7 +15,7 @@ use crate::config::{BACKLOG, Config};
 use crate::node::memory;
 use crate::node::redis::{self, Settings};
 use crate::node::{self, Address, Limits, Node};
-use crate::protocol::in_doubt::Balance;
+use crate::protocol::in_doubt::CleanupCounts;
 use crate::protocol::message::ClientId;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::RestartDelay;
@@ -108,7 +108,7 @@ pub(crate) fn start(
         }
     }
     let nodes: Arc<[Node]> = handles.into();
-    let (balance, balance_seen) = watch::channel(Balance::default());
+    let (balance, balance_seen) = watch::channel(CleanupCounts::default());
     let janitor_task = janitor::run(
         nodes.clone(),
         from_nodes,

@@ -145,7 +145,7 @@ fn pass_over(crowd: Crowd, size: u64) -> Figures {
                     );
                     before = left;
                 }
-                Reply::Voted => break,
+                Reply::Reserved => break,
                 other => panic!("{other:?}"),
             }
         }

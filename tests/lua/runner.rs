@@ -241,7 +241,7 @@ fn same(expected: &Reply, real: &Reply) -> bool {
     match (expected, real) {
         (Reply::Held(expected), Reply::Held(real)) => holds(Some(expected), Some(real)),
         (Reply::Queued(expected), Reply::Queued(real)) => {
-            (expected.before, expected.behind, expected.score) == (real.before, real.behind, real.score)
+            (expected.before, expected.ahead, expected.score) == (real.before, real.ahead, real.score)
                 && (expected.entered, expected.time, expected.unfinished)
                     == (real.entered, real.time, real.unfinished)
                 && holds(expected.holder.as_ref(), real.holder.as_ref())

@@ -71,7 +71,7 @@ fn lengthening(ttl: Duration) -> Vec<Operation> {
 fn confirms(reply: &Reply) -> bool {
     match reply {
         Reply::Each(replies) => replies[0].is_granted(),
-        Reply::Voted => true,
+        Reply::Reserved => true,
         reply => reply.is_granted(),
     }
 }
@@ -151,7 +151,7 @@ async fn what_is_confirmed_lives_for_as_long_as_was_asked() {
                 let replaced = !able && server.version().at_least((8, 4), (8, 1));
                 if matches!(operation, Operation::Queue { .. }) {
                     let refused = !able && matches!(reply, Reply::Forbidden(_));
-                    assert!(reply == Reply::Voted || refused, "as {name}: {reply:?}");
+                    assert!(reply == Reply::Reserved || refused, "as {name}: {reply:?}");
                     continue;
                 }
                 let confirmed = confirms(&reply);

@@ -30,7 +30,8 @@ impl Store {
     /// The `ZADD` of a fenced set, which runs even if the set was refused. Returns the reply for a granted set, or
     /// `None` if a claim must follow.
     pub fn meet(&mut self, key: &Key, candidate: u64, retention: Retention, now: Instant) -> Option<Reply> {
-        let (met, taken) = Counter::met(self.counter(key, now), candidate, retention, micros(now));
+        let (met, taken) =
+            Counter::after_fenced_set(self.counter(key, now), candidate, retention, micros(now));
         self.counters.insert(key.clone(), met);
         taken.then_some(Reply::Fenced(FencingToken::new(candidate)))
     }

@@ -8,7 +8,7 @@ use super::{Store, StoredValue, millis};
 use crate::protocol::message::{ClientId, GATE_SUFFIX, Holder, Key, Owner, Place, Reply};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::rank::{QUEUE_LIFE, SILENT_AFTER};
+use crate::protocol::wait_queue::rank::{QUEUE_TTL, SILENT_AFTER};
 
 /// One owner in the queue, and its client.
 type Member = (Owner, ClientId);
@@ -183,7 +183,7 @@ impl WaitQueue {
             let last = self.order.last().map_or(0, |(score, _)| score + 1);
             self.insert(member, ask.score.unwrap_or((now.as_nanos() / 1_000).max(last)));
         }
-        self.expires = millis(now.after(QUEUE_LIFE));
+        self.expires = millis(now.after(QUEUE_TTL));
         let entries = self.lives.get(&ask.client).map_or(0, |poll| poll.entries) + u64::from(entered);
         self.lives
             .insert(ask.client, Poll { at: Some(millis(now)), polls: ask.polls, entries: entries.max(1) });
@@ -193,10 +193,10 @@ impl WaitQueue {
     /// The position of an entry, without a holder.
     fn place(&self, member: Member, entered: bool, now: Instant) -> Place {
         let score = self.scores.get(&member).copied().unwrap_or_default();
-        let mut ahead = self.order.range(..(score, member));
-        let (before, behind) =
-            (ahead.clone().count() as u32, ahead.next_back().map(|(_, (owner, _))| *owner));
-        Place { before, behind, score, entered, time: millis(now), holder: None, unfinished: false }
+        let mut earlier = self.order.range(..(score, member));
+        let (before, ahead) =
+            (earlier.clone().count() as u32, earlier.next_back().map(|(_, (owner, _))| *owner));
+        Place { before, ahead, score, entered, time: millis(now), holder: None, unfinished: false }
     }
 
     fn is_over(&self) -> bool {
@@ -215,7 +215,7 @@ impl Store {
         if held.is_none() {
             queue.forget_last(None);
         }
-        queue.lives_expire = millis(now.after(QUEUE_LIFE));
+        queue.lives_expire = millis(now.after(QUEUE_TTL));
         let renamed = ask.earlier.is_some_and(held_by);
         if renamed || held_by(ask.owner) {
             queue.vote(member, ask.earlier, at, ask.polls);
@@ -224,7 +224,7 @@ impl Store {
                 Some(entry) => entry.lengthen(ask.hand_over, now),
                 None => self.give(key, ask.owner, ask.hand_over, now),
             }
-            return Reply::Voted;
+            return Reply::Reserved;
         }
 
         let Some(entered) = queue.enter(ask, self.most_queued, now) else {
@@ -238,7 +238,7 @@ impl Store {
                     queue.vote(member, ask.earlier, at, ask.polls);
                     self.keep(key, queue);
                     self.give(key, ask.owner, ask.hand_over, now);
-                    return Reply::Voted;
+                    return Reply::Reserved;
                 }
                 Turn::Settled => {}
                 Turn::Unfinished => unfinished = true,
@@ -270,7 +270,7 @@ impl Store {
             };
             if !poll.polls && !self.may_publish {
                 queue.insert(next, score);
-                queue.expires = millis(now.after(QUEUE_LIFE));
+                queue.expires = millis(now.after(QUEUE_TTL));
                 return Turn::Settled;
             }
             if !poll.polls && !self.subscribers.contains_key(&next.1) {
@@ -531,7 +531,7 @@ mod tests {
         release(&mut store, 99, 9, at(2));
         assert_eq!(holder(&mut store, at(2)), Some(HolderValue::Owner(owner(10))));
 
-        assert_eq!(queue(&mut store, 1, 1, at(2 + HAND_OVER + 1)), Reply::Voted, "client 5 hangs");
+        assert_eq!(queue(&mut store, 1, 1, at(2 + HAND_OVER + 1)), Reply::Reserved, "client 5 hangs");
         let ask = Ask { score: Some(place.score), ..plain_ask(11, 5) };
         let Reply::Queued(back) = store.queue(&Key::new(*b"k"), &ask, at(600)) else { panic!("not back") };
         assert!(back.entered && back.score == place.score);
@@ -545,7 +545,7 @@ mod tests {
         }
         release(&mut store, 99, 9, at(2));
         let late = at(2 + HAND_OVER + 1);
-        assert_eq!(queue(&mut store, 11, 5, late), Reply::Voted);
+        assert_eq!(queue(&mut store, 11, 5, late), Reply::Reserved);
         for who in 11..14 {
             assert_eq!(release(&mut store, who, 5, late), Reply::HandedOver, "by {who}");
         }
@@ -598,7 +598,7 @@ mod tests {
             queue(&mut store, 2, 2, at(2)),
             Reply::Queued(Place { before: 1, holder: None, .. })
         ));
-        assert_eq!(queue(&mut store, 1, 1, at(2)), Reply::Voted);
+        assert_eq!(queue(&mut store, 1, 1, at(2)), Reply::Reserved);
     }
 
     /// A rename moves the reservation and the position to the new owner.
@@ -609,7 +609,7 @@ mod tests {
         release(&mut store, 99, 9, at(1));
         let ask = |who, earlier| Ask { earlier: Some(owner(earlier)), ..plain_ask(who, 1) };
 
-        assert_eq!(store.queue(&Key::new(*b"k"), &ask(2, 1), at(2)), Reply::Voted);
+        assert_eq!(store.queue(&Key::new(*b"k"), &ask(2, 1), at(2)), Reply::Reserved);
         assert_eq!(release(&mut store, 1, 1, at(3)), held_by(2), "the old owner is nobody's");
         assert_eq!(release(&mut store, 2, 1, at(4)), Reply::Granted);
     }
@@ -626,7 +626,7 @@ mod tests {
         store.execute(&Operation::Claim { key: key.clone(), owner: owner(1), ttl, fence: None }, at(1));
         let ask = Ask { earlier: Some(owner(1)), ..plain_ask(3, 1) };
 
-        assert_eq!(store.queue(&key, &ask, at(2)), Reply::Voted);
+        assert_eq!(store.queue(&key, &ask, at(2)), Reply::Reserved);
         assert_eq!(store.in_queue(&key, at(2)), [owner(2)]);
         assert_eq!(release(&mut store, 3, 1, at(3)), Reply::HandedOver);
         assert_eq!(holder(&mut store, at(3)), Some(HolderValue::Owner(owner(2))));

@@ -82,9 +82,9 @@ impl Cleanup {
 
     /// Records that by `now` the server had closed this client's connections older than `before`, so their writes are no
     /// longer in flight. If no other write is, the next reply settles the cleanup.
-    pub fn handle_forgotten(&mut self, before: ConnectionId, now: Instant) {
+    pub fn handle_connections_closed(&mut self, before: ConnectionId, now: Instant) {
         let was_answered = self.doubt.is_answered();
-        self.doubt.handle_forgotten(before);
+        self.doubt.handle_connections_closed(before);
         if self.doubt.is_answered() && !was_answered {
             self.late_until = now.after(self.key_lifetime);
         }

@@ -50,7 +50,7 @@ pub struct Settled {
 
 /// A snapshot of the cleanup queue's counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Balance {
+pub struct CleanupCounts {
     /// The number of pending cleanups.
     pub open: usize,
     /// Until when `close` should wait. After that, each node with pending cleanups has been silent for longer than its keys
@@ -102,13 +102,13 @@ struct NodeCleanups {
 
 impl CleanupQueue {
     /// Adds a cleanup, due immediately. On overflow, drops the node's cleanup whose key expires soonest.
-    pub fn owe(&mut self, cleanup: Cleanup, now: Instant) {
+    pub fn push(&mut self, cleanup: Cleanup, now: Instant) {
         let mut cleanup = cleanup.taken_on(now);
         let id = CleanupId(self.next);
         self.next += 1;
         let node = self.nodes.entry(cleanup.node).or_default();
         let (before, since) = node.forgotten;
-        cleanup.handle_forgotten(before, since);
+        cleanup.handle_connections_closed(before, since);
         node.gone.into_iter().for_each(|since| cleanup.handle_gone(since));
         let others = if node.ends.is_empty() { Duration::ZERO } else { node.longest_key_lifetime };
         (node.last_activity, node.longest_key_lifetime) = (now, others.max(cleanup.life()));
@@ -148,7 +148,7 @@ impl CleanupQueue {
         let at_once = std::mem::take(&mut entry.forgotten);
         if at_once {
             let (before, since) = node.forgotten;
-            left.handle_forgotten(before, since);
+            left.handle_connections_closed(before, since);
         }
         if left.ends() != entry.cleanup.ends() {
             node.ends.remove(&(entry.cleanup.ends(), id));
@@ -185,10 +185,10 @@ impl CleanupQueue {
 
     /// The server has closed this client's connections older than `before`, so their writes are no longer in flight.
     /// All the node's cleanups become due, since the next reply can settle them.
-    pub fn handle_forgotten(&mut self, node: NodeId, before: ConnectionId, now: Instant) {
+    pub fn handle_connections_closed(&mut self, node: NodeId, before: ConnectionId, now: Instant) {
         self.nodes.entry(node).or_default().forgotten = (before, now);
         self.change_all(node, |entry| match entry.due {
-            Some(_) => entry.cleanup.handle_forgotten(before, now),
+            Some(_) => entry.cleanup.handle_connections_closed(before, now),
             // The reply to the attempt in flight may predate those writes, so apply the change after that reply.
             None => entry.forgotten = true,
         });
@@ -267,11 +267,11 @@ impl CleanupQueue {
     }
 
     /// A snapshot of the counts.
-    pub fn balance(&self) -> Balance {
+    pub fn balance(&self) -> CleanupCounts {
         let with_cleanups = self.nodes.values().filter(|node| !node.ends.is_empty());
         let give_up_at = |node: &NodeCleanups| node.last_activity.after(node.longest_key_lifetime);
         let worth_waiting = with_cleanups.map(give_up_at).max().unwrap_or_default();
-        Balance { open: self.open(), worth_waiting, settled: self.settled }
+        CleanupCounts { open: self.open(), worth_waiting, settled: self.settled }
     }
 
     fn expire(&mut self, now: Instant) {

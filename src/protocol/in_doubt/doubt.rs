@@ -32,14 +32,14 @@ pub struct Doubt {
 
 impl Doubt {
     /// The doubt for an owner that may be on the node, with no write in flight.
-    pub fn named(now: Instant, ttl: Ttl) -> Self {
+    pub fn known(now: Instant, ttl: Ttl) -> Self {
         let expires_by = now.after(ttl.duration());
         Self { granted: true, written: true, expires_by, longest_millis: ttl.as_millis(), ..Self::default() }
     }
 
     /// The doubt for an owner from another process, which may still have a write in flight.
-    pub fn owed(now: Instant, ttl: Ttl) -> Self {
-        Self { granted: false, handed_on: true, ..Self::named(now, ttl) }
+    pub fn transferred(now: Instant, ttl: Ttl) -> Self {
+        Self { granted: false, handed_on: true, ..Self::known(now, ttl) }
     }
 
     /// Records a set or claim that was handed to a connection.
@@ -91,7 +91,7 @@ impl Doubt {
                 | Reply::Fenced(_)
                 | Reply::CounterExhausted
                 | Reply::Uncounted(_)
-                | Reply::Voted
+                | Reply::Reserved
                 | Reply::Offered(_)
                 | Reply::Queued(_)
         ) {
@@ -119,7 +119,7 @@ impl Doubt {
 
     /// The server has closed this client's connections older than `before`, so their writes are no longer in flight but
     /// may have succeeded. Writes of another process are unaffected.
-    pub fn handle_forgotten(&mut self, before: ConnectionId) {
+    pub fn handle_connections_closed(&mut self, before: ConnectionId) {
         if self.connection > before {
             return;
         }

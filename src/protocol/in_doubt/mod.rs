@@ -12,6 +12,6 @@ mod tests;
 
 pub use cleanup::{Cleanup, LONGEST_SILENCE, TRANSIT_MARGIN};
 pub use cleanup_queue::{
-    Balance, CleanupId, CleanupQueue, MAX_CLEANUPS_PER_NODE, MAX_IN_FLIGHT, Settled, Settlement,
+    CleanupCounts, CleanupId, CleanupQueue, MAX_CLEANUPS_PER_NODE, MAX_IN_FLIGHT, Settled, Settlement,
 };
 pub use doubt::Doubt;

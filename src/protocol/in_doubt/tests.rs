@@ -51,7 +51,7 @@ fn not_ours_on_another_connection_settles_nothing() {
 #[test]
 fn writes_on_a_closed_connection_are_no_longer_in_flight() {
     let after = |mut doubt: Doubt, before| {
-        doubt.handle_forgotten(before);
+        doubt.handle_connections_closed(before);
         (doubt.is_answered(), doubt.is_clear())
     };
     assert_eq!(after(unanswered_set(), C1), (false, false), "that connection is still known");
@@ -64,7 +64,7 @@ fn writes_on_a_closed_connection_are_no_longer_in_flight() {
     both.wrote(C2, at(1), ttl());
     assert_eq!(after(both, C1), (false, false));
     assert_eq!(after(both, ConnectionId(3)), (true, false));
-    both.handle_forgotten(C2);
+    both.handle_connections_closed(C2);
     assert_eq!(both.unanswered_here(), (C2, 1));
     both.answered(C2, &Reply::Absent, at(2));
     assert!(both.is_granted(), "the set on the first connection may have been");
@@ -74,7 +74,7 @@ fn writes_on_a_closed_connection_are_no_longer_in_flight() {
 #[test]
 fn a_cleanup_tells_what_was_answered() {
     assert!(
-        !cleanup(unanswered_set(), 1).is_answered() && cleanup(Doubt::named(at(0), ttl()), 1).is_answered()
+        !cleanup(unanswered_set(), 1).is_answered() && cleanup(Doubt::known(at(0), ttl()), 1).is_answered()
     );
     let heard =
         cleanup(unanswered_set(), 1).after(C2, &Reply::Absent, at(1)).expect("the set may be on its way");
@@ -90,7 +90,7 @@ fn leaving_the_queue_shortens_a_cleanup() {
     let owner = Owner::from_bytes([1; 16]);
     let cleanup = Cleanup::new(NodeId::new(0), Key::new(*b"k"), owner, doubt, hand_over, Drift::default());
     let cleanup = cleanup.in_queue(ClientId::from_bytes([2; 16]), hand_over);
-    queue.owe(cleanup, at(10));
+    queue.push(cleanup, at(10));
     let first = queue.poll_send(at(10)).unwrap();
     queue.handle_reply(first.cleanup, C2, &lost(), at(20));
     assert!(queue.poll_send(at(1_600)).is_some(), "no answer, no end before the entry's");
@@ -106,7 +106,7 @@ fn a_waiters_cleanup_outlasts_its_queue_entry() {
     let hand_over = Ttl::unchecked(Duration::from_millis(500));
     let mut doubt = Doubt::default();
     doubt.polled(C1, at(0), hand_over, Duration::from_secs(60));
-    doubt.answered(C1, &Reply::Voted, at(1));
+    doubt.answered(C1, &Reply::Reserved, at(1));
 
     assert_eq!(cleanup(doubt, 1).ends(), at(61_000));
 }
@@ -149,7 +149,7 @@ fn a_deleted_key_settles_its_set_although_somebody_waits() {
 #[test]
 fn an_unanswered_set_stays_pending_while_its_node_is_silent() {
     let mut queue = CleanupQueue::default();
-    queue.owe(cleanup(unanswered_set(), 1), at(60_000));
+    queue.push(cleanup(unanswered_set(), 1), at(60_000));
     let refused = Reply::NotSent(NotSent::Suspect);
     for now in (60_000..300_000).step_by(1_000).map(at) {
         let settlement = queue.poll_send(now).expect("still owed");
@@ -168,7 +168,7 @@ fn an_unanswered_set_stays_pending_while_its_node_is_silent() {
 #[test]
 fn the_first_reply_fixes_the_end_of_a_cleanup() {
     let mut queue = CleanupQueue::default();
-    queue.owe(cleanup(unanswered_set(), 1), at(60_000));
+    queue.push(cleanup(unanswered_set(), 1), at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
     assert_eq!(queue.ends(id), Some(at(60_000).after(LONGEST_SILENCE)));
 
@@ -181,7 +181,7 @@ fn the_first_reply_fixes_the_end_of_a_cleanup() {
     assert_eq!((queue.balance().open, queue.settled()), (1, Settled::default()));
     assert_eq!(queue.poll_send(at(81_102)), None);
     let settled = Settled { expired: 1, ..Settled::default() };
-    assert_eq!(queue.balance(), Balance { settled, ..Balance::default() });
+    assert_eq!(queue.balance(), CleanupCounts { settled, ..CleanupCounts::default() });
 }
 
 /// A waiter with a short reservation and an unanswered claim gets a cleanup that covers the claim's longer TTL.
@@ -191,7 +191,7 @@ fn a_cleanup_covers_the_longest_ttl_requested() {
     let vote = Ttl::unchecked(Duration::from_millis(500));
     let owner = Owner::from_bytes([1; 16]);
     let owed = Cleanup::new(NodeId::new(0), Key::new(*b"k"), owner, unanswered_set(), vote, Drift::default());
-    queue.owe(owed, at(60_000));
+    queue.push(owed, at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
 
     queue.handle_reply(id, C2, &Reply::Absent, at(70_000));
@@ -203,12 +203,12 @@ fn a_cleanup_covers_the_longest_ttl_requested() {
 #[test]
 fn the_next_reply_settles_writes_of_a_closed_connection() {
     let mut queue = CleanupQueue::default();
-    queue.owe(cleanup(unanswered_set(), 1), at(60_000));
+    queue.push(cleanup(unanswered_set(), 1), at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
     queue.handle_reply(id, C2, &Reply::Absent, at(60_010));
     assert_eq!(queue.poll_send(at(60_010)), None, "it is asked again after a pause");
 
-    queue.handle_forgotten(NodeId::new(0), C2, at(60_020));
+    queue.handle_connections_closed(NodeId::new(0), C2, at(60_020));
     assert_eq!(queue.ends(id), Some(at(60_020 + 10_000 + 102 + 1_000)));
     assert_eq!(queue.poll_send(at(60_020)).map(|settlement| settlement.cleanup), Some(id), "due at once");
     queue.handle_reply(id, C2, &Reply::Absent, at(60_030));
@@ -220,9 +220,9 @@ fn the_next_reply_settles_writes_of_a_closed_connection() {
 #[test]
 fn an_answer_from_before_does_not_settle() {
     let mut queue = CleanupQueue::default();
-    queue.owe(cleanup(unanswered_set(), 1), at(0));
+    queue.push(cleanup(unanswered_set(), 1), at(0));
     let id = queue.poll_send(at(0)).unwrap().cleanup;
-    queue.handle_forgotten(NodeId::new(0), C2, at(1));
+    queue.handle_connections_closed(NodeId::new(0), C2, at(1));
 
     queue.handle_reply(id, C2, &Reply::Absent, at(2));
     assert_eq!(queue.open(), 1);
@@ -236,10 +236,12 @@ fn an_answer_from_before_does_not_settle() {
 fn only_writes_of_closed_connections_are_settled() {
     let mut later = unanswered_set();
     later.wrote(ConnectionId(3), at(5), ttl());
-    for (doubt, settled) in [(unanswered_set(), true), (later, false), (Doubt::owed(at(0), ttl()), false)] {
+    for (doubt, settled) in
+        [(unanswered_set(), true), (later, false), (Doubt::transferred(at(0), ttl()), false)]
+    {
         let mut queue = CleanupQueue::default();
-        queue.handle_forgotten(NodeId::new(0), C2, at(10));
-        queue.owe(cleanup(doubt, 1), at(20));
+        queue.handle_connections_closed(NodeId::new(0), C2, at(10));
+        queue.push(cleanup(doubt, 1), at(20));
         let id = queue.poll_send(at(20)).unwrap().cleanup;
         queue.handle_reply(id, ConnectionId(4), &Reply::Absent, at(30));
         assert_eq!(queue.open() == 0, settled, "{doubt:?}");
@@ -250,15 +252,15 @@ fn only_writes_of_closed_connections_are_settled() {
 #[test]
 fn a_process_that_is_gone_bounds_a_cleanup() {
     let (mut queue, node) = (CleanupQueue::default(), NodeId::new(0));
-    queue.owe(cleanup(unanswered_set(), 1), at(60_000));
+    queue.push(cleanup(unanswered_set(), 1), at(60_000));
     queue.handle_gone(node, at(61_000));
     queue.handle_gone(node, at(62_000));
-    queue.owe(cleanup(unanswered_set(), 2), at(63_000));
+    queue.push(cleanup(unanswered_set(), 2), at(63_000));
     let ends = Some(at(61_000 + 10_000 + 102 + 1_000));
     assert_eq!((queue.ends(CleanupId(0)), queue.ends(CleanupId(1))), (ends, ends));
 
     queue.handle_usable(node, at(64_000));
-    queue.owe(cleanup(unanswered_set(), 3), at(65_000));
+    queue.push(cleanup(unanswered_set(), 3), at(65_000));
     assert_eq!(queue.ends(CleanupId(2)), Some(at(65_000).after(LONGEST_SILENCE)));
 }
 
@@ -266,9 +268,9 @@ fn a_process_that_is_gone_bounds_a_cleanup() {
 #[test]
 fn a_silent_node_is_awaited_for_one_key_lifetime() {
     let mut queue = CleanupQueue::default();
-    assert_eq!(queue.balance(), Balance::default());
-    queue.owe(cleanup(unanswered_set(), 1), at(60_000));
-    queue.owe(cleanup(unanswered_set(), 2), at(61_000));
+    assert_eq!(queue.balance(), CleanupCounts::default());
+    queue.push(cleanup(unanswered_set(), 1), at(60_000));
+    queue.push(cleanup(unanswered_set(), 2), at(61_000));
     assert_eq!(queue.balance().worth_waiting, at(61_000 + 10_000 + 102 + 1_000));
     // A node that reconnects or replies may yet settle the rest.
     queue.handle_usable(NodeId::new(0), at(70_000));
@@ -287,7 +289,7 @@ fn the_cleanup_of_an_answered_set_ends_with_its_key() {
     let mut doubt = unanswered_set();
     doubt.answered(C1, &Reply::Granted, at(0));
 
-    queue.owe(cleanup(doubt, 1), at(5_000));
+    queue.push(cleanup(doubt, 1), at(5_000));
 
     assert_eq!(queue.ends(CleanupId(0)), Some(at(10_000 + 102 + 1_000)));
 }
@@ -299,7 +301,7 @@ fn the_ttl_of_a_late_set_counts_from_its_reply() {
     let mut doubt = unanswered_set();
     doubt.answered(C1, &Reply::Granted, at(20_000));
 
-    queue.owe(cleanup(doubt, 1), at(20_001));
+    queue.push(cleanup(doubt, 1), at(20_001));
 
     assert_eq!(queue.ends(CleanupId(0)), Some(at(20_000 + 10_000 + 102 + 1_000)));
 }
@@ -354,7 +356,7 @@ fn refused_or_held_set_leaves_no_doubt() {
 /// An owner that a node reported may remain for a TTL, with no write in flight.
 #[test]
 fn named_owner_may_be_there() {
-    let doubt = Doubt::named(at(7), ttl());
+    let doubt = Doubt::known(at(7), ttl());
 
     assert!(doubt.is_written() && doubt.is_answered() && !doubt.is_clear());
     assert_eq!(doubt.longest(), ttl().duration());
@@ -365,7 +367,7 @@ fn named_owner_may_be_there() {
 /// A transferred owner may have a write in flight, which only "deleted" settles.
 #[test]
 fn a_transferred_owner_may_have_a_write_in_flight() {
-    let doubt = Doubt::owed(at(7), ttl());
+    let doubt = Doubt::transferred(at(7), ttl());
 
     assert!(doubt.is_written() && !doubt.is_answered() && !doubt.is_clear());
     assert!(doubt.is_settled_by(C1, &Reply::Granted) && !doubt.is_settled_by(C1, &Reply::Absent));
@@ -379,7 +381,7 @@ fn repeats_with_growing_pauses_until_its_end() {
     let cleanup = cleanup(unanswered_set(), 1);
     let ends = cleanup.ends();
     assert_eq!(ends, at(10_000 + 102 + 1_000));
-    queue.owe(cleanup, at(0));
+    queue.push(cleanup, at(0));
 
     let mut sends = Vec::new();
     let mut now = at(0);
@@ -402,7 +404,7 @@ fn repeats_with_growing_pauses_until_its_end() {
 fn blocked_node_is_probed_by_one_cleanup() {
     let mut queue = CleanupQueue::default();
     for owner in 0..10 {
-        queue.owe(cleanup(unanswered_set(), owner), at(0));
+        queue.push(cleanup(unanswered_set(), owner), at(0));
     }
 
     let first = queue.poll_send(at(0)).unwrap();
@@ -426,7 +428,7 @@ fn blocked_node_is_probed_by_one_cleanup() {
 #[test]
 fn full_node_is_tried_again_soon() {
     let mut queue = CleanupQueue::default();
-    queue.owe(cleanup(unanswered_set(), 1), at(0));
+    queue.push(cleanup(unanswered_set(), 1), at(0));
 
     let first = queue.poll_send(at(0)).unwrap();
     queue.handle_reply(first.cleanup, ConnectionId(0), &Reply::NotSent(NotSent::Backlog), at(0));
@@ -442,7 +444,7 @@ fn bounds_hold() {
     for extra in 0..MAX_CLEANUPS_PER_NODE as u64 + 3 {
         let mut doubt = Doubt::default();
         doubt.wrote(C1, at(extra), ttl());
-        queue.owe(cleanup(doubt, 0), at(extra));
+        queue.push(cleanup(doubt, 0), at(extra));
     }
     assert_eq!(queue.open_on(NodeId::new(0)), MAX_CLEANUPS_PER_NODE);
     assert_eq!(queue.settled().dropped, 3);

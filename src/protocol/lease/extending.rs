@@ -23,7 +23,7 @@ impl Lease {
         let mut lease = Self::acquire(terms, key, owner, Asking::Claim, options, now);
         lease.request = Purpose::Resume { before };
         lease.longest = longest.max(terms.ttl);
-        let doubt = if owed { Doubt::owed } else { Doubt::named };
+        let doubt = if owed { Doubt::transferred } else { Doubt::known };
         lease.doubts.fill(doubt(now, lease.longest));
         // The other process does not transfer which grants counted, so assume that all did.
         lease.voters = terms.quorum.all();

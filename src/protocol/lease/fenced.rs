@@ -39,13 +39,13 @@ impl Lease {
 
     /// Whether the reply has no counter or an acceptable one. If its counter corroborates another node's implausible one,
     /// that node's grant is counted now.
-    pub(super) fn believes(&mut self, answer: &Answer, reply: &Reply, now: Instant) -> bool {
+    pub(super) fn accepts_counter(&mut self, answer: &Answer, reply: &Reply, now: Instant) -> bool {
         let (true, Reply::Fenced(number)) = (self.collects_counters(answer.call), &answer.reply) else {
             return true;
         };
         let Some(fencing) = &mut self.fencing else { return true };
         let grant = Doubted { node: answer.node, number: *number, counts: reply.is_granted() };
-        let (believed, confirmed) = fencing.believes(grant, self.terms.quorum);
+        let (believed, confirmed) = fencing.accepts_counter(grant, self.terms.quorum);
         if let Some(Doubted { node, number, counts }) = confirmed {
             fencing.seen(number);
             if counts {

@@ -35,7 +35,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::validity::{Drift, Ttl, Validity};
 use crate::protocol::wait_queue::rank::QueueNodes;
-use crate::protocol::wait_queue::waiter::QueueVote;
+use crate::protocol::wait_queue::waiter::Reservation;
 
 /// The validated parameters of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -98,7 +98,7 @@ pub struct Options {
     pub contended: bool,
     /// The queue node's reservation, if this is a waiter's claim. After a failure the undo skips that node, so that the
     /// waiter can keep the reservation: see [`Lease::surrender`].
-    pub vote: Option<QueueVote>,
+    pub reservation: Option<Reservation>,
     /// Makes the lease fenced, with a new token ([`Fence::Advance`]) or a resumed one ([`Fence::Carry`]). If the
     /// granting nodes' counters disagree, the acquire takes a second round; validity still counts from before the
     /// first.
@@ -296,12 +296,15 @@ impl Lease {
         now: Instant,
     ) -> Self {
         let mut doubts = PerNode::<Doubt>::new(terms.quorum.places());
-        let reservation = options.vote.and_then(|vote| Some((vote, doubts.get_mut(vote.node.index())?)));
-        let reserved_by = reservation.map(|(vote, own)| {
-            *own = vote.doubt;
-            vote.node
+        let reservation = options
+            .reservation
+            .and_then(|reservation| Some((reservation, doubts.get_mut(reservation.node.index())?)));
+        let reserved_by = reservation.map(|(reservation, own)| {
+            *own = reservation.doubt;
+            reservation.node
         });
-        let unanswered_polls = options.vote.map(|vote| vote.doubt.unanswered_here()).unwrap_or_default();
+        let unanswered_polls =
+            options.reservation.map(|reservation| reservation.doubt.unanswered_here()).unwrap_or_default();
         let mut lease = Self {
             terms,
             key,
@@ -318,7 +321,7 @@ impl Lease {
             limit: options.longest.map_or(Instant::FAR_FUTURE, |longest| now.after(longest)),
             // Others may be queued behind this waiter on its node, even if that node no longer ranks first.
             queues: options.queues.map(|queues| reserved_by.map_or(queues, |node| queues.and(node))),
-            contended: options.contended || options.vote.is_some(),
+            contended: options.contended || options.reservation.is_some(),
             round_trip: Duration::ZERO,
             reserved_by,
             unanswered_polls,
@@ -331,7 +334,7 @@ impl Lease {
                 .fence
                 .map(|fence| Box::new(Fencing::new(fence, options.near, options.expected, now))),
         };
-        if options.vote.is_some_and(|vote| vote.patient) {
+        if options.reservation.is_some_and(|reservation| reservation.patient) {
             lease.retry_refusals();
         }
         lease
@@ -490,7 +493,7 @@ impl Lease {
                 self.unanswered_polls = (polled_on, 0);
             }
         }
-        if self.believes(&answer, &reply, now) {
+        if self.accepts_counter(&answer, &reply, now) {
             // Use the raw reply: a node whose grant does not count may still have the highest counter.
             self.see_number(call, &answer.reply);
             self.note_number(node, call, &reply);

@@ -7,7 +7,7 @@ use crate::protocol::restart::Eligibility;
 
 mod fenced;
 mod joint;
-mod voted;
+mod reserved;
 
 const C1: ConnectionId = ConnectionId(1);
 const OWNER: Owner = Owner::from_bytes([7; 16]);

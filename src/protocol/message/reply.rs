@@ -35,7 +35,7 @@ pub enum Reply {
     /// A hand-over gave the key to the first waiter. For the releasing owner this equals a deletion.
     HandedOver,
     /// The queue node reserved the key for this waiter. This is not a grant: the waiter must still claim it (rule 1).
-    Voted,
+    Reserved,
     /// It is this waiter's turn to try a semaphore's slot. The slot's key is untouched.
     Offered(u8),
     /// The semaphore's queue takes no waiters now, because others wait in the queues of single slots.
@@ -93,7 +93,7 @@ impl fmt::Display for Reply {
             Self::Absent | Self::NotOurs => f.write_str("not ours"),
             Self::Awaited => f.write_str("released, and another client may wait"),
             Self::HandedOver => f.write_str("handed over"),
-            Self::Voted => f.write_str("voted for the waiter"),
+            Self::Reserved => f.write_str("voted for the waiter"),
             Self::Each(replies) => write!(f, "{} answers", replies.len()),
             Self::Queued(place) => write!(f, "in the queue, behind {}", place.before),
             Self::Offered(slot) => write!(f, "offered slot {slot}"),
@@ -151,7 +151,7 @@ pub struct Place {
     /// The number of entries before this one. Some of them may be dead.
     pub before: u32,
     /// The owner of the entry directly ahead of this one, if the node reports it.
-    pub behind: Option<Owner>,
+    pub ahead: Option<Owner>,
     /// The entry's sort key, which is its arrival time. Sending it again restores the position.
     pub score: u64,
     /// Whether this poll created the entry, because it is new or the node had dropped it.

@@ -104,7 +104,7 @@ fn operations_say_what_they_do() {
 #[test]
 fn replies_say_what_they_count_for() {
     let place =
-        Place { before: 0, behind: None, score: 1, entered: true, time: 0, holder: None, unfinished: false };
+        Place { before: 0, ahead: None, score: 1, entered: true, time: 0, holder: None, unfinished: false };
     for (reply, answer, released, granted, denied) in [
         (Reply::Granted, true, true, true, false),
         (Reply::Fenced(FencingToken::new(1)), true, false, true, false),
@@ -115,7 +115,7 @@ fn replies_say_what_they_count_for() {
         (Reply::NotOurs, true, true, false, true),
         (Reply::Awaited, true, true, false, false),
         (Reply::HandedOver, true, true, false, false),
-        (Reply::Voted, true, false, false, false),
+        (Reply::Reserved, true, false, false, false),
         (Reply::Queued(place), true, false, false, false),
         (Reply::QueueFull, true, false, false, false),
         (Reply::Refused("no".into()), true, false, false, false),

@@ -316,7 +316,7 @@ impl Contender {
         }
         match (queued.poll_event(), role) {
             (None, _) => return false,
-            (Some(WaiterEvent::Claim(vote)), _) => match queued.claim(vote, spec, role, host) {
+            (Some(WaiterEvent::Claim(reservation)), _) => match queued.claim(reservation, spec, role, host) {
                 Some(lease) => {
                     self.activity = Activity::Claiming;
                     host.start_lease(self.index, lease, None);

@@ -13,7 +13,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::group::PollResult;
 use crate::protocol::wait_queue::rank::{self, Ranks};
 use crate::protocol::wait_queue::signal::Signals;
-use crate::protocol::wait_queue::waiter::{Event, QueueVote, Waiter, WaiterSettings};
+use crate::protocol::wait_queue::waiter::{Event, Reservation, Waiter, WaiterSettings};
 
 /// How long a waiter for a permit stays in one slot's own queue before it returns to the semaphore's queue.
 const SLOT_QUEUE_STAY: Duration = Duration::from_secs(2);
@@ -151,7 +151,7 @@ impl Queued {
     /// The lease with which the waiter claims its key.
     pub(super) fn claim(
         &mut self,
-        vote: QueueVote,
+        reservation: Reservation,
         spec: &Spec,
         role: Role<'_>,
         host: &mut impl Host,
@@ -160,7 +160,7 @@ impl Queued {
         host.groups(|groups| groups.leave(owner, now));
         let (terms, mut options) = (spec.terms(role, host), spec.options(role, host));
         if !self.waiter.waits_for_turns() {
-            options.vote = Some(vote);
+            options.reservation = Some(reservation);
             let key = self.waiter.key().clone();
             return Some(Lease::acquire(terms, key, owner, Asking::Claim, options, host.now()));
         }
@@ -172,7 +172,7 @@ impl Queued {
             // It is this reader's turn, so it does not yield to a writer at the gate.
             lease.share(None);
         }
-        if vote.patient {
+        if reservation.patient {
             lease.retry_refusals();
         }
         Some(lease)

@@ -232,7 +232,7 @@ impl Memory {
         let run = reading.run.or(before);
         let restarted = before.is_some_and(|before| changed(before.id, run.and_then(|run| run.id)))
             || self.uptime_shows_restart(reading);
-        let state = self.probe_counter.handle_read(run.and_then(|run| run.id), reading.kept);
+        let state = self.probe_counter.handle_read(run.and_then(|run| run.id), reading.probe_count);
         let mut is_durable_restart = false;
         if let Some(run) = reading.run {
             self.run = Some(run);

@@ -125,7 +125,7 @@ pub struct Reading {
     /// Its previous replication ID (`master_replid2`), which a promoted replica reports.
     pub former: Option<Id>,
     /// The node's probe counter for the run that the client saw last: see [`Memory::handle_count`].
-    pub kept: Option<u64>,
+    pub probe_count: Option<u64>,
     /// Whether the canary script is loaded, which shows that clients have used this process as a primary.
     pub has_served: Option<bool>,
 }
@@ -163,7 +163,7 @@ impl Reading {
             marker: MarkerSeen::Unread,
             run: None,
             former: None,
-            kept: None,
+            probe_count: None,
             has_served: None,
         }
     }

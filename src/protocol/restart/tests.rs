@@ -48,7 +48,11 @@ const COUNTER: u64 = 5;
 /// A durable node, one second after a restart, with its probe counter intact.
 fn durable_restart(millis: u64) -> Reading {
     let replication = Some(Id::of(b"another"));
-    Reading { replication, kept: Some(COUNTER), ..connect(millis, b"other", Duration::from_secs(1), true) }
+    Reading {
+        replication,
+        probe_count: Some(COUNTER),
+        ..connect(millis, b"other", Duration::from_secs(1), true)
+    }
 }
 
 fn young(until: Instant) -> Option<Uncounted> {
@@ -207,8 +211,8 @@ fn a_durable_restart_starts_no_delay() {
 /// A lower probe counter shows a rollback, with or without a restart. An unreadable one leaves a restart untrusted.
 #[test]
 fn a_rollback_starts_the_delay() {
-    let with = |kept| Reading { kept, ..durable_restart(20_000) };
-    for (kept, cause) in [
+    let with = |probe_count| Reading { probe_count, ..durable_restart(20_000) };
+    for (probe_count, cause) in [
         (Some(COUNTER), None),
         (Some(COUNTER + 3), None),
         (Some(COUNTER - 1), Some(Evidence::WentBack)),
@@ -216,13 +220,13 @@ fn a_rollback_starts_the_delay() {
         (None, Some(Evidence::Restarted)),
     ] {
         let mut memory = known(true);
-        assert_eq!(memory.handle_reading(&with(kept)), cause, "{kept:?}");
+        assert_eq!(memory.handle_reading(&with(probe_count)), cause, "{probe_count:?}");
         let objection = cause.and(young(at(20_000 + 10_102)));
-        assert_eq!(memory.eligibility().objection(at(20_000)), objection, "{kept:?}");
+        assert_eq!(memory.eligibility().objection(at(20_000)), objection, "{probe_count:?}");
     }
 
     let mut memory = known(false);
-    let older = Reading { kept: Some(COUNTER - 1), ..probe(5_000) };
+    let older = Reading { probe_count: Some(COUNTER - 1), ..probe(5_000) };
     assert_eq!(memory.handle_reading(&older), Some(Evidence::WentBack));
     assert_eq!(known(false).handle_count(COUNTER, at(5_000)), Some(Evidence::WentBack));
     assert_eq!(known(false).handle_count(COUNTER + 1, at(5_000)), None);
@@ -347,7 +351,7 @@ fn a_client_pause_starts_no_delay() {
     };
     let mut clock = ClientClock::new(Quorum::of(3).unwrap());
     let mut memories = [known(false), known(false)];
-    memories[0].handle_reading(&Reading { kept: Some(0), ..probe(1_000) });
+    memories[0].handle_reading(&Reading { probe_count: Some(0), ..probe(1_000) });
     let pause = memories.iter_mut().enumerate().find_map(|(node, memory)| {
         assert_eq!(memory.handle_reading(&ahead(5_000)), Some(Evidence::ClockSet));
         assert!(memory.eligibility().objection(at(12_000)).is_some());
@@ -499,7 +503,7 @@ fn a_probe_goes_out_of_date() {
 fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
     let other = |since| marker(b"other", DAY + Duration::from_millis(since));
     let promoted = Reading { former: Some(Id::of(b"history")), ..durable_restart(5_000) };
-    let elsewhere = Reading { kept: Some(COUNTER), ..connect(5_000, b"other", DAY, true) };
+    let elsewhere = Reading { probe_count: Some(COUNTER), ..connect(5_000, b"other", DAY, true) };
     let history = |former| Reading { replication: Some(Id::of(b"another")), former, ..probe(5_000) };
     for (what, reading, outdated) in [
         ("nothing", probe(5_000), false),
@@ -508,7 +512,7 @@ fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
         ("one that ran before the last probe", elsewhere, true),
         ("its first replica", history(None), false),
         ("a promotion", history(Some(Id::of(b"a third"))), true),
-        ("an older state", Reading { kept: Some(COUNTER - 1), ..probe(5_000) }, true),
+        ("an older state", Reading { probe_count: Some(COUNTER - 1), ..probe(5_000) }, true),
         ("other data with an old marker", Reading { marker: other(0), ..probe(10_000) }, true),
         ("a marker of another client", Reading { marker: other(6_000), ..probe(10_000) }, false),
     ] {
@@ -529,16 +533,16 @@ fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
 #[test]
 fn each_loss_outdates_one_marker() {
     let mut memory = known(true);
-    let older = |millis, kept| Reading { kept: Some(kept), ..probe(millis) };
+    let older = |millis, probe_count| Reading { probe_count: Some(probe_count), ..probe(millis) };
     memory.handle_reading(&older(5_000, COUNTER - 2));
     assert!(memory.is_marker_outdated());
-    for (millis, kept) in [(5_001, COUNTER - 2), (5_003, COUNTER - 3), (5_005, COUNTER - 4)] {
+    for (millis, probe_count) in [(5_001, COUNTER - 2), (5_003, COUNTER - 3), (5_005, COUNTER - 4)] {
         let new = marker(&[millis as u8], DAY + Duration::from_millis(millis + 1_000));
-        memory.handle_reading(&Reading { marker: new, kept: None, ..probe(millis) });
+        memory.handle_reading(&Reading { marker: new, probe_count: None, ..probe(millis) });
         assert!(!memory.is_marker_outdated(), "{millis}: renewed");
-        memory.handle_count(kept + 1, at(millis));
+        memory.handle_count(probe_count + 1, at(millis));
         assert!(!memory.is_marker_outdated(), "{millis}: the count goes on from the older state");
-        memory.handle_reading(&Reading { marker: new, ..older(millis + 1, kept - 1) });
+        memory.handle_reading(&Reading { marker: new, ..older(millis + 1, probe_count - 1) });
         assert!(memory.is_marker_outdated(), "{millis}: another loss");
     }
 }

@@ -21,7 +21,7 @@ use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::pacer::{EnqueuePacer, MAX_BURST, QueueRequest};
-use crate::protocol::wait_queue::rank::QUEUE_LIFE;
+use crate::protocol::wait_queue::rank::QUEUE_TTL;
 use crate::protocol::wait_queue::signal::Signal;
 use crate::protocol::wait_queue::waiter::{POLL_INTERVAL, Waiter};
 
@@ -69,7 +69,7 @@ impl PollResult {
             Some(message::Holder { value: message::HolderValue::Owner(owner), .. }) => Some(*owner),
             _ => None,
         };
-        let predecessor = if place.before == 0 { holder } else { place.behind };
+        let predecessor = if place.before == 0 { holder } else { place.ahead };
         Self { score: place.score, dropped, time: place.time, usable, predecessor }
     }
 }
@@ -145,7 +145,7 @@ impl Retired {
         }
         let former = Former { key, passed_on: BTreeMap::new(), woken_early };
         if self.owners.insert(owner, former).is_none() {
-            self.ends.push_back((now.after(QUEUE_LIFE), owner));
+            self.ends.push_back((now.after(QUEUE_TTL), owner));
         }
     }
 
@@ -263,7 +263,7 @@ impl Groups {
     /// Anyone who may publish can forge a wake-up. So it is accepted only for a current or recent owner of this client
     /// and that owner's key, and is rate-limited per owner and per node. The rest are dropped and
     /// [counted](Groups::dropped).
-    #[must_use = "the vote is passed on by settling this"]
+    #[must_use = "this cleanup passes the reservation on"]
     pub fn handle_wake_up(&mut self, node: NodeId, owner: Owner, key: Key, now: Instant) -> Option<Cleanup> {
         let (since, count) = self.wake_up_windows.entry(node).or_insert((now, 0));
         if now.since(*since) >= Duration::from_secs(1) {
@@ -296,8 +296,8 @@ impl Groups {
             return None;
         }
         *count += 1;
-        let life = Ttl::unchecked(QUEUE_LIFE);
-        let cleanup = Cleanup::new(node, key, owner, Doubt::named(now, life), life, Drift::default());
+        let life = Ttl::unchecked(QUEUE_TTL);
+        let cleanup = Cleanup::new(node, key, owner, Doubt::known(now, life), life, Drift::default());
         Some(cleanup.in_queue(self.client, Ttl::unchecked(PASSED_ON_RESERVATION)))
     }
 

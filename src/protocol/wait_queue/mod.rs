@@ -1,7 +1,7 @@
 //! The wait queue of a key: which node keeps it ([`rank`]), one waiter's state machine ([`waiter`]), and the
 //! coordination of a client's waiters ([`group`]).
 //!
-//! The queue only decides who tries next. The queue node *reserves* the key for that waiter (`Reply::Voted`), which
+//! The queue only decides who tries next. The queue node *reserves* the key for that waiter (`Reply::Reserved`), which
 //! must still claim a quorum. So nothing here affects safety.
 
 pub mod contended_keys;

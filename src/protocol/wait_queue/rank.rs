@@ -7,7 +7,7 @@ use crate::protocol::quorum::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
 use crate::protocol::validity::Ttl;
 
 /// The TTL of the queue's keys, renewed by each poll.
-pub const QUEUE_LIFE: Duration = Duration::from_secs(60);
+pub const QUEUE_TTL: Duration = Duration::from_secs(60);
 
 /// A hand-over skips a client that has not polled for this long.
 pub const SILENT_AFTER: Duration = Duration::from_secs(3);

@@ -30,7 +30,7 @@ use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
-use crate::protocol::wait_queue::rank::{QUEUE_LIFE, Ranks};
+use crate::protocol::wait_queue::rank::{QUEUE_TTL, Ranks};
 
 /// The poll interval of a group's leader, less up to 40 ms of jitter. Its polls are also the client's heartbeat.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(1_050);
@@ -87,7 +87,7 @@ pub struct ToSend {
 
 /// The reservation on which a claim builds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct QueueVote {
+pub struct Reservation {
     /// The queue node that reserved the key.
     pub node: NodeId,
     /// What the claiming owner may have written to that node.
@@ -100,7 +100,7 @@ pub struct QueueVote {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// Claim the key on all nodes with [`Waiter::owner`] and this reservation.
-    Claim(QueueVote),
+    Claim(Reservation),
     /// A poll showed the waiter in the queue.
     Queued {
         /// Its position.
@@ -427,7 +427,7 @@ impl Waiter {
     pub fn handle_sent(&mut self, call: CallId, admitted: Result<ConnectionId, NotSent>, now: Instant) {
         match admitted {
             Ok(connection) if call >= self.first_call => {
-                self.own.doubt.polled(connection, now, self.settings.hand_over, QUEUE_LIFE);
+                self.own.doubt.polled(connection, now, self.settings.hand_over, QUEUE_TTL);
             }
             Ok(_) => {}
             Err(reason) => {
@@ -455,9 +455,9 @@ impl Waiter {
         }
         let State::Polling { renaming, since, .. } = self.state.clone() else { return None };
         let took =
-            matches!(reply, Reply::Voted | Reply::Offered(_) | Reply::Queued(_)).then(|| now.since(since));
+            matches!(reply, Reply::Reserved | Reply::Offered(_) | Reply::Queued(_)).then(|| now.since(since));
         match reply {
-            Reply::Voted | Reply::Offered(_) | Reply::Queued(_) => {
+            Reply::Reserved | Reply::Offered(_) | Reply::Queued(_) => {
                 if let Some(earlier) = &renaming
                     && !earlier.doubt.is_all_on(connection)
                 {
@@ -536,7 +536,9 @@ impl Waiter {
     pub fn poll_event(&mut self) -> Option<Event> {
         match self.event.take() {
             // The reply to an earlier poll may have updated the doubt since.
-            Some(Event::Claim(vote)) => Some(Event::Claim(QueueVote { doubt: self.own.doubt, ..vote })),
+            Some(Event::Claim(reservation)) => {
+                Some(Event::Claim(Reservation { doubt: self.own.doubt, ..reservation }))
+            }
             event => event,
         }
     }
@@ -561,7 +563,7 @@ impl Waiter {
     fn claim(&mut self, patient: bool) {
         self.state = State::Claiming;
         self.event =
-            Some(Event::Claim(QueueVote { node: self.current_node(), doubt: self.own.doubt, patient }));
+            Some(Event::Claim(Reservation { node: self.current_node(), doubt: self.own.doubt, patient }));
     }
 
     fn handle_place(&mut self, place: Place, now: Instant) {

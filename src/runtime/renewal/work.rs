@@ -247,7 +247,7 @@ impl Work {
     /// Frees a lease's mailbox once its acquire has had all replies.
     fn free_mailbox(&mut self, id: LeaseId, now: Instant) {
         let Some(entry) = self.leases.get(&id) else { return };
-        let is_freed = entry.renewed.lock().as_mut().is_none_or(Driver::rest);
+        let is_freed = entry.renewed.lock().as_mut().is_none_or(Driver::free_mailbox);
         if !is_freed {
             self.mailbox_retries.push_back((now.after(FREE_MAILBOX_RETRY), id));
         }

@@ -356,7 +356,7 @@ impl Client {
             && let Some(left) = cleanup.after(call.connection, reply, now)
             && !scope.settles_falsely(reply)
         {
-            self.cleanup_queue.owe(scope.falsify_cleanup(left, now), scope.cleanup_now(now));
+            self.cleanup_queue.push(scope.falsify_cleanup(left, now), scope.cleanup_now(now));
         }
         let number = match call.purpose {
             Purpose::Lease(number) => number,
@@ -434,7 +434,7 @@ impl Client {
                 self.falsify_send(scope, send.node, &call, now, effects);
                 let admitted = self.send(send.node, call, effects);
                 if let (Err(_), Some(cleanup), false) = (&admitted, cleanup, scope.forgets_at_door()) {
-                    self.cleanup_queue.owe(cleanup, scope.cleanup_now(now));
+                    self.cleanup_queue.push(cleanup, scope.cleanup_now(now));
                 }
                 if admitted.is_err() && self.witness.round == Some(send.call) {
                     self.witness.answered.insert(send.node);

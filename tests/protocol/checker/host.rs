@@ -332,7 +332,7 @@ impl Client {
     /// The reply to a poll.
     pub(super) fn hear_poll(&mut self, scope: &Scope, answer: Answer, effects: &mut Effects) {
         if self.requester.request.is_some() && self.lease.is_none() {
-            self.requester.found = answer.reply == Reply::Voted;
+            self.requester.found = answer.reply == Reply::Reserved;
         }
         self.tell_request(scope, answer.read, effects, |request, host| {
             request.handle_queue([answer], None, host)
@@ -361,7 +361,7 @@ impl Client {
         if let Some(cleanup) = owed {
             effects.sights.add(Seen::StaleWakeUp);
             self.requester.answered = Some((owner, now));
-            self.cleanup_queue.owe(cleanup, now);
+            self.cleanup_queue.push(cleanup, now);
         }
         self.requester.found = false;
     }

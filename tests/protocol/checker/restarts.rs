@@ -74,7 +74,7 @@ impl Known {
             role: Some(Role::Primary),
             marker: MarkerSeen::Found(marker),
             run: Some(run),
-            kept: Some(if remembers { connection.0 - 1 } else { 0 }),
+            probe_count: Some(if remembers { connection.0 - 1 } else { 0 }),
             ..Reading::nothing(now, now)
         });
         self.memory.handle_count(connection.0, now);

@@ -16,7 +16,7 @@ pub fn of_reply(reply: &Reply) -> String {
         },
         Reply::Uncounted(why) => format!("yes, which does not count: {why:?}"),
         Reply::Unknown(_) => "no answer will come".into(),
-        Reply::Voted => "you have my vote".into(),
+        Reply::Reserved => "you have my vote".into(),
         Reply::Queued(place) => format!("{} before you", place.before),
         Reply::Awaited => "yes, and a client waits".into(),
         Reply::HandedOver => "yes, and the first in the queue has my vote".into(),

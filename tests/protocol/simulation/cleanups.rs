@@ -35,7 +35,7 @@ impl World {
             let sent = self.send(client, node, owner, operation, purpose, Some(cleanup));
             return self.release_went(client, owner, owed.node, Some(owed), sent.is_ok());
         }
-        self.owe(client, owner, cleanup);
+        self.push(client, owner, cleanup);
     }
 
     /// The answer to a repeated release.
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// A cleanup goes to the cleanup queue.
-    pub fn owe(&mut self, client: usize, owner: usize, cleanup: Cleanup) {
+    pub fn push(&mut self, client: usize, owner: usize, cleanup: Cleanup) {
         self.take_on(client, owner, cleanup, false);
     }
 
@@ -114,7 +114,7 @@ impl World {
         let cleanup = self.falsify_cleanup(cleanup, now);
         let actor = &mut self.clients[client];
         let (number, to) = (actor.cleanups.len(), cleanup.node);
-        actor.cleanup_queue.owe(cleanup, now);
+        actor.cleanup_queue.push(cleanup, now);
         let ends = actor.cleanup_queue.ends(id(number)).unwrap_or(now);
         actor.pending_cleanups.push(number);
         actor.cleanups.push(CleanupWitness { owner, node, ends, unanswered, heard, named });

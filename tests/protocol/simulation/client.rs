@@ -392,7 +392,7 @@ impl World {
         }
         self.counters.add(Seen::ReleaseNotSent);
         if self.broken != Some(Bug::CleanupForgottenAtDoor) {
-            self.owe(client, owner, cleanup);
+            self.push(client, owner, cleanup);
         }
     }
 

@@ -73,7 +73,7 @@ impl World {
         self.counters.add(Seen::EarlierForgotten);
         let (link, now) = (self.link_of(client, node), self.cleanup_now(client));
         self.links[link].left = false;
-        self.clients[client].cleanup_queue.handle_forgotten(
+        self.clients[client].cleanup_queue.handle_connections_closed(
             NodeId::new(node),
             connection_id(connection),
             now,

@@ -50,7 +50,9 @@ impl World {
     /// What a client believes a node to have said of itself.
     pub fn falsify_reading(&self, reading: Reading) -> Reading {
         match self.broken {
-            Some(Bug::OlderStateUnnoticed) => Reading { kept: reading.kept.map(|_| u64::MAX), ..reading },
+            Some(Bug::OlderStateUnnoticed) => {
+                Reading { probe_count: reading.probe_count.map(|_| u64::MAX), ..reading }
+            }
             Some(Bug::ReplicaIsRestart) => {
                 let just_started = |run| Run { uptime: Some(Duration::ZERO), ..run };
                 Reading { run: reading.run.map(just_started), former: None, ..reading }
@@ -324,7 +326,7 @@ pub fn give_life_falsely(
         _ => return None,
     };
     let reply = node.store.execute(operation, local);
-    if reply.is_granted() || reply == Reply::Voted {
+    if reply.is_granted() || reply == Reply::Reserved {
         node.store.put_foreign(key, &owner.to_hex(), Some(ttl.duration()), local);
     }
     Some(reply)

@@ -8,7 +8,7 @@ use redquorum::protocol::message::{HolderValue, Operation, Owner};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::request::Target;
 use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::rank::QUEUE_LIFE;
+use redquorum::protocol::wait_queue::rank::QUEUE_TTL;
 
 use super::acquiring::Acquiring;
 use super::client::Client;
@@ -205,9 +205,9 @@ pub fn cleanup_is_bounded(record: &OwnerWitness, cleanup: &Cleanup) -> Finding {
     let on_node = &record.nodes[cleanup.node.index()];
     let mut longest = Duration::from_millis(record.longest_ttl);
     if on_node.queued || on_node.named > Instant::default() {
-        longest = longest.max(QUEUE_LIFE);
+        longest = longest.max(QUEUE_TTL);
     }
-    let counted = if record.waiter.is_some() { QUEUE_LIFE } else { longest };
+    let counted = if record.waiter.is_some() { QUEUE_TTL } else { longest };
     let allowance = counted / 100 + Duration::from_millis(2);
     let bound =
         on_node.last_effect().max(on_node.named).after(longest).after(allowance).after(TRANSIT_MARGIN);
@@ -220,7 +220,7 @@ pub fn answer_bounds_cleanup(record: &OwnerWitness, node: usize, ends: Instant, 
     let on_node = &record.nodes[node];
     let mut longest = Duration::from_millis(record.longest_ttl);
     if on_node.queued || on_node.named > Instant::default() {
-        longest = longest.max(QUEUE_LIFE);
+        longest = longest.max(QUEUE_TTL);
     }
     let life = longest + longest / 100 + Duration::from_millis(2) + TRANSIT_MARGIN;
     let bound = now.max(on_node.last_effect()).max(on_node.named).after(life);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use redquorum::protocol::message::Operation;
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::rank::QUEUE_LIFE;
+use redquorum::protocol::wait_queue::rank::QUEUE_TTL;
 
 use super::clock::TrueTime;
 use super::invariants::{Finding, require};
@@ -126,4 +126,4 @@ pub fn no_leftovers_in_queue(world: &mut World, life_is_over: bool) -> Finding {
 }
 
 /// The life of a queue, with the allowance for different clocks, in nanoseconds.
-pub const LIFE: u64 = QUEUE_LIFE.as_nanos() as u64 / 100 * 102;
+pub const LIFE: u64 = QUEUE_TTL.as_nanos() as u64 / 100 * 102;

@@ -101,7 +101,7 @@ impl World {
                             self.see_turn(node, subject, false);
                         }
                     }
-                    Reply::Voted => {
+                    Reply::Reserved => {
                         let by_poll = change.before == change.after && self.owners[subject].wake_lost;
                         if by_poll {
                             self.counters.add(Seen::LostWakeUpMadeUpFor);

@@ -63,7 +63,7 @@ pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
 fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
     use Value::{BulkString, Int};
     let parts = match (value, semaphore) {
-        (Int(1), None) => return Some(Reply::Voted),
+        (Int(1), None) => return Some(Reply::Reserved),
         (Int(2), _) => return Some(Reply::QueueFull),
         (Int(3), Some(_)) => return Some(Reply::SlotQueuesInUse),
         (Value::Array(parts), _) => parts.as_slice(),
@@ -74,11 +74,11 @@ fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
             let slots = semaphore?.slots();
             u8::try_from(*slot).ok().filter(|slot| slots.contains(slot)).map(Reply::Offered)
         }
-        [Int(before), BulkString(score), Int(entered), Int(time), BulkString(behind), rest @ ..] => {
+        [Int(before), BulkString(score), Int(entered), Int(time), BulkString(ahead), rest @ ..] => {
             let unfinished = matches!(rest, [Int(1)]);
             Some(Reply::Queued(Place {
                 before: u32::try_from(*before).ok()?,
-                behind: Owner::from_hex(behind),
+                ahead: Owner::from_hex(ahead),
                 score: std::str::from_utf8(score).ok()?.parse().ok()?,
                 entered: *entered == 1,
                 time: u64::try_from(*time).ok()?,

@@ -127,7 +127,7 @@ fn looks_are_answered_by_a_place() {
         reply => panic!("{reply:?}"),
     };
     assert!(unfinished(place(&[Value::Int(1)])) && !unfinished(place(&[])));
-    assert_eq!(decode(&look(), Form::Digest, &Value::Int(1)), Reply::Voted);
+    assert_eq!(decode(&look(), Form::Digest, &Value::Int(1)), Reply::Reserved);
     let inspect = Operation::Inspect { key: Key::new(*b"k") };
     for (operation, number) in [(look(), 0), (inspect.clone(), 0), (inspect, 1)] {
         let reply = decode(&operation, Form::Digest, &Value::Int(number));

@@ -210,7 +210,7 @@ enum Says {
     Granted,
     Fenced(i64),
     CounterExhausted,
-    Voted,
+    Reserved,
     QueueFull,
     Awaited,
     HandedOver,
@@ -268,7 +268,7 @@ fn says(operation: &Operation, form: Form, value: &Value) -> Says {
                 Says::Fenced(number)
             }
             (Operation::Claim { fence: Some(_), .. }, _) => Says::Nothing,
-            (Operation::Queue { .. }, Some(1)) => Says::Voted,
+            (Operation::Queue { .. }, Some(1)) => Says::Reserved,
             (Operation::Queue { .. }, Some(2)) => Says::QueueFull,
             (Operation::Queue { .. }, _) => Says::Nothing,
             (Operation::Release { asks: true, .. }, Some(2)) => Says::Awaited,
@@ -286,7 +286,7 @@ fn said(reply: &Reply) -> Says {
         Reply::Granted => Says::Granted,
         Reply::Fenced(token) => Says::Fenced(i64::try_from(token.as_u64()).unwrap_or(-1)),
         Reply::CounterExhausted => Says::CounterExhausted,
-        Reply::Voted => Says::Voted,
+        Reply::Reserved => Says::Reserved,
         Reply::QueueFull => Says::QueueFull,
         Reply::Awaited => Says::Awaited,
         Reply::HandedOver => Says::HandedOver,
@@ -347,7 +347,7 @@ fn check_waiter(reply: &Reply, polls: bool) {
         waiter.handle_reply(send.call, connection, reply.clone(), now);
     }
     match (waiter.poll_event(), waiter.poll_timeout()) {
-        (Some(Event::Claim(_)), None) => assert_eq!(*reply, Reply::Voted),
+        (Some(Event::Claim(_)), None) => assert_eq!(*reply, Reply::Reserved),
         (Some(Event::Unable(_)), None) => assert!(!matches!(reply, Reply::Queued(_))),
         (event, Some(due)) => {
             let pause = due.since(now);

@@ -311,7 +311,7 @@ impl Health {
             run: (probe.whole || self.is_another_run(info) || (run.id.is_none() && run.uptime.is_some()))
                 .then_some(run),
             former: info.former.as_ref().map(id),
-            kept: probe.kept,
+            probe_count: probe.probe_count,
             has_served: probe.has_served,
             ..Reading::nothing(probe.sent, probe.received)
         }

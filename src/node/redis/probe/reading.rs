@@ -51,7 +51,7 @@ pub(crate) struct Probe {
     /// Whether the server tells when the marker goes; `None` if it was not asked to.
     pub(crate) tracked: Option<bool>,
     /// The count of the last known run, as the server has it now.
-    pub(crate) kept: Option<u64>,
+    pub(crate) probe_count: Option<u64>,
     /// The lists that clients use here.
     pub(crate) lists: Option<Record>,
     /// Whether the server has the canary, if it tells.
@@ -101,12 +101,24 @@ pub(crate) async fn read(
         whole.then(|| command!("CONFIG", "GET", "*appendfsync*")),
     ];
     let sent = clock.now();
-    let [canary, kept, tracked, marker, record, replication, time, server, persistence, memory, config] =
-        query_some(connection, commands).await?;
+    let [
+        canary,
+        probe_count,
+        tracked,
+        marker,
+        record,
+        replication,
+        time,
+        server,
+        persistence,
+        memory,
+        config,
+    ] = query_some(connection, commands).await?;
     let mut probe = Probe::received(plan, sent, clock);
     probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
-    probe.kept =
-        kept.and_then(|kept| counter::parse(kept, "HGET of the probe counter", &mut probe.forbidden));
+    probe.probe_count = probe_count.and_then(|probe_count| {
+        counter::parse(probe_count, "HGET of the probe counter", &mut probe.forbidden)
+    });
     probe.take_marker(tracked, marker)?;
     if prefix.is_some() && probe.marker == MarkerValue::Unread {
         probe.forbidden.push("GET of the marker");

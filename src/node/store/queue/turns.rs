@@ -9,7 +9,7 @@ use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::rank::QUEUE_LIFE;
+use crate::protocol::wait_queue::rank::QUEUE_TTL;
 
 /// The limits in `slot_queue.lua`, `offer.lua`, `slot_turn.lua` and `wake_readers.lua`.
 const MAX_ENTRIES_EXAMINED: usize = 16;
@@ -74,7 +74,7 @@ impl Store {
 
     fn poll_slots(&mut self, queue: &mut WaitQueue, semaphore: &Semaphore, ask: &Ask, now: Instant) -> Reply {
         let (at, member, permits) = (millis(now), (ask.owner, ask.client), semaphore.slots().len());
-        queue.lives_expire = millis(now.after(QUEUE_LIFE));
+        queue.lives_expire = millis(now.after(QUEUE_TTL));
         for offer in queue.offers.values_mut().filter(|offer| Some(offer.owner) == ask.earlier) {
             let pause = at.saturating_sub(offer.began).max(MIN_PAUSE).min(ask.hand_over.as_millis());
             *offer = Offer { client: None, began: at, ends: at + pause, ..*offer };
@@ -120,7 +120,7 @@ impl Store {
                 _ => {}
             }
         }
-        let mut place = Place { behind: None, unfinished: budget == 0, ..queue.place(member, entered, now) };
+        let mut place = Place { ahead: None, unfinished: budget == 0, ..queue.place(member, entered, now) };
         if !place.unfinished {
             let taken = semaphore.slots().filter_map(|slot| self.holder(&semaphore.slot(slot), now));
             holders.extend(taken.take(if place.before == 0 { MAX_TTLS_READ } else { 1 }));

@@ -41,7 +41,7 @@ fn answer(waiter: &mut Waiter, score: u64, now: Instant) {
         if let Operation::Queue { .. } = send.operation {
             let place = QueuePlace {
                 before: 5,
-                behind: None,
+                ahead: None,
                 score,
                 entered: true,
                 time: 0,
@@ -116,7 +116,7 @@ fn a_wake_up_belongs_to_its_owner_or_is_passed_on() {
         panic!("{:?}", cleanup.operation())
     };
     assert_eq!((released, by, hand_over.as_millis()), (owner(1), client(), 500));
-    assert!(cleanup.ends() > at(5).after(QUEUE_LIFE));
+    assert!(cleanup.ends() > at(5).after(QUEUE_TTL));
 }
 
 /// Invariant: a wake-up counts only for an owner of this client, for its own key, and for a short time after its release.
@@ -135,7 +135,7 @@ fn wake_ups_of_others_are_dropped() {
     assert_eq!(groups.dropped(), 3);
 
     assert!(groups.handle_wake_up(node, owner(2), key(), at(1_001)).is_some());
-    let late = at(1_001).after(QUEUE_LIFE);
+    let late = at(1_001).after(QUEUE_TTL);
     assert_eq!(groups.handle_wake_up(node, owner(2), key(), late), None, "too late");
     assert_eq!(groups.dropped(), 4);
     assert!(groups.retired.owners.is_empty() && groups.retired.ends.is_empty());

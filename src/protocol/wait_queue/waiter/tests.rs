@@ -36,7 +36,7 @@ fn asking() -> Waiter {
 fn voted() -> Waiter {
     let mut waiter = asking();
     let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-    waiter.handle_reply(call, C1, Reply::Voted, at(1));
+    waiter.handle_reply(call, C1, Reply::Reserved, at(1));
     waiter
 }
 
@@ -71,7 +71,7 @@ fn failed_claim_is_followed_by_a_new_owner() {
     let Operation::Queue { owner: sent, rename_from, .. } = operation else { panic!("{operation:?}") };
     assert_eq!((sent, rename_from), (owner(2), Some(owner(1))));
 
-    waiter.handle_reply(call, C1, Reply::Voted, at(4));
+    waiter.handle_reply(call, C1, Reply::Reserved, at(4));
     assert!(drain(&mut waiter, C1, at(4)).is_empty(), "the old owner needs no release");
     let due = waiter.poll_timeout().unwrap();
     waiter.handle_timeout(due);
@@ -108,7 +108,7 @@ fn a_new_leader_sends_a_due_poll_at_once() {
             C1,
             Reply::Queued(Place {
                 before: 3,
-                behind: None,
+                ahead: None,
                 score: 7,
                 entered: true,
                 time: 0,
@@ -135,14 +135,14 @@ fn the_first_waiter_claims_again_within_its_reservation() {
         let mut waiter = asking();
         waiter.settings.hand_over = Ttl::unchecked(Duration::from_millis(hand_over));
         let (mut call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-        waiter.handle_reply(call, C1, Reply::Voted, at(0));
+        waiter.handle_reply(call, C1, Reply::Reserved, at(0));
         let mut longest = 0;
         for round in 2..20 {
             let now = at(u64::from(round) * 1_000);
             waiter.claim_failed(waiter.doubt(), held_by_one(), now);
             waiter.supply(owner(round), false, true, now);
             (call, _) = drain(&mut waiter, C1, now).remove(0);
-            waiter.handle_reply(call, C1, Reply::Voted, now);
+            waiter.handle_reply(call, C1, Reply::Reserved, now);
             let due = waiter.poll_timeout().unwrap();
             longest = longest.max(due.since(now).as_millis() as u64);
             waiter.handle_timeout(due);
@@ -159,7 +159,7 @@ fn take_over_on_another_connection_leaves_a_cleanup() {
     waiter.supply(owner(2), false, true, at(3));
     let (call, _) = drain(&mut waiter, C2, at(3)).remove(0);
 
-    waiter.handle_reply(call, C2, Reply::Voted, at(4));
+    waiter.handle_reply(call, C2, Reply::Reserved, at(4));
 
     let send = waiter.poll_send().expect("a release");
     assert_eq!(send.operation.owner(), Some(owner(1)));
@@ -191,7 +191,7 @@ fn giving_up_releases_once() {
     let mut waiter = asking();
     let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
     let place =
-        Place { before: 3, behind: None, score: 77, entered: true, time: 0, holder: None, unfinished: false };
+        Place { before: 3, ahead: None, score: 77, entered: true, time: 0, holder: None, unfinished: false };
     waiter.handle_reply(call, C1, Reply::Queued(place), at(1));
     waiter.give_up();
     assert_eq!(drain(&mut waiter, C1, at(2)).len(), 1);
@@ -212,7 +212,7 @@ fn futile_claims_give_up_the_reservation() {
     for refused in [true, false] {
         let mut waiter = asking();
         let (mut call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-        waiter.handle_reply(call, C1, Reply::Voted, at(0));
+        waiter.handle_reply(call, C1, Reply::Reserved, at(0));
         let claim_failure = ClaimFailure { holder: false, refused, ..held_by_one() };
         let mut kept = 0;
         let given_back = loop {
@@ -224,7 +224,7 @@ fn futile_claims_give_up_the_reservation() {
             kept += 1;
             waiter.supply(owner(kept + 1), false, true, now);
             (call, _) = drain(&mut waiter, C1, now).remove(0);
-            waiter.handle_reply(call, C1, Reply::Voted, now);
+            waiter.handle_reply(call, C1, Reply::Reserved, now);
             waiter.handle_timeout(waiter.poll_timeout().unwrap());
         };
 
@@ -240,7 +240,7 @@ fn futile_claims_give_up_the_reservation() {
 }
 
 fn place(before: u32, holder: Option<Holder>) -> Place {
-    Place { before, behind: None, score: 7, entered: false, time: 0, holder, unfinished: false }
+    Place { before, ahead: None, score: 7, entered: false, time: 0, holder, unfinished: false }
 }
 
 fn held_for(millis: u64, value: HolderValue) -> Option<Holder> {
@@ -417,7 +417,7 @@ fn the_reservation_is_kept_while_a_key_has_no_ttl() {
         let (call, operation) = drain(&mut waiter, C1, now).remove(0);
         let Operation::Queue { hand_over, .. } = operation else { panic!("{operation:?}") };
         assert!(hand_over.duration() >= Duration::from_secs(2), "the vote outlives the pause: {hand_over:?}");
-        waiter.handle_reply(call, C1, Reply::Voted, now);
+        waiter.handle_reply(call, C1, Reply::Reserved, now);
         assert_eq!(waiter.poll_timeout(), Some(at(1_100 + 1_000 * round)));
         waiter.handle_timeout(at(1_100 + 1_000 * round));
         assert_eq!(claimed(&mut waiter), Some(false));
@@ -426,7 +426,7 @@ fn the_reservation_is_kept_while_a_key_has_no_ttl() {
     waiter.claim_failed(waiter.doubt(), held_by_one(), at(5_000));
     waiter.supply(owner(9), false, true, at(5_000));
     let (call, _) = drain(&mut waiter, C1, at(5_000)).remove(0);
-    waiter.handle_reply(call, C1, Reply::Voted, at(5_000));
+    waiter.handle_reply(call, C1, Reply::Reserved, at(5_000));
     assert!(waiter.poll_timeout() <= Some(at(5_250)), "a holder with an end is asked for as usual");
 }
 
@@ -486,7 +486,7 @@ fn any_answer_to_a_poll_is_survived() {
                         let unfinished = holder.is_none() && entered;
                         let place = Place {
                             before,
-                            behind: None,
+                            ahead: None,
                             score,
                             entered,
                             time: score,
@@ -730,7 +730,7 @@ fn answers_to_earlier_owners_are_ignored() {
     waiter.handle_timeout(at(200));
     waiter.supply(owner(2), false, true, at(300));
     let calls = drain(&mut waiter, C1, at(300));
-    waiter.handle_reply(early, C1, Reply::Voted, at(301));
+    waiter.handle_reply(early, C1, Reply::Reserved, at(301));
     assert_eq!(waiter.poll_event(), None);
     assert!(!waiter.doubt().is_answered(), "{calls:?}");
 
@@ -783,13 +783,13 @@ fn paused(failures: u8, left: Option<u64>) -> Duration {
     let mut waiter = asking();
     waiter.settings.hand_over = Ttl::unchecked(Duration::from_secs(60));
     let (mut call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-    waiter.handle_reply(call, C1, Reply::Voted, at(0));
+    waiter.handle_reply(call, C1, Reply::Reserved, at(0));
     for failure in 1..=failures {
         let remaining = left.filter(|_| failure == failures).map(Duration::from_millis);
         waiter.claim_failed(waiter.doubt(), ClaimFailure { remaining, ..held_by_one() }, at(0));
         waiter.supply(owner(failure + 1), false, true, at(0));
         (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-        waiter.handle_reply(call, C1, Reply::Voted, at(0));
+        waiter.handle_reply(call, C1, Reply::Reserved, at(0));
         if failure < failures {
             waiter.handle_timeout(waiter.poll_timeout().expect("a pause"));
         }

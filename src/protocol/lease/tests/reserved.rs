@@ -32,18 +32,18 @@ fn lines() -> QueueNodes {
 fn doubt() -> Doubt {
     let mut doubt = Doubt::default();
     doubt.polled(C1, at(0), ttl(500), Duration::from_secs(60));
-    doubt.answered(C1, &Reply::Voted, at(0));
+    doubt.answered(C1, &Reply::Reserved, at(0));
     doubt
 }
 
 /// A claim on five nodes, with the reservation.
 fn claim(patient: bool) -> Lease {
-    claim_with(Some(QueueVote { node: NodeId::new(VOTER), doubt: doubt(), patient }))
+    claim_with(Some(Reservation { node: NodeId::new(VOTER), doubt: doubt(), patient }))
 }
 
 /// A claim on five nodes, with known queue nodes.
-fn claim_with(vote: Option<QueueVote>) -> Lease {
-    let options = Options { queues: Some(lines()), vote, ..Options::default() };
+fn claim_with(reservation: Option<Reservation>) -> Lease {
+    let options = Options { queues: Some(lines()), reservation, ..Options::default() };
     Lease::acquire(terms(5), key(), OWNER, Asking::Claim, options, at(0))
 }
 
@@ -61,7 +61,7 @@ fn a_reply_to_the_claim_proves_earlier_polls_executed() {
         (ConnectionId(2), Reply::Granted, false),
     ] {
         let mut lease =
-            claim_with(Some(QueueVote { node: NodeId::new(VOTER), doubt: looking, patient: false }));
+            claim_with(Some(Reservation { node: NodeId::new(VOTER), doubt: looking, patient: false }));
         while let Some(ToSend { node, call, operation, .. }) = lease.poll_send() {
             lease.handle_sent(node, call, Ok(connection), at(0));
             let reply = if node.index() == VOTER { reply.clone() } else { Reply::Granted };
@@ -219,8 +219,11 @@ fn a_release_asks_unless_a_waiter_is_known() {
     assert_eq!(released(Options::default(), Asking::Set, &[0, 1]), hands_over);
     let contended = Options { contended: true, ..Options::default() };
     assert_eq!(released(contended, Asking::Set, &[0, 1, 2]), hands_over);
-    let vote = Some(QueueVote { node: NodeId::new(VOTER), doubt: doubt(), patient: false });
-    assert_eq!(released(Options { vote, ..Options::default() }, Asking::Claim, &[0, 1, 2]), hands_over);
+    let reservation = Some(Reservation { node: NodeId::new(VOTER), doubt: doubt(), patient: false });
+    assert_eq!(
+        released(Options { reservation, ..Options::default() }, Asking::Claim, &[0, 1, 2]),
+        hands_over
+    );
 }
 
 /// The nodes that a release checks for waiters if only `refused` did not grant, and the queue nodes changed from
@@ -255,8 +258,8 @@ fn a_release_asks_where_waiters_may_be() {
 /// If the ranking has changed since the claim, waiters may be in the old queue and in the new one.
 #[test]
 fn a_release_hands_over_in_old_and_new_queues() {
-    let vote = QueueVote { node: NodeId::new(VOTER), doubt: doubt(), patient: false };
-    let options = Options { queues: Some(one(3)), vote: Some(vote), ..Options::default() };
+    let reservation = Reservation { node: NodeId::new(VOTER), doubt: doubt(), patient: false };
+    let options = Options { queues: Some(one(3)), reservation: Some(reservation), ..Options::default() };
     let mut lease = Lease::acquire(terms(5), key(), OWNER, Asking::Claim, options, at(0));
     round_trip(&mut lease, at(0), &Reply::Granted, at(1));
     lease.note_queues(one(4));
