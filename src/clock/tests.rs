@@ -53,7 +53,11 @@ fn sleeps_end_in_their_order() {
         let timer: &Timer = Box::leak(Box::new(Timer::new(alarm)));
         assert_eq!(timer.sleep_until(in_millis(3_600_000)).now_or_never(), None);
         assert!(format!("{timer:?}").contains("by_deadline: {}"), "{timer:?}");
-        std::thread::spawn(|| (0..).for_each(|_: u64| timer.turn()));
+        std::thread::spawn(|| {
+            loop {
+                timer.turn()
+            }
+        });
         let (late, soon) = (in_millis(60_000), in_millis(20));
 
         let first = block_on(select(timer.sleep_until(late), timer.sleep_until(soon)));

@@ -152,14 +152,14 @@ impl Node {
             time: Some(time),
             marker,
             run: Some(run),
-            kept,
+            probe_count: kept,
             former: is_copy.then(|| Id::of(b"its primary's")),
             has_served: Some(!is_copy),
             ..Reading::nothing(read, read)
         };
         let since = *self.marked.get_or_insert(time);
         let marker = MarkerSeen::Found(Marker { id: id(self.marker), since });
-        [first, Reading { run: None, marker, kept: None, ..first }]
+        [first, Reading { run: None, marker, probe_count: None, ..first }]
     }
 
     /// The id of this run of the server.

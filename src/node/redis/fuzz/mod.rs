@@ -105,7 +105,7 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
         received = sent.after(Duration::from_millis(number % 10_000));
         let (time, marker, lists) =
             (micros(&time), read_marker(Ok(marker)).unwrap_or_default(), Some(read_lists(&config, number)));
-        let (whole, kept, count) =
+        let (whole, probe_count, count) =
             (number % 2 == 1, (number % 5).checked_sub(1), (number % 7).checked_sub(1));
         health.handle_probe(&Probe {
             sent,
@@ -114,7 +114,7 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
             info,
             time,
             marker,
-            kept,
+            probe_count,
             lists,
             ..Probe::default()
         });

@@ -39,6 +39,10 @@ const MOST_PER_WRITE: usize = 64;
 pub(super) struct OutOfSync;
 
 /// Who gets the reply to an operation.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all are calls, and a box would be freed on another thread"
+)]
 enum Request {
     Whole(Call),
     Part(PartId, Box<Operation>),
@@ -60,6 +64,10 @@ impl Request {
 }
 
 /// What the next reply belongs to.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all are calls, and a box would be freed on another thread"
+)]
 enum Pending {
     Request(Request, Form),
     /// A script for this many of the requests that follow.
