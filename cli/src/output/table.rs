@@ -26,6 +26,11 @@ pub fn plain(text: impl AsRef<str>) -> Cell {
     cell(Tone::Plain, text)
 }
 
+/// Whether the text is a number and a short unit, which stay on one line.
+fn is_quantity(text: &str) -> bool {
+    text.split_once(' ').is_some_and(|(number, unit)| number.parse::<f64>().is_ok() && unit.len() <= 2)
+}
+
 impl Table {
     pub fn new(head: &[&str]) -> Self {
         let mut table = comfy_table::Table::new();
@@ -51,7 +56,9 @@ impl Table {
         for column in table.column_iter_mut() {
             // An address should not be broken while other columns have spaces to break at.
             let cells: Vec<_> = self.0.column_cells_iter(column.index).flatten().map(Cell::content).collect();
-            let words = cells.iter().flat_map(|text| text.split(' '));
+            let words = cells
+                .iter()
+                .flat_map(|text| text.splitn(if is_quantity(text) { 1 } else { usize::MAX }, ' '));
             let longest = words.map(textwrap::core::display_width).max().unwrap_or(0);
             let least = u16::try_from(longest).unwrap_or(u16::MAX).min(width / 3 * 2) + GAP;
             column.set_padding((0, GAP)).set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(least)));
@@ -91,6 +98,13 @@ mod tests {
         table.row(["redis-primary-3.internal:6379", "a trouble with some words"].map(plain));
         let lines = table.lines(45, false);
         assert!(lines[1].starts_with("redis-primary-3.internal:6379  "), "{lines:#?}");
+    }
+
+    #[test]
+    fn a_number_keeps_its_unit() {
+        let mut table = Table::new(&["p50", "p99", "max"]);
+        table.row(["0.39 ms", "1.54 ms", "3.52 ms"].map(plain));
+        assert_eq!(table.lines(23, false)[1..], ["0.39 ms  1.54 ms  3.52 ms"]);
     }
 
     /// Colours do not change the layout.
