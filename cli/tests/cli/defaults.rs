@@ -43,6 +43,9 @@ fn run_each_kind(urls: &[String], disturb: impl FnOnce()) {
 fn on_new_servers_and_after_a_reconnect() {
     let cluster = Cluster::just_started(5);
     run_each_kind(&cluster.urls(), || cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]));
+    // Servers report their uptime in whole seconds, so a new process may find them too young for a little longer.
+    let uptime = |server: &Server| server.info("server", "uptime_in_seconds")?.parse::<u64>().ok();
+    eventually("any client counts the servers", || cluster.iter().all(|server| uptime(server) >= Some(13)));
 
     let scratch = Scratch::new();
     for line in
