@@ -21,9 +21,9 @@ impl Redlock {
     /// The slots of the semaphore `name` that any node has, with their numbers. Those with a [`holder`](Inspection::holder)
     /// are the permits in use, and each reports the waiters of the whole semaphore.
     ///
-    /// If too few nodes reply, the result is incomplete. It has at least one slot, whose [`nodes`](Inspection::nodes) show the errors. So an
-    /// empty one means that no permit is in use. Without scripts, or on Redis Cluster if `name` has no hash tag, it has
-    /// only the slots before the first free one. Dropping the future changes nothing.
+    /// If too few nodes reply, the result is incomplete but never empty, and each slot's [`nodes`](Inspection::nodes) show
+    /// the errors. Without scripts, or on Redis Cluster if `name` has no hash tag, it has only the slots before the first
+    /// free one. Dropping the future changes nothing.
     ///
     /// # Errors
     ///
