@@ -63,4 +63,4 @@ run_steps step "$@"
 status=$?
 echo "$REDQUORUM_SOAK_PERCENT % of the full length, profile $profile"
 sort -u "$REDQUORUM_SKIP_LOG"
-exit $status
+[ "$status" = 0 ]
