@@ -19,6 +19,7 @@ macro_rules! document {
         /// [design.md#replicated-groups]: crate::docs::design#replicated-groups
         /// [failover.md]: crate::docs::failover
         /// [failover.md#how-long-locking-pauses]: crate::docs::failover#how-long-locking-pauses
+        /// [failover.md#measurements]: crate::docs::failover#measurements
         /// [failover.md#the-guarantee]: crate::docs::failover#the-guarantee
         /// [fencing.md]: crate::docs::fencing
         /// [fencing.md#algorithm]: crate::docs::fencing#algorithm
