@@ -124,9 +124,6 @@ mod on {
 
     /// Counts the outcome of one call to a node.
     pub(crate) fn answered(node: &Arc<str>, operation: &'static str, reply: &Reply) {
-        if let Reply::Each(replies) = reply {
-            return replies.iter().for_each(|reply| answered(node, "extend", reply));
-        }
         let outcome = match reply {
             // Whether the grant counts as a vote is decided later.
             Reply::Granted
@@ -143,18 +140,13 @@ mod on {
             | Reply::SlotQueuesInUse
             | Reply::QueueFull
             | Reply::Found(_)
-            | Reply::Data(_)
-            | Reply::Each(_) => "told",
+            | Reply::Data(_) => "told",
             Reply::Refused(_) | Reply::Forbidden(_) => "refused",
             Reply::NotSent(_) => "not_sent",
             Reply::Unknown(_) => "unknown",
         };
         let node = node.clone();
-        let operation = match operation {
-            "hand over" => "hand_over",
-            "extend all" => "extend_all",
-            operation => operation,
-        };
+        let operation = if operation == "hand over" { "hand_over" } else { operation };
         counter!("redquorum_node_answers_total", "node" => node, "operation" => operation, "outcome" => outcome)
             .increment(1);
     }

@@ -473,7 +473,7 @@ mod tests {
             ),
             format!("from 1 to {} are possible", crate::protocol::quorum::MAX_NODES),
             format!("| {} before the end of validity |", millis(crate::runtime::loss::LOSS_LEAD_TIME)),
-            format!("| {} at most; one, if", crate::protocol::message::MAX_BATCH_EXTENSIONS),
+            format!("| {} at most; one, if", crate::node::redis::MAX_BATCH),
             format!("| {} at most, others wait |", crate::runtime::renewal::work::MAX_EXTENSIONS_IN_FLIGHT),
             "| `keep_alive` | only if a request asks for it |".to_owned(),
             format!("| `fencing_retention` | {} days", DEFAULT_FENCING_RETENTION.as_secs() / 86_400),

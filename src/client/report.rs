@@ -429,8 +429,7 @@ impl Outcome {
             | Reply::SlotQueuesInUse
             | Reply::QueueFull
             | Reply::Found(_)
-            | Reply::Data(_)
-            | Reply::Each(_) => Self::Pending,
+            | Reply::Data(_) => Self::Pending,
             Reply::CounterExhausted => Self::Refused("the fencing counter is at its end, or is none".into()),
             Reply::Refused(message) | Reply::Forbidden(message) => Self::Refused(message.to_string()),
             Reply::NotSent(reason) => Self::NotSent(reason.to_string()),

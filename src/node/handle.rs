@@ -11,6 +11,8 @@ use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::task::AtomicWaker;
+
 use crate::metrics;
 use crate::protocol::answer::Answer;
 use crate::protocol::in_doubt::Cleanup;
@@ -29,8 +31,7 @@ use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, mpsc, watch, yield_
 /// Bounds of one node's admission.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// The most calls, queued or in flight, at which a write is still admitted. Other calls have twice this limit. A
-    /// batch counts once per key.
+    /// The most calls, queued or in flight, at which a write is still admitted. Other calls have twice this limit.
     pub(crate) backlog: usize,
 }
 
@@ -77,6 +78,9 @@ struct Admission {
     /// Whether a newer epoch's connection now reports this node's metrics.
     replaced: AtomicBool,
     inside: OpenCalls,
+    /// Whether the node's task must leave calls in the queue for now, and its waker for when that ends.
+    corked: AtomicBool,
+    uncorked: AtomicWaker,
     state: watch::Sender<State>,
     trouble: Mutex<ServerMessage>,
     node_table: Arc<NodeTable>,
@@ -92,6 +96,28 @@ struct Admission {
 #[derive(Debug)]
 #[repr(align(64))]
 struct OpenCalls(AtomicUsize);
+
+/// Keeps calls in the nodes' queues until it is dropped, like `TCP_CORK`, so that they reach the pipeline together. Otherwise
+/// a node's task on another thread would write them as they come, and batch sizes would depend on scheduling.
+///
+/// It delays the calls of all callers, so never hold it across an `await`. Only one may exist per node.
+pub(crate) struct Cork<'a>(&'a [Node]);
+
+impl<'a> Cork<'a> {
+    pub(crate) fn new(nodes: &'a [Node]) -> Self {
+        nodes.iter().for_each(|node| node.admission.corked.store(true, Ordering::SeqCst));
+        Self(nodes)
+    }
+}
+
+impl Drop for Cork<'_> {
+    fn drop(&mut self) {
+        for node in self.0 {
+            node.admission.corked.store(false, Ordering::SeqCst);
+            node.admission.uncorked.wake();
+        }
+    }
+}
 
 /// The task's side of the admission.
 #[derive(Debug)]
@@ -131,6 +157,8 @@ pub(crate) fn node(
         suspect: AtomicBool::new(false),
         replaced: AtomicBool::new(false),
         inside: OpenCalls(AtomicUsize::new(0)),
+        corked: AtomicBool::new(false),
+        uncorked: AtomicWaker::new(),
         state: watch::Sender::new(State::Connecting),
         trouble: Mutex::new(trouble),
         node_table,
@@ -154,8 +182,7 @@ impl Node {
             // Rule 2: from here on, no earlier write of this owner may be resent in a fallback form.
             request.mailbox.end();
         }
-        let keys = request.operation.keys();
-        let connection = match self.admit(request.operation.creates(), keys) {
+        let connection = match self.admit(request.operation.creates()) {
             Ok(connection) => connection,
             Err(reason) => {
                 self.admission.add_cleanup(request.cleanup);
@@ -167,14 +194,13 @@ impl Node {
             // The task has ended. The call must not report to its mailbox, because the caller is told here.
             let request = refused.0.request.take();
             self.admission.add_cleanup(request.and_then(|request| request.cleanup));
-            self.admission.inside.0.fetch_sub(keys, Ordering::SeqCst);
+            self.admission.inside.0.fetch_sub(1, Ordering::SeqCst);
             NotSent::Closed
         })
     }
 
     /// Calls that cannot create a key have twice the limit, so that overload never blocks the undo of an admitted set.
-    /// A batch counts once per key, because it may have to be sent as single commands.
-    fn admit(&self, creates: bool, keys: usize) -> Result<ConnectionId, NotSent> {
+    fn admit(&self, creates: bool) -> Result<ConnectionId, NotSent> {
         let admission = &*self.admission;
         let connection = admission.connection.load(Ordering::Acquire);
         if connection == 0 {
@@ -187,8 +213,8 @@ impl Node {
             return Err(NotSent::Suspect);
         }
         let most = if creates { admission.limits.backlog } else { 2 * admission.limits.backlog };
-        if admission.inside.0.fetch_add(keys, Ordering::SeqCst) + keys > most {
-            admission.inside.0.fetch_sub(keys, Ordering::SeqCst);
+        if admission.inside.0.fetch_add(1, Ordering::SeqCst) >= most {
+            admission.inside.0.fetch_sub(1, Ordering::SeqCst);
             return Err(NotSent::Backlog);
         }
         Ok(ConnectionId(connection))
@@ -372,6 +398,15 @@ impl Inbox {
         self.queue.recv().await
     }
 
+    /// Whether a [`Cork`] holds the calls back. If so, the task is woken when it is dropped.
+    pub(crate) fn is_corked(&self, cx: &Context<'_>) -> bool {
+        let is_corked = || self.admission.corked.load(Ordering::SeqCst);
+        is_corked() && {
+            self.admission.uncorked.register(cx.waker());
+            is_corked()
+        }
+    }
+
     /// Whether a call waits to be taken.
     pub(crate) fn has_calls(&self) -> bool {
         !self.queue.is_empty()
@@ -416,6 +451,15 @@ impl Call {
         self.request.as_ref()
     }
 
+    pub(crate) fn operation(&self) -> Option<&Operation> {
+        self.request().map(|request| &request.operation)
+    }
+
+    /// Whether it may be resent in another form. Nothing that creates a key may follow its owner's release (rule 2).
+    pub(crate) fn may_repeat(&self) -> bool {
+        self.request().is_some_and(|request| !(request.operation.creates() && request.mailbox.is_over()))
+    }
+
     /// The hand-over that must follow this reply, if any, as a call on the same connection. It takes over the release's
     /// cleanup, and its reply goes to no caller.
     pub(crate) fn next(&mut self, reply: &Reply, at: Instant) -> Option<Call> {
@@ -450,20 +494,19 @@ impl Call {
             self.admission.contended_keys.released(key, self.admission.id, as_hint(request.call, &reply));
         }
         let (node, connection) = (self.admission.id, self.connection);
-        let (creates, keys) = (request.operation.creates(), request.operation.keys());
         let eligibility = self.admission.node_table.eligibility(node, at);
         metrics::answered(&self.admission.address, request.operation.name(), &reply);
         request.mailbox.deliver(Answer {
             node,
             call: request.call,
-            creates,
+            creates: request.operation.creates(),
             connection,
             reply,
             eligibility,
             read: at,
         });
         // Last: the call counts until its cleanup is counted elsewhere.
-        self.admission.inside.0.fetch_sub(keys, Ordering::SeqCst);
+        self.admission.inside.0.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

@@ -351,8 +351,8 @@ impl Session<'_> {
                 break;
             }
             waiting.executed = true;
-            let Some(request) = waiting.call.request() else { continue };
-            let reply = self.server.execute(&request.operation);
+            let Some(operation) = waiting.call.operation() else { continue };
+            let reply = self.server.execute(operation);
             if !faults.loses_replies {
                 self.inbox.note_round_trip(now.since(waiting.since), now);
                 next.extend(waiting.call.next(&reply, now));

@@ -8,12 +8,16 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use smallvec::SmallVec;
+
 use crate::protocol::answer::{Answer, DeferrableGrants};
 use crate::protocol::wait_queue::signal::{Signal, Signals};
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
 /// The initial capacity, which fits one round of most clients.
-pub(crate) const USUAL_NODES: usize = 5;
+const USUAL_NODES: usize = 5;
+
+pub(crate) type Answers = SmallVec<[Answer; USUAL_NODES]>;
 
 /// The replies that a driver has not taken yet, bounded by the calls that it has made. Every held lock has a mailbox,
 /// so an empty one must be small.
@@ -37,6 +41,17 @@ struct State {
 pub(crate) struct News {
     pub(crate) answers: Vec<Answer>,
     pub(crate) signals: Option<Box<Signals>>,
+}
+
+impl News {
+    /// A buffer of the usual size stays for the next round, because freeing it on another thread is slow.
+    fn take_answers(&mut self) -> Answers {
+        if self.answers.len() > USUAL_NODES {
+            take(&mut self.answers).into()
+        } else {
+            self.answers.drain(..).collect()
+        }
+    }
 }
 
 impl Mailbox {
@@ -76,21 +91,14 @@ impl Mailbox {
         self.poll(cx, None, |news| (!news.answers.is_empty() || news.signals.is_some()).then(|| take(news)))
     }
 
-    /// Moves the replies to `into`; pending while there are none. Only one task may poll a mailbox.
-    pub(crate) fn poll_take(&self, cx: &mut Context<'_>, into: &mut Vec<Answer>) -> Poll<()> {
-        self.poll_round(cx, None, into)
-    }
-
-    /// Like [`Mailbox::poll_take`], but the task is not woken for the `deferrable` grants.
-    pub(crate) fn poll_round(
+    /// Takes the replies; pending while there are none. The `deferrable` grants do not wake the task. Only one task may
+    /// poll a mailbox.
+    pub(crate) fn poll_replies(
         &self,
         cx: &mut Context<'_>,
         deferrable: Option<DeferrableGrants>,
-        into: &mut impl Extend<Answer>,
-    ) -> Poll<()> {
-        self.poll(cx, deferrable, |news| {
-            (!news.answers.is_empty()).then(|| into.extend(news.answers.drain(..)))
-        })
+    ) -> Poll<Answers> {
+        self.poll(cx, deferrable, |news| (!news.answers.is_empty()).then(|| news.take_answers()))
     }
 
     /// Pending while there is no reply. Only one task may poll a mailbox.
@@ -115,13 +123,8 @@ impl Mailbox {
     }
 
     /// Takes all replies that have arrived.
-    pub(crate) fn take(&self) -> Vec<Answer> {
-        take(&mut self.lock().news.answers)
-    }
-
-    /// Like [`Mailbox::take`], but keeps the buffer for the next round.
-    pub(crate) fn drain(&self, into: &mut impl Extend<Answer>) {
-        into.extend(self.lock().news.answers.drain(..));
+    pub(crate) fn take(&self) -> Answers {
+        self.lock().news.take_answers()
     }
 
     /// Visits the replies without taking them.

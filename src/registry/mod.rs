@@ -21,7 +21,7 @@ mod wakeups;
 pub(crate) use cleanups::{CleanupChannel, Notice};
 pub(crate) use contended_keys::{Attempt, ContendedKeys};
 pub(crate) use lists_in_use::ListsInUse;
-pub(crate) use mailbox::{Mailbox, USUAL_NODES};
+pub(crate) use mailbox::{Answers, Mailbox};
 pub(crate) use node_table::{GroupInfo, NodeTable, Remembered, Replica, ScriptUse, ServerInfo};
 pub(crate) use wakeups::{Listening, Wakeups};
 

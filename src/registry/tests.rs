@@ -46,5 +46,6 @@ fn a_mailbox_has_room_for_a_round() {
         eligibility: Eligibility::COUNTS,
         read: Instant::default(),
     });
-    assert_eq!(mailbox.take().capacity(), 5);
+    let news = std::future::poll_fn(|cx| mailbox.poll_news(cx)).now_or_never().expect("a reply");
+    assert_eq!(news.answers.capacity(), 5);
 }

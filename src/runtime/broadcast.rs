@@ -76,14 +76,14 @@ impl<'a> Broadcast<'a> {
     pub(crate) async fn until(mut self, enough: impl Fn(&[Reply]) -> bool) -> Vec<Reply> {
         consume_budget().await;
         let clock = &self.shared.clock;
-        let (started, mut quorum_replied, mut answers) = (clock.now(), None, Vec::new());
+        let (started, mut quorum_replied) = (clock.now(), None);
         while !self.pending.is_empty() && !enough(&self.replies) {
-            tokio::select! {
+            let answers = tokio::select! {
                 biased;
-                () = poll_fn(|cx| self.mailbox.poll_take(cx, &mut answers)) => {}
+                answers = poll_fn(|cx| self.mailbox.poll_replies(cx, None)) => answers,
                 () = clock.sleep_until(started.after(self.timeouts.of_round(quorum_replied))) => break,
-            }
-            for answer in answers.drain(..) {
+            };
+            for answer in answers {
                 self.pending.remove(answer.node);
                 // A server that is listed twice, or a replica, must not complete a quorum.
                 self.replies[answer.node.index()] =

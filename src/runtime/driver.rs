@@ -11,9 +11,8 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
-use smallvec::SmallVec;
 use tokio::task::coop::consume_budget;
 
 use super::loss::{LOSS_LEAD_TIME, Watched};
@@ -21,22 +20,19 @@ use super::timer::Timer;
 use crate::clock::Clock;
 use crate::metrics;
 use crate::node::Outgoing;
-use crate::protocol::answer::Answer;
-use crate::protocol::lease::{End, Event, Lease, ToSend};
-use crate::protocol::message::{CallId, ConnectionId, NotSent};
-use crate::protocol::quorum::NodeId;
+use crate::protocol::lease::{End, Event, Lease};
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
-use crate::registry::{Listening, Mailbox, USUAL_NODES};
+use crate::registry::{Answers, Listening, Mailbox};
 use crate::runtime::shared::Shared;
-
-type Answers = SmallVec<[Answer; USUAL_NODES]>;
 
 /// A lease and its calls in flight.
 pub(crate) struct Driver {
     lease: Box<Lease>,
     /// `None` while no call is in flight, to save memory.
     mailbox: Option<Arc<Mailbox>>,
+    /// The admitted calls whose replies have not been processed.
+    open_calls: u32,
     watched: Arc<Watched>,
     hold: metrics::Hold,
     /// Keeps a former waiter's owner registered for wake-ups until its releases have been handed to the nodes.
@@ -48,19 +44,24 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
+    fn new(lease: Box<Lease>, hold: metrics::Hold, shared: Arc<Shared>) -> Self {
+        let (mailbox, listening, extras, is_renewed) = (None, None, None, None);
+        Self {
+            lease,
+            mailbox,
+            open_calls: 0,
+            watched: Arc::default(),
+            hold,
+            listening,
+            extras,
+            is_renewed,
+            shared,
+        }
+    }
+
     /// Wraps a new lease, and sends its first round.
     pub(crate) fn start(lease: Lease, shared: Arc<Shared>, kind: metrics::Kind) -> Self {
-        let (lease, watched, hold) = (Box::new(lease), Arc::default(), metrics::Hold::new(kind));
-        let mut driver = Self {
-            lease,
-            mailbox: Some(Mailbox::new()),
-            watched,
-            hold,
-            listening: None,
-            extras: None,
-            is_renewed: None,
-            shared,
-        };
+        let mut driver = Self::new(Box::new(lease), metrics::Hold::new(kind), shared);
         driver.pump();
         driver
     }
@@ -69,18 +70,9 @@ impl Driver {
         self.mailbox.get_or_insert_with(Mailbox::new).clone()
     }
 
-    /// Processes pending replies, and frees the mailbox if no call is in flight. Returns whether it is gone. Rule 2
-    /// still holds, since no call remains that could be resent after a release.
-    pub(crate) fn free_mailbox(&mut self) -> bool {
-        // A call drops its reference after delivering its reply. Processing a reply may start new calls, so check
-        // twice.
-        let alone = |mailbox: &Arc<Mailbox>| Arc::strong_count(mailbox) == 1;
-        let idle = self.mailbox.as_ref().is_none_or(alone);
-        self.take_answers();
-        if idle && self.mailbox.as_ref().is_none_or(alone) {
-            self.mailbox = None;
-        }
-        self.mailbox.is_none()
+    /// Frees the mailbox if no call is in flight. Rule 2 still holds: no call remains that could be resent after a release.
+    pub(crate) fn free_mailbox(&mut self) {
+        self.mailbox.take_if(|_| self.open_calls == 0);
     }
 
     pub(crate) fn lease(&self) -> &Lease {
@@ -139,24 +131,6 @@ impl Driver {
         }
     }
 
-    /// Starts an extension whose commands go to `batch`, to be sent with those of other leases. Their results come back through
-    /// [`Driver::sent`] and [`Driver::answered`].
-    pub(crate) fn extend_in_batch(&mut self, extend: impl FnOnce(&mut Lease), batch: impl FnMut(ToSend)) {
-        self.free_mailbox();
-        extend(&mut self.lease);
-        self.pump_with_batch(Some(batch));
-    }
-
-    /// Reports whether a node admitted a batched extension.
-    pub(crate) fn sent(&mut self, node: NodeId, call: CallId, admitted: Result<ConnectionId, NotSent>) {
-        self.mutate(|lease, clock| lease.handle_sent(node, call, admitted, clock.now()));
-    }
-
-    /// Reports the reply to a batched extension.
-    pub(crate) fn answered(&mut self, answer: Answer) {
-        self.mutate(|lease, clock| lease.handle_answer(answer, clock.now()));
-    }
-
     /// Takes the lease's pending event.
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
         let event = self.lease.poll_event()?;
@@ -178,13 +152,15 @@ impl Driver {
         if let Some(event) = self.poll_event() {
             return Poll::Ready(Some(event));
         }
+        self.poll_replies(cx).map(|()| self.poll_event())
+    }
+
+    /// Processes replies; pending if there were none.
+    pub(crate) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mailbox) = &self.mailbox else { return Poll::Pending };
         // Defer grants only until the verdict. After it, any reply may complete an undo.
         let deferrable = self.lease.deferrable_grants().filter(|_| self.lease.poll_timeout().is_some());
-        let mut answers = Answers::new();
-        ready!(mailbox.poll_round(cx, deferrable, &mut answers));
-        self.handle(answers.drain(..));
-        Poll::Ready(self.poll_event())
+        mailbox.poll_replies(cx, deferrable).map(|answers| self.handle(answers))
     }
 
     /// Call this once [`Lease::poll_timeout`] has passed.
@@ -225,11 +201,10 @@ impl Driver {
         let (mailbox, clock) = (self.mailbox(), self.shared.clock.clone());
         let mut over = pin!(clock.sleep_until(deadline));
         self.take_answers();
-        let mut answers = Vec::new();
         while !self.lease.is_answered() {
             tokio::select! {
                 biased;
-                () = poll_fn(|cx| mailbox.poll_take(cx, &mut answers)) => self.handle(answers.drain(..)),
+                answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => self.handle(answers),
                 () = &mut over => return,
             }
         }
@@ -237,20 +212,17 @@ impl Driver {
 
     /// Processes the replies that have arrived, without waiting.
     pub(crate) fn take_answers(&mut self) {
-        if let Some(mailbox) = &self.mailbox {
-            let mut answers = Answers::new();
-            mailbox.drain(&mut answers);
-            self.handle(answers.drain(..));
+        if let Some(answers) = self.mailbox.as_ref().map(|mailbox| mailbox.take()).filter(|it| !it.is_empty())
+        {
+            self.handle(answers);
         }
     }
 
-    fn handle(&mut self, answers: impl ExactSizeIterator<Item = Answer>) {
-        if answers.len() == 0 {
-            return;
-        }
+    fn handle(&mut self, answers: Answers) {
         // Use the time of processing, not of arrival: the validity must hold when the caller gets the lock (rule 1).
         let now = self.shared.clock.now();
         for answer in answers {
+            self.open_calls = self.open_calls.saturating_sub(1);
             let (node, key) = (answer.node, self.lease.key());
             tracing::debug!(%node, %key, reply = %self.lease.weighed(&answer), "vote");
             self.lease.handle_answer(answer, now);
@@ -263,24 +235,16 @@ impl Driver {
 
     /// Publishes the lease's state, and then hands its pending calls to the nodes. The order matters (rule 8).
     fn pump(&mut self) {
-        self.pump_with_batch(None::<fn(ToSend)>);
-    }
-
-    /// Like [`Driver::pump`], but passes extensions to `batch` instead of sending them.
-    fn pump_with_batch(&mut self, mut batch: Option<impl FnMut(ToSend)>) {
         self.watched.tell(&self.lease);
         self.hold.see(&self.lease, LOSS_LEAD_TIME, || self.shared.clock.now());
         // Read the clock once for all calls. The error for the last of them is far below a cleanup's margin.
         let mut now = None;
         while let Some(send) = self.lease.poll_send() {
-            if let Some(batch) = batch.as_mut().filter(|_| send.operation.extends()) {
-                batch(send);
-                continue;
-            }
             let mailbox = self.mailbox();
             let Some(node) = self.shared.nodes.get(send.node.index()) else { continue };
             let (operation, cleanup) = (send.operation, send.cleanup);
             let admitted = node.send(Outgoing { operation, cleanup, mailbox, call: send.call });
+            self.open_calls += u32::from(admitted.is_ok());
             let now = *now.get_or_insert_with(|| self.shared.clock.now());
             self.lease.handle_sent(send.node, send.call, admitted, now);
         }

@@ -31,7 +31,9 @@ use crate::client::error::BuildError;
 use crate::client::{IntoNode, NodeAddress, RedlockBuilder};
 use crate::clock::Clock;
 use crate::node::memory::Server;
-use crate::protocol::message::Key;
+use crate::node::{Cork, Outgoing};
+use crate::protocol::message::{Key, Operation, Reply};
+use crate::registry::Mailbox;
 
 pub use crate::clock::ManualClock;
 
@@ -562,39 +564,38 @@ impl RawNode {
         Ok(Self { node, _shutdown: shutdown.drop_guard() })
     }
 
-    /// Executes one operation.
-    pub async fn execute(
-        &self,
-        operation: crate::protocol::message::Operation,
-    ) -> crate::protocol::message::Reply {
-        let mailbox = crate::registry::Mailbox::new();
-        let request = crate::node::Outgoing {
-            operation,
-            cleanup: None,
-            mailbox: mailbox.clone(),
-            call: Default::default(),
+    pub async fn execute(&self, operation: Operation) -> Reply {
+        self.execute_together(&[operation]).await.remove(0)
+    }
+
+    /// Executes operations that reach the pipeline at once, which batches them if it can.
+    pub async fn execute_together(&self, operations: &[Operation]) -> Vec<Reply> {
+        let send = |operation: &Operation| {
+            let (operation, mailbox) = (operation.clone(), Mailbox::new());
+            let request =
+                Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: Default::default() };
+            let sent = self.node.send(request);
+            std::future::poll_fn(move |cx| match &sent {
+                Ok(_) => mailbox.poll_replies(cx, None).map(|mut answers| answers.remove(0).reply),
+                Err(reason) => Reply::NotSent(reason.clone()).into(),
+            })
         };
-        if let Err(reason) = self.node.send(request) {
-            return crate::protocol::message::Reply::NotSent(reason);
-        }
-        let mut answers = Vec::new();
-        std::future::poll_fn(|cx| mailbox.poll_take(cx, &mut answers)).await;
-        answers.remove(0).reply
+        let cork = Cork::new(std::slice::from_ref(&self.node));
+        let replies = futures::future::join_all(operations.iter().map(send));
+        drop(cork);
+        replies.await
     }
 }
 
-/// The arguments of the `EVAL` command for an operation. The second is the script, which mutation tests replace. Not
-/// part of the stable API.
+/// The arguments of the `EVAL` command for one operation, or for a batch of extensions. The second is the script, which
+/// mutation tests replace. Not part of the stable API.
 #[doc(hidden)]
-pub fn script_command(operation: &crate::protocol::message::Operation) -> Vec<Vec<u8>> {
-    crate::node::redis::script_command(operation)
+pub fn script_command(operations: &[Operation]) -> Vec<Vec<u8>> {
+    crate::node::redis::script_command(operations)
 }
 
-/// Decodes the reply to a [`script_command`]. Not part of the stable API.
+/// Decodes one operation's reply to a [`script_command`]. Not part of the stable API.
 #[doc(hidden)]
-pub fn script_reply(
-    operation: &crate::protocol::message::Operation,
-    answer: redis::Value,
-) -> crate::protocol::message::Reply {
+pub fn script_reply(operation: &Operation, answer: redis::Value) -> Reply {
     crate::node::redis::script_reply(operation, answer)
 }

@@ -42,8 +42,7 @@ fn the_deciding_grant_wakes() {
         let mut heard = 0;
         while heard < 2 {
             let deferrable = Some(DeferrableGrants { call: CallId(0), count: u8::from(heard == 0) });
-            let mut answers = Vec::new();
-            block_on(poll_fn(|cx| mailbox.poll_round(cx, deferrable, &mut answers)));
+            let answers = block_on(poll_fn(|cx| mailbox.poll_replies(cx, deferrable)));
             heard += answers.len();
         }
 
@@ -61,8 +60,7 @@ fn each_answer_is_heard_once() {
 
         let mut heard = Vec::new();
         while heard.len() < 2 {
-            let mut answers = Vec::new();
-            block_on(poll_fn(|cx| mailbox.poll_take(cx, &mut answers)));
+            let answers = block_on(poll_fn(|cx| mailbox.poll_replies(cx, None)));
             heard.extend(answers.iter().map(|answer| answer.node.index()));
         }
 

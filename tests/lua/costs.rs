@@ -10,7 +10,7 @@ use std::time::Duration;
 use harness::Server;
 use redis::{Cmd, Connection, Pipeline, cmd};
 use redquorum::protocol::fencing::{Carry, Fence, FencingToken, Retention};
-use redquorum::protocol::message::{Extension, Extensions, Key, MAX_BATCH_EXTENSIONS, Operation};
+use redquorum::protocol::message::{Key, Operation};
 use redquorum::protocol::validity::Ttl;
 use redquorum::testing::script_command;
 
@@ -23,12 +23,15 @@ const ROUNDS: usize = 9;
 /// So many commands come together.
 const TOGETHER: usize = 16;
 
+/// The extensions in a full batch.
+const BATCH: usize = 64;
+
 /// What is done to a key.
 type Deed = Box<dyn Fn(&Key) -> Deeds>;
 
 enum Deeds {
     Command(Cmd),
-    Script(Operation),
+    Script(Vec<Operation>),
 }
 
 /// One figure: what is measured, and what goes before.
@@ -41,7 +44,7 @@ struct Case {
 }
 
 fn script(operation: impl Fn(Key) -> Operation + 'static) -> Deed {
-    Box::new(move |key| Deeds::Script(operation(key.clone())))
+    Box::new(move |key| Deeds::Script(vec![operation(key.clone())]))
 }
 
 fn command(make: impl Fn(&[u8]) -> Cmd + 'static) -> Deed {
@@ -73,7 +76,7 @@ fn ttl() -> Ttl {
 
 /// The names of those that are extended together.
 fn company(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    (0..MAX_BATCH_EXTENSIONS).map(move |number| [key, format!(":{number}").as_bytes()].concat())
+    (0..BATCH).map(move |number| [key, format!(":{number}").as_bytes()].concat())
 }
 
 /// An owner of another client waits.
@@ -121,11 +124,10 @@ fn cases(server: &Server) -> Vec<Case> {
         }
         set
     });
-    let extend_all = script(|key| {
-        let extension = |name| Extension { key: Key::new(name), owner: owner(1), ttl: ttl(), carry: None };
-        let extensions = Extensions::new(company(key.as_bytes()).map(extension).collect());
-        Operation::ExtendAll { extensions: extensions.expect("not too many") }
-    });
+    let extension =
+        |name| Operation::Extend { key: Key::new(name), owner: owner(1), ttl: ttl(), carry: None };
+    let extend_all: Deed =
+        Box::new(move |key| Deeds::Script(company(key.as_bytes()).map(extension).collect()));
     cases.extend([
         case("release", vec![set()], release(false)),
         case("release that asks for waiters", vec![set()], release(true)),
@@ -138,7 +140,7 @@ fn cases(server: &Server) -> Vec<Case> {
         case("raise", vec![fenced(1)], script(move |key| Operation::Raise { key, owner: owner(1), carry })),
         case("extension", vec![set()], extend(None)),
         case("extension with a token", vec![fenced(1)], extend(Some(carry))),
-        Case { keys: MAX_BATCH_EXTENSIONS, ..case("extension among 100", vec![set_all], extend_all) },
+        Case { keys: BATCH, ..case("extension among 64", vec![set_all], extend_all) },
         case("entering the queue", vec![set()], queue()),
         case("a look in the queue", vec![set(), queue()], queue()),
         case("inspection", vec![set()], script(|key| Operation::Inspect { key })),
@@ -154,11 +156,10 @@ struct Meter {
 
 impl Meter {
     fn command(&mut self, deed: Deeds) -> Cmd {
-        let operation = match deed {
+        let words = match deed {
             Deeds::Command(command) => return command,
-            Deeds::Script(operation) => operation,
+            Deeds::Script(operations) => script_command(&operations),
         };
-        let words = script_command(&operation);
         let digest = self.digests.entry(words[1].clone()).or_insert_with(|| {
             let load = cmd("SCRIPT").arg("LOAD").arg(&words[1]).query(&mut self.connection);
             load.expect("scripts are Lua")

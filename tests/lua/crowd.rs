@@ -24,7 +24,7 @@ fn connect(server: &Server) -> Connection {
 }
 
 fn command(operation: &Operation) -> redis::Cmd {
-    let words = script_command(operation);
+    let words = script_command(std::slice::from_ref(operation));
     let mut command = redis::Cmd::new();
     for word in &words {
         command.arg(&word[..]);

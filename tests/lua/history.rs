@@ -11,9 +11,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use redquorum::node::store::{QueueRecord, Store};
 use redquorum::protocol::fencing::{Carry, Counter, END, Fence, FencingToken, Retention};
-use redquorum::protocol::message::{
-    ClientId, Extension, Extensions, Holder, HolderValue, Key, Operation, Owner, Reply,
-};
+use redquorum::protocol::message::{ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
 use redquorum::protocol::wait_queue::rank::MAX_QUEUED_WAITERS;
@@ -82,8 +80,8 @@ pub enum Sent {
     Foreign(Vec<Vec<Vec<u8>>>),
     /// Microseconds pass.
     Pass(u64),
-    /// A script, in the words of its command, and what it answers.
-    Script { operation: Operation, words: Vec<Vec<u8>>, answer: Answer },
+    /// A script, in the words of its command, and the expected reply for each of its operations.
+    Script { words: Vec<Vec<u8>>, replies: Vec<(Operation, Answer)> },
 }
 
 /// What a script answers.
@@ -92,8 +90,6 @@ pub enum Answer {
     This(Reply),
     /// An error that says this.
     Error(&'static str),
-    /// For each key of many.
-    Each(Vec<Answer>),
 }
 
 /// Everything that a server keeps, by name.
@@ -279,8 +275,9 @@ impl Drawing {
             28..33 if theme == Theme::Fencing => self.counter(&key),
             28..32 if theme == Theme::Line => self.turn(key),
             _ => {
-                let operation = self.operation(key, theme);
-                self.ask(operation);
+                let (operation, second) = self.operation(key, theme);
+                let unusual = self.unusual();
+                self.ask_batch(unusual, operation, second);
             }
         }
     }
@@ -565,18 +562,26 @@ impl Drawing {
 
     /// Asks, with the first of these behaviours that makes a difference.
     fn ask_if(&mut self, unusual: Vec<Unusual>, operation: Operation) {
+        self.ask_batch(unusual, operation, None);
+    }
+
+    /// The same with a second extension in the script, which the behaviour does not affect.
+    fn ask_batch(&mut self, unusual: Vec<Unusual>, operation: Operation, second: Option<Operation>) {
         let most_commands = self.most_commands(&operation);
         let unusual = unusual.into_iter().find_map(|it| Some((it, it.answer(self, &operation)?)));
         let (most_commands, unusual, answer) = match unusual {
             Some((unusual, answer)) => (FAR_TOO_MANY, Some(unusual), answer),
             None => (most_commands, None, self.with_all_rights(&operation)),
         };
+        let mut replies = vec![(operation.clone(), answer)];
+        replies.extend(second.map(|second| (second.clone(), self.with_all_rights(&second))));
+        let operations: Vec<_> = replies.iter().map(|(operation, _)| operation.clone()).collect();
         let told = self.store.take_wake_ups().into_iter().map(|wake_up| {
             let said = [&wake_up.owner.to_hex()[..], wake_up.key.as_bytes()].concat();
             (channel(wake_up.client), said)
         });
         self.history.wake_ups.extend(told);
-        let mut words = script_command(&operation);
+        let mut words = script_command(&operations);
         if let Some(most) = words.iter_mut().find(|word| **word == MAX_QUEUED_WAITERS.to_string().as_bytes())
         {
             *most = MOST.to_string().into_bytes();
@@ -593,10 +598,10 @@ impl Drawing {
         words.extend([staging.ends_before.as_bytes().to_vec(), staging.ending]);
         words.extend([u64::from(staging.old), most_commands].map(|part| part.to_string().into_bytes()));
         let what = match unusual {
-            Some(unusual) => format!("{operation:?}, {unusual:?}"),
-            None => format!("{operation:?}"),
+            Some(unusual) => format!("{operations:?}, {unusual:?}"),
+            None => format!("{operations:?}"),
         };
-        self.push(what, Sent::Script { operation, words, answer });
+        self.push(what, Sent::Script { words, replies });
     }
 
     /// The unusual behaviours for the next script, the preferred ones first.
@@ -619,7 +624,8 @@ impl Drawing {
         }
     }
 
-    fn operation(&mut self, key: Key, theme: Theme) -> Operation {
+    /// A random operation, and for some extensions a second one to batch with it.
+    fn operation(&mut self, key: Key, theme: Theme) -> (Operation, Option<Operation>) {
         let now = self.now();
         let holder = self.store.holder(&key, now);
         let holder = holder.and_then(|holder| match holder.value {
@@ -638,7 +644,7 @@ impl Drawing {
         let carry = Carry { token: self.token(&key), retention };
         let fenced = self.happens(if theme == Theme::Fencing { 80 } else { 10 });
         let carry = (fenced && !spent).then_some(carry);
-        match (theme, self.chance.random_range(0..20)) {
+        let operation = match (theme, self.chance.random_range(0..20)) {
             (_, 0) => Operation::Inspect { key },
             (_, 1) => Operation::Release { key, owner, asks: self.happens(50) },
             (_, 2..4) => Operation::HandOver { key, owner, client, hand_over },
@@ -646,13 +652,10 @@ impl Drawing {
                 let extension = |key: Key| {
                     let carried = carry.filter(|_| key == keys()[0] || days == 1);
                     let spent = self.store.counter(&key, now).is_some_and(|counter| counter.number >= END);
-                    Extension { key, owner, ttl, carry: carried.filter(|_| !spent) }
+                    Operation::Extend { key, owner, ttl, carry: carried.filter(|_| !spent) }
                 };
-                let mut all = keys().map(extension).to_vec();
-                if days == 2 {
-                    all.reverse();
-                }
-                Operation::ExtendAll { extensions: Extensions::new(all).expect("two keys") }
+                let [first, second] = keys().map(extension);
+                return if days == 2 { (second, Some(first)) } else { (first, Some(second)) };
             }
             (_, 5) => Operation::Extend { key, owner, ttl, carry },
             (Theme::Line, 6..14) | (_, 6) => {
@@ -679,7 +682,8 @@ impl Drawing {
                 Operation::Claim { key, owner, ttl, fence: Some(carry.unwrap_or(advance)) }
             }
             _ => Operation::Claim { key, owner, ttl, fence: None },
-        }
+        };
+        (operation, None)
     }
 
     /// The most commands that the operation may use on the server. The usual cases use few.
@@ -701,10 +705,6 @@ impl Drawing {
 
     /// The result of an operation if the user has all rights.
     pub fn with_all_rights(&mut self, operation: &Operation) -> Answer {
-        if let Operation::ExtendAll { extensions } = operation {
-            let each = extensions.as_slice().iter().cloned();
-            return Answer::Each(each.map(|each| self.with_all_rights(&each.into())).collect());
-        }
         if self.spoiled.contains_key(operation.key()) {
             match operation {
                 Operation::Claim { fence: Some(_), .. } => return Answer::This(Reply::CounterExhausted),

@@ -35,7 +35,7 @@ fn scripts_behave_the_same_in_lua_5_4() {
     for seed in 0..48 {
         server.command(&["FLUSHALL"]);
         let mut random = StdRng::seed_from_u64(seed);
-        (0..12).for_each(|_| record(script_command(&crate::primitives::draw(&mut random))));
+        (0..12).for_each(|_| record(script_command(&[crate::primitives::draw(&mut random)])));
         server.command(&["FLUSHALL"]);
         for step in history::draw(seed, false).steps {
             match step.sent {

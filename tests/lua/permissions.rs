@@ -88,14 +88,8 @@ impl Drawing {
     /// The result of an operation if a command is answered with an error. `None` if the operation does not need the command,
     /// or if it ends in the middle, for which there is no rule.
     pub fn without(&mut self, denied: Denied, operation: &Operation) -> Option<Answer> {
-        use Operation::{Claim, Extend, ExtendAll, HandOver, Inspect, Queue, Raise, Release};
+        use Operation::{Claim, Extend, HandOver, Inspect, Queue, Raise, Release};
 
-        if let ExtendAll { extensions } = operation {
-            let (first, rest) = extensions.as_slice().split_first()?;
-            let first = self.without(denied, &first.clone().into())?;
-            let rest = rest.iter().cloned().map(|each| self.with_all_rights(&each.into()));
-            return Some(Answer::Each(std::iter::once(first).chain(rest).collect()));
-        }
         let (now, key) = (self.now(), operation.key());
         let holder = self.store.holder(key, now);
         let (free, ours) = (holder.is_none(), self.is_ours(operation));

@@ -60,7 +60,7 @@ pub fn draw(random: &mut StdRng) -> Operation {
 
 /// Runs a script at this hour. The key of `expiry` expires right before that command.
 fn execute(server: &Server, operation: &Operation, hour: u64, expiry: [&str; 2]) -> Reply {
-    let mut words = script_command(operation);
+    let mut words = script_command(std::slice::from_ref(operation));
     words[1] = [BEFORE.as_bytes(), &words[1]].concat();
     words.extend(
         [&(hour * HOUR).to_string(), "0", "", "", "", expiry[0], expiry[1], "0", "30"].map(Vec::from),

@@ -166,14 +166,9 @@ impl Bench {
             match &step.sent {
                 Sent::Foreign(commands) => commands.iter().for_each(|_| drop(next())),
                 Sent::Pass(_) => drop(next()),
-                Sent::Script { operation, answer, .. } => {
-                    let real = next();
-                    if let Some(why) = malformed(operation, &real) {
-                        return wrong(format!("{why}: {real:?}"));
-                    }
-                    let reply = script_reply(operation, real.clone());
-                    if !is_answer(answer, &reply) {
-                        return wrong(format!("the answer is {reply:?}, and not {answer:?}"));
+                Sent::Script { replies, .. } => {
+                    if let Err(why) = check_replies(replies, next()) {
+                        return wrong(why);
                     }
                 }
             }
@@ -203,14 +198,35 @@ impl Bench {
     }
 }
 
+/// Compares a script's result with the expected reply for each of its operations.
+fn check_replies(expected: &[(Operation, Answer)], result: Value) -> Result<(), String> {
+    let parts = match result {
+        single if expected.len() == 1 => vec![single],
+        Value::Array(parts) if parts.len() == expected.len() => parts,
+        other => return Err(format!("not one reply per key: {other:?}")),
+    };
+    for ((operation, answer), real) in expected.iter().zip(parts) {
+        if let Some(why) = malformed(operation, &real) {
+            return Err(format!("{why}: {real:?}"));
+        }
+        let reply = match real {
+            // A batch returns a key's error as text.
+            Value::BulkString(text) if expected.len() > 1 => {
+                Reply::Refused(String::from_utf8_lossy(&text).into())
+            }
+            real => script_reply(operation, real),
+        };
+        if !is_answer(answer, &reply) {
+            return Err(format!("the answer is {reply:?}, and not {answer:?}"));
+        }
+    }
+    Ok(())
+}
+
 /// The error in the form of an answer, if there is one. A life that is not known or has no end must be -1, and no value may
 /// be longer than 64 bytes.
 fn malformed(operation: &Operation, answer: &Value) -> Option<&'static str> {
     let Value::Array(parts) = answer else { return None };
-    if let Operation::ExtendAll { extensions } = operation {
-        let mut each = parts.iter().zip(extensions.as_slice());
-        return each.find_map(|(part, extension)| malformed(&extension.clone().into(), part));
-    }
     let queue = matches!(operation, Operation::Queue { .. });
     match parts.as_slice() {
         [_, _, entered, ..] if queue && !matches!(entered, Value::Int(0 | 1)) => Some("neither 0 nor 1"),
@@ -228,11 +244,6 @@ fn is_answer(answer: &Answer, reply: &Reply) -> bool {
             Reply::Refused(message) | Reply::Forbidden(message) | Reply::Unknown(Unknown::Error(message)),
         ) => message.contains(says),
         (Answer::Error(_), _) => false,
-        (Answer::Each(answers), Reply::Each(replies)) => {
-            answers.len() == replies.len()
-                && answers.iter().zip(&**replies).all(|(answer, reply)| is_answer(answer, reply))
-        }
-        (Answer::Each(_), _) => false,
     }
 }
 

@@ -110,12 +110,6 @@ impl Drawing {
     /// The result of an operation on such a server. `None` if the behaviour makes no difference to the operation, or if
     /// there is no rule for it.
     pub fn under(&mut self, nature: Nature, operation: &Operation) -> Option<Answer> {
-        if let Operation::ExtendAll { extensions } = operation {
-            let (first, rest) = extensions.as_slice().split_first()?;
-            let first = self.under(nature, &first.clone().into())?;
-            let rest = rest.iter().cloned().map(|each| self.with_all_rights(&each.into()));
-            return Some(Answer::Each(std::iter::once(first).chain(rest).collect()));
-        }
         let key = operation.key();
         let counts = match operation {
             Operation::Claim { fence, .. } => fence.is_some(),

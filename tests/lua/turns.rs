@@ -117,7 +117,7 @@ fn queues_for_turns_behave_as_the_store_does() {
             let operation = draw(scene, &mut random);
             let expected =
                 comparable(store.execute(&operation, Instant::from_nanos(millis * 1_000_000)), scene);
-            let mut words = script_command(&operation);
+            let mut words = script_command(std::slice::from_ref(&operation));
             words[1] = [BEFORE.as_bytes(), &words[1]].concat();
             let (seconds, micros) = ((millis / 1_000).to_string(), (millis % 1_000 * 1_000).to_string());
             words.extend([&seconds, &micros, denied, "", "NOPERM", "", "", "0", "300"].map(Vec::from));

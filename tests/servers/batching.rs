@@ -1,9 +1,9 @@
-//! Releases and fencing counters that are ready together share a script, and each keeps its own outcome.
+//! Releases, extensions and fencing counters that are ready together share a script, and each keeps its own outcome.
 
 use clients::{SOON, builder, connected, keys_left, ms, scripts};
 use futures::future::{join_all, try_join_all};
 use harness::{Cluster, Mode, Server, eventually};
-use redquorum::{LockGuard, Redlock, ReleaseError};
+use redquorum::{ExtendError, LockGuard, Redlock, ReleaseError};
 
 const LOCKS: usize = 20;
 
@@ -20,6 +20,30 @@ async fn lock_many(redlock: &Redlock, fenced: bool) -> Vec<LockGuard> {
 
 async fn release_all(guards: Vec<LockGuard>) -> Vec<Result<(), ReleaseError>> {
     join_all(guards.into_iter().map(LockGuard::release)).await
+}
+
+async fn extend_all(guards: &mut [LockGuard]) -> Vec<Result<(), ExtendError>> {
+    join_all(guards.iter_mut().map(|guard| guard.extend(ms(10_000)))).await
+}
+
+#[tokio::test]
+async fn each_extension_has_its_own_outcome() {
+    let server = Server::start();
+    let redlock = connect(server.url()).await;
+    let mut guards = lock_many(&redlock, true).await;
+    server.command(&["DEL", "k0", "{k2}:redquorum:fence"]);
+    server.command(&["SET", "k1", "another's"]);
+    server.command(&["LPUSH", "{k2}:redquorum:fence", "no counter"]);
+    let before = scripts(&server);
+
+    let results = extend_all(&mut guards).await;
+
+    assert!(results[..2].iter().all(|it| matches!(it, Err(ExtendError::Lost { .. }))), "{results:?}");
+    let Err(ExtendError::Unconfirmed { report, .. }) = &results[2] else { panic!("{results:?}") };
+    assert!(report.to_string().contains("WRONGTYPE"), "{report}");
+    assert!(results[3..].iter().all(Result::is_ok), "{results:?}");
+    let sent = scripts(&server) - before;
+    assert!((2..=4).contains(&sent), "{sent} scripts for one batch, k2 alone, and the releases of k0 and k1");
 }
 
 #[tokio::test]
@@ -96,7 +120,9 @@ async fn a_refused_batch_falls_back() {
         cluster[0].command(fault);
 
         for redlock in [&earlier, &earlier, &connect(cluster[0].url()).await] {
-            let results = release_all(lock_many(redlock, true).await).await;
+            let mut guards = lock_many(redlock, true).await;
+            assert!(extend_all(&mut guards).await.iter().all(Result::is_ok), "{fault:?}");
+            let results = release_all(guards).await;
             assert!(results.iter().all(Result::is_ok) && keys_left(&cluster) == 0, "{fault:?}: {results:?}");
         }
     }

@@ -10,9 +10,7 @@ use harness::Server;
 use proptest::prelude::*;
 use redquorum::node::store::Store;
 use redquorum::protocol::fencing::{Carry, Counter, END, Fence, FencingToken, Retention};
-use redquorum::protocol::message::{
-    ClientId, Extension, Extensions, Holder, HolderValue, Key, Operation, Owner, Reply,
-};
+use redquorum::protocol::message::{ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::{Drift, Ttl};
 use redquorum::testing::RawNode;
@@ -21,6 +19,7 @@ use redquorum::testing::RawNode;
 #[derive(Clone, Debug)]
 enum Step {
     Operation(Operation),
+    Batch([Operation; 4]),
     Foreign {
         key: usize,
         value: Vec<u8>,
@@ -95,9 +94,8 @@ fn operation() -> impl Strategy<Value = Step> {
                 7 => {
                     // Some of them are fenced, as the bits of the random number say.
                     let carried = |key: &Key| (key.as_bytes().len() % 3 == which % 3).then_some(carry);
-                    let extension = |key: Key| Extension { carry: carried(&key), key, owner, ttl };
-                    let extensions = Extensions::new(keys().map(extension).to_vec());
-                    Operation::ExtendAll { extensions: extensions.expect("four keys") }
+                    let extension = |key: Key| Operation::Extend { carry: carried(&key), key, owner, ttl };
+                    return Step::Batch(keys().map(extension));
                 }
                 8 | 9 => {
                     let fence = Fence::Advance { candidate: number(which), retention };
@@ -159,6 +157,13 @@ impl Pair {
                     self.agree(operation, &expected, &real),
                     "{operation:?}: expected {expected:?}, real {real:?}"
                 );
+            }
+            Step::Batch(operations) => {
+                let expected = operations.each_ref().map(|operation| self.store.execute(operation, now));
+                let real = self.node.execute_together(operations).await;
+                let agrees =
+                    (0..4).all(|index| self.agree(&operations[index], &expected[index], &real[index]));
+                prop_assert!(agrees, "{operations:?}: expected {expected:?}, real {real:?}");
             }
             Step::Foreign { key, value, expires } => {
                 let key = &keys()[*key];

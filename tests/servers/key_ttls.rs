@@ -11,7 +11,7 @@ use clients::{SOON, builder, client, connected, ms};
 use harness::{Cluster, Server, eventually};
 use redis::Value;
 use redquorum::protocol::fencing::{Carry, Fence, FencingToken, Retention};
-use redquorum::protocol::message::{ClientId, Extension, Extensions, Key, Operation, Owner, Reply, Unknown};
+use redquorum::protocol::message::{ClientId, Key, Operation, Owner, Reply, Unknown};
 use redquorum::protocol::validity::Ttl;
 use redquorum::testing::RawNode;
 
@@ -37,43 +37,26 @@ fn owner_text() -> String {
     String::from_utf8_lossy(&owner().to_hex()).into_owned()
 }
 
-/// Every operation that gives a life to a key with its owner's value.
-fn lengthening(ttl: Duration) -> Vec<Operation> {
+/// Every operation that sets the TTL of its owner's key, each with the operations that share its batch.
+fn lengthening(ttl: Duration) -> Vec<Vec<Operation>> {
     let (key, owner, client, ttl) =
         (Key::new(KEY.as_bytes().to_vec()), owner(), ClientId::from_bytes(CLIENT), Ttl::unchecked(ttl));
     let retention = Retention::new(LONG);
     let carry = Carry { token: FencingToken::new(4_711), retention };
-    let extension = |key: &Key, carry| Extension { key: key.clone(), owner, ttl, carry };
-    let other = Key::new(*b"another");
-    let both = |carry| Extensions::new(vec![extension(&key, carry), extension(&other, None)]);
-    let claim = |fence| Operation::Claim { key: key.clone(), owner, ttl, fence };
+    let extend = |key: &str, carry| Operation::Extend { key: Key::new(key.as_bytes()), owner, ttl, carry };
+    let batch = |carry| vec![extend(KEY, carry), extend("another", None), extend("absent", None)];
+    let claim = |fence| vec![Operation::Claim { key: key.clone(), owner, ttl, fence }];
+    let (polls, rename_from, score) = (true, None, None);
     vec![
-        extension(&key, None).into(),
-        extension(&key, Some(carry)).into(),
-        Operation::ExtendAll { extensions: both(None).expect("two") },
-        Operation::ExtendAll { extensions: both(Some(carry)).expect("two") },
+        vec![extend(KEY, None)],
+        vec![extend(KEY, Some(carry))],
+        batch(None),
+        batch(Some(carry)),
         claim(None),
         claim(Some(Fence::Advance { candidate: 4_712, retention })),
         claim(Some(Fence::Carry(carry))),
-        Operation::Queue {
-            key: key.clone(),
-            owner,
-            client,
-            polls: true,
-            rename_from: None,
-            score: None,
-            hand_over: ttl,
-        },
+        vec![Operation::Queue { key: key.clone(), owner, client, polls, rename_from, score, hand_over: ttl }],
     ]
-}
-
-/// Whether the answer says that the key lives at least as long as asked. A vote says so as well.
-fn confirms(reply: &Reply) -> bool {
-    match reply {
-        Reply::Each(replies) => replies[0].is_granted(),
-        Reply::Reserved => true,
-        reply => reply.is_granted(),
-    }
 }
 
 /// Gives a user of a server all rights but these.
@@ -106,12 +89,12 @@ async fn no_operation_shortens_the_life_of_a_key() {
     {
         let url = user_without(&server, name, denied);
         let node = RawNode::connect(&url, ClientId::from_bytes(CLIENT)).await.expect("a connection");
-        for operation in lengthening(SHORT) {
+        for operations in lengthening(SHORT) {
             for key in [KEY, "another"] {
                 server.command(&["SET", key, &owner_text(), "PX", &LONG.as_millis().to_string()]);
             }
 
-            let reply = node.execute(operation.clone()).await;
+            let (operation, reply) = (&operations[0], node.execute_together(&operations).await.remove(0));
 
             let left = server.pttl(KEY).expect("it is there");
             let least = if sets(&server) && denied.contains(&"pexpire") { SHORT - ms(500) } else { MOSTLY };
@@ -134,7 +117,7 @@ async fn what_is_confirmed_lives_for_as_long_as_was_asked() {
     ] {
         let url = user_without(&server, name, denied);
         let node = RawNode::connect(&url, ClientId::from_bytes(CLIENT)).await.expect("a connection");
-        for operation in lengthening(LONG) {
+        for operations in lengthening(LONG) {
             // An administrator may also have removed the key's end.
             for before in [Some(SHORT), None] {
                 for key in [KEY, "another"] {
@@ -144,7 +127,7 @@ async fn what_is_confirmed_lives_for_as_long_as_was_asked() {
                     }
                 }
 
-                let reply = node.execute(operation.clone()).await;
+                let (operation, reply) = (&operations[0], node.execute_together(&operations).await.remove(0));
 
                 let left = server.pttl(KEY).expect("it is there");
                 // Without the right, scripts are not used. A server with commands of its own confirms by these.
@@ -154,18 +137,14 @@ async fn what_is_confirmed_lives_for_as_long_as_was_asked() {
                     assert!(reply == Reply::Reserved || refused, "as {name}: {reply:?}");
                     continue;
                 }
-                let confirmed = confirms(&reply);
+                let confirmed = reply.is_granted() || reply == Reply::Reserved;
                 assert!(confirmed == able || replaced, "as {name}, {operation:?}: {reply:?}");
                 assert!(
                     !confirmed || (left > MOSTLY && left <= LONG),
                     "as {name}, {operation:?} leaves {left:?}"
                 );
-                let told = match &reply {
-                    Reply::Each(replies) => replies[0].clone(),
-                    reply => reply.clone(),
-                };
                 let told = matches!(
-                    told,
+                    reply,
                     Reply::Unknown(Unknown::Error(_)) | Reply::Refused(_) | Reply::Forbidden(_)
                 );
                 assert!(confirmed || told, "as {name}: {reply:?}");

@@ -355,15 +355,13 @@ mod in_memory {
             let lost = guards.iter().filter(|guard| !guard.is_valid()).count();
             assert_eq!(lost, 0, "of {locks} locks");
         }
-        // Each lock is extended at least three times in a TTL.
-        let extensions = (9 * locks) as f64;
-        let requests = cluster.nodes().iter().zip(before).map(|(node, before)| node.executed() - before);
-        let requests = requests.max().unwrap_or_default() as f64 / extensions;
+        let executed = cluster.nodes().iter().zip(before).map(|(node, before)| node.executed() - before);
+        let per_ttl = executed.max().unwrap_or_default() as f64 / (3 * locks) as f64;
         println!(
-            "{locks} locks on nodes in memory taken in {taken:.1?}, kept for three TTLs of {ttl:?}: none lost, {requests:.3} \
-             requests for an extension and node"
+            "{locks} locks taken in {taken:.1?}, none lost in three TTLs of {ttl:?}: {per_ttl:.1} extensions per TTL"
         );
-        assert!(requests > 0.0 && requests <= 0.1, "{requests}");
+        // The interval is between two ninths and a third of the TTL.
+        assert!((3.0..=4.5).contains(&per_ttl), "{per_ttl}");
     }
 
     /// Keeps thousands of locks, and none is lost.

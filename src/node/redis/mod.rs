@@ -36,8 +36,9 @@ use std::time::Duration;
 use tokio::time::Instant as TokioInstant;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::command::batch::MAX_BATCH;
 #[cfg(feature = "testing")]
-use self::command::Form;
+use self::command::{Form, batch::Batch};
 pub(crate) use self::connect::diagnostic_connection;
 use self::handshake::Connector;
 pub(crate) use self::handshake::REJECTED;
@@ -122,11 +123,14 @@ async fn refuse_calls(inbox: &mut Inbox, settings: &Settings) {
     }
 }
 
-/// An operation as the words of a script's command, text of the script included: for tests that run another text.
+/// The words of the `EVAL` command for one operation, or for a batch of extensions. Tests replace the script's text.
 #[cfg(feature = "testing")]
-pub(crate) fn script_command(operation: &Operation) -> Vec<Vec<u8>> {
+pub(crate) fn script_command(operations: &[Operation]) -> Vec<Vec<u8>> {
     let mut command = redis::Cmd::new();
-    command::encode(&mut command, operation, Form::Text, b"");
+    match operations {
+        [operation] => command::encode(&mut command, operation, Form::Text, b""),
+        _ => command = Batch::Extensions.encode(&operations.iter().collect::<Vec<_>>(), false, b""),
+    }
     let words = command.args_iter().filter_map(|word| match word {
         redis::Arg::Simple(bytes) => Some(bytes.to_vec()),
         _ => None,

@@ -14,9 +14,7 @@ use std::time::Duration;
 
 use self::queue::{Ask, WaitQueue};
 use crate::protocol::fencing::{Carry, Counter, Fence};
-use crate::protocol::message::{
-    ClientId, Extension, Found, Holder, HolderValue, Key, Operation, Owner, READERS, Reply,
-};
+use crate::protocol::message::{ClientId, Found, Holder, HolderValue, Key, Operation, Owner, READERS, Reply};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
@@ -93,12 +91,6 @@ impl Store {
             }
             Operation::Extend { key, owner, ttl, carry } => self.extend(key, *owner, *ttl, *carry, now),
             Operation::Raise { key, owner, carry } => self.raise(key, *owner, *carry, now),
-            Operation::ExtendAll { extensions } => {
-                let each = extensions.as_slice().iter();
-                let mut extend =
-                    |each: &Extension| self.extend(&each.key, each.owner, each.ttl, each.carry, now);
-                Reply::Each(each.map(&mut extend).collect())
-            }
             Operation::Release { key, owner, asks } => {
                 let reply = self.release(key, *owner, now);
                 let awaited = *asks && reply == Reply::Granted && self.is_awaited(key, now);

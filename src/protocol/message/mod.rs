@@ -15,5 +15,5 @@ pub use auxiliary::{
     has_tag, key_of_auxiliary, write_auxiliary_key,
 };
 pub use names::*;
-pub use operation::{Extension, Extensions, MAX_BATCH_EXTENSIONS, Operation, ReaderAction};
+pub use operation::{Operation, ReaderAction};
 pub use reply::{Found, Holder, HolderValue, NotSent, Place, Reply, ServerMessage, Uncounted, Unknown};

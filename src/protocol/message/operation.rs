@@ -1,53 +1,9 @@
 //! The operations that a node executes.
 
-use std::sync::Arc;
-
 use crate::protocol::fencing::{Carry, Fence, Retention};
 use crate::protocol::validity::Ttl;
 
 use super::{Auxiliary, ClientId, Key, Owner};
-
-/// One lease's entry in a batched extension.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Extension {
-    /// The key.
-    pub key: Key,
-    /// The owner that the key must have.
-    pub owner: Owner,
-    /// The TTL, counted from execution.
-    pub ttl: Ttl,
-    /// The fencing token that goes with it, if the lease has one.
-    pub carry: Option<Carry>,
-}
-
-impl From<Extension> for Operation {
-    fn from(Extension { key, owner, ttl, carry }: Extension) -> Self {
-        Self::Extend { key, owner, ttl, carry }
-    }
-}
-
-/// The most leases in one batched extension. It blocks the server, for about 0.2 ms at this size.
-pub const MAX_BATCH_EXTENSIONS: usize = 100;
-
-/// A batch of 2 to [`MAX_BATCH_EXTENSIONS`] extensions. A single one is sent as [`Operation::Extend`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Extensions(Arc<[Extension]>);
-
-impl Extensions {
-    /// `None` if the batch has too few or too many entries.
-    pub fn new(extensions: Vec<Extension>) -> Option<Self> {
-        (2..=MAX_BATCH_EXTENSIONS).contains(&extensions.len()).then(|| Self(extensions.into()))
-    }
-
-    /// The leases.
-    pub fn as_slice(&self) -> &[Extension] {
-        &self.0
-    }
-
-    fn first(&self) -> &Extension {
-        &self.0[0]
-    }
-}
 
 /// What a reader does with the key that it shares.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -131,11 +87,6 @@ pub enum Operation {
         /// The token.
         carry: Carry,
     },
-    /// A batch of [`Operation::Extend`], with one reply per lease in [`Reply::Each`](super::Reply::Each).
-    ExtendAll {
-        /// The leases.
-        extensions: Extensions,
-    },
     /// Delete the key if it carries this owner.
     Release {
         /// The key.
@@ -216,7 +167,6 @@ impl Operation {
         matches!(self, Self::Extend { .. } | Self::Reader { action: ReaderAction::Extend { .. }, .. })
     }
 
-    /// The operation's key; for a batch, the first.
     pub fn key(&self) -> &Key {
         match self {
             Self::Set { key, .. }
@@ -230,11 +180,10 @@ impl Operation {
             | Self::Reader { key, .. }
             | Self::Auxiliary { key, .. }
             | Self::Inspect { key } => key,
-            Self::ExtendAll { extensions } => &extensions.first().key,
         }
     }
 
-    /// The operation's owner; `None` for inspections, auxiliary requests and batches.
+    /// The operation's owner; `None` for inspections and auxiliary requests.
     pub fn owner(&self) -> Option<Owner> {
         match self {
             Self::Set { owner, .. }
@@ -246,15 +195,7 @@ impl Operation {
             | Self::HandOver { owner, .. }
             | Self::Reader { owner, .. }
             | Self::Queue { owner, .. } => Some(*owner),
-            Self::Inspect { .. } | Self::Auxiliary { .. } | Self::ExtendAll { .. } => None,
-        }
-    }
-
-    /// The number of keys, which is the operation's weight against the node's admission limit.
-    pub fn keys(&self) -> usize {
-        match self {
-            Self::ExtendAll { extensions } => extensions.as_slice().len(),
-            _ => 1,
+            Self::Inspect { .. } | Self::Auxiliary { .. } => None,
         }
     }
 
@@ -275,7 +216,6 @@ impl Operation {
             Self::SetFenced { .. } => "fenced set",
             Self::Claim { .. } => "claim",
             Self::Extend { .. } => "extend",
-            Self::ExtendAll { .. } => "extend all",
             Self::Raise { .. } => "raise",
             Self::Release { .. } => "release",
             Self::HandOver { .. } => "hand over",

@@ -40,8 +40,6 @@ pub enum Reply {
     Offered(u8),
     /// The semaphore's queue takes no waiters now, because others wait in the queues of single slots.
     SlotQueuesInUse,
-    /// The outcome for each lease, in the order of the request (extend all).
-    Each(Arc<[Reply]>),
     /// The waiter is in the queue.
     Queued(Place),
     /// The queue is at its size limit.
@@ -94,7 +92,6 @@ impl fmt::Display for Reply {
             Self::Awaited => f.write_str("released, and another client may wait"),
             Self::HandedOver => f.write_str("handed over"),
             Self::Reserved => f.write_str("voted for the waiter"),
-            Self::Each(replies) => write!(f, "{} answers", replies.len()),
             Self::Queued(place) => write!(f, "in the queue, behind {}", place.before),
             Self::Offered(slot) => write!(f, "offered slot {slot}"),
             Self::SlotQueuesInUse => f.write_str("other clients wait for single slots"),

@@ -48,13 +48,6 @@ fn ttl() -> Ttl {
 fn names_are_kept() {
     assert_eq!(Key::new(*b"a\xffb").as_bytes(), b"a\xffb");
     assert_eq!(&ClientId::from_bytes([0xab; 16]).to_hex(), b"ABABABABABABABABABABABABABABABAB");
-    let one = Extension { key: Key::new(*b"k"), owner: Owner::from_bytes([1; 16]), ttl: ttl(), carry: None };
-    for (count, fits) in
-        [(1, false), (2, true), (MAX_BATCH_EXTENSIONS, true), (MAX_BATCH_EXTENSIONS + 1, false)]
-    {
-        let extensions = Extensions::new(vec![one.clone(); count]);
-        assert_eq!(extensions.map(|extensions| extensions.as_slice().len()), fits.then_some(count));
-    }
 }
 
 /// Each operation reports its key, and whether it creates or releases it.
@@ -66,8 +59,7 @@ fn operations_say_what_they_do() {
         token: FencingToken::new(7),
         retention: crate::protocol::fencing::Retention::new(Duration::MAX),
     };
-    let extension = Extension { key: key.clone(), owner, ttl: ttl(), carry: None };
-    let (k, extensions) = (|| key.clone(), Extensions::new(vec![extension; 3]).unwrap());
+    let k = || key.clone();
     let cases = [
         (Operation::Set { key: k(), owner, ttl: ttl() }, "set", true, false),
         (Operation::Claim { key: k(), owner, ttl: ttl(), fence: None }, "claim", true, false),
@@ -90,13 +82,11 @@ fn operations_say_what_they_do() {
             false,
         ),
         (Operation::Inspect { key: k() }, "inspect", false, false),
-        (Operation::ExtendAll { extensions }, "extend all", false, false),
     ];
     for (operation, name, creates, releases) in cases {
         assert_eq!((operation.name(), operation.creates(), operation.releases()), (name, creates, releases));
         assert_eq!(operation.key(), &key, "{name}");
-        let (keys, owned) = if name == "extend all" { (3, false) } else { (1, name != "inspect") };
-        assert_eq!((operation.keys(), operation.owner()), (keys, owned.then_some(owner)), "{name}");
+        assert_eq!(operation.owner(), (name != "inspect").then_some(owner), "{name}");
     }
 }
 

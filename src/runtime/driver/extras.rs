@@ -100,8 +100,9 @@ impl Driver {
             (Arc::downgrade(&self.shared), self.shared.clock.clone(), self.shared.shutdown.clone());
         runtime.spawn(async move {
             shutdown.run_until_cancelled(clock.sleep_until(until)).await?;
-            let (shared, watched) = (shared.upgrade()?, Arc::default());
-            drop(Self { lease, mailbox, watched, hold, listening, extras: None, is_renewed: None, shared });
+            let mut driver = Self::new(lease, hold, shared.upgrade()?);
+            (driver.mailbox, driver.listening) = (mailbox, listening);
+            drop(driver);
             Some(())
         });
     }

@@ -1,7 +1,7 @@
 //! The guards' side of automatic renewal. One task per client, in [`work`], extends all auto-renewed leases.
 //!
-//! [`renewal::Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task only batches the
-//! leases that are due together into one call per node.
+//! [`renewal::Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task starts the
+//! extensions that are due at about the same time together, so that each node's pipeline can batch them.
 //!
 //! A dropped guard ends its lease's validity immediately. It releases the lease itself unless an extension is in progress;
 //! then the task does, so that no extension follows the release. If the task's runtime is stalled, an explicit release takes

@@ -519,22 +519,23 @@ async fn a_kept_lock_is_handed_over() {
     }
 }
 
-/// Ten thousand kept locks cost a node at most one request for ten of them, even if all were taken at one moment. None
-/// is lost.
+/// Ten thousand auto-renewed locks reach a node in groups of ten or more, which its pipeline can batch, even if all were
+/// acquired at once. None is lost.
 #[tokio::test(start_paused = true)]
 async fn ten_thousand_kept_locks_share_their_requests() {
     const LOCKS: u64 = 10_000;
     let (cluster, [redlock]) = start(3).await;
     let guards = many_kept(&redlock, LOCKS).await;
-    let ttl = Duration::from_secs(10);
     for _ in 0..3 {
-        let before = executed(&cluster);
-        sleep(ttl).await;
-        for (before, after) in before.into_iter().zip(executed(&cluster)) {
-            // Each lock is extended at least three times in a TTL.
-            let requests = (after - before) as f64 / (3 * LOCKS) as f64;
-            assert!(requests > 0.0 && requests <= 0.1, "{requests} requests for each extension");
+        let mut groups = 0;
+        // One TTL, in steps of the timers' resolution.
+        for _ in 0..10_000 {
+            let before = executed(&cluster);
+            sleep(Duration::from_millis(1)).await;
+            groups += u64::from(executed(&cluster) != before);
         }
+        // Each lock is extended at least three times in a TTL.
+        assert!((1..=3 * LOCKS / 10).contains(&groups), "{groups} groups");
         assert!(guards.iter().all(LockGuard::is_valid));
     }
 }

@@ -227,8 +227,7 @@ impl World {
             | Operation::Inspect { .. }
             | Operation::Reader { .. }
             | Operation::Auxiliary { .. }
-            | Operation::Raise { .. }
-            | Operation::ExtendAll { .. } => return,
+            | Operation::Raise { .. } => return,
             Operation::Set { ttl, .. } | Operation::SetFenced { ttl, .. } | Operation::Claim { ttl, .. } => {
                 if on_node.written && on_node.connection != connection_id(connection) {
                     self.counters.add(Seen::SetOnTwoConnections);
@@ -265,8 +264,7 @@ impl World {
             Operation::Queue { .. }
             | Operation::Inspect { .. }
             | Operation::Reader { .. }
-            | Operation::Auxiliary { .. }
-            | Operation::ExtendAll { .. } => return,
+            | Operation::Auxiliary { .. } => return,
         };
         if round.call != call {
             // The undo of a failed round begins before the task learns of the failure.

@@ -2,9 +2,14 @@
 
 use redis::{Cmd, Value};
 
-use super::scripts::{COUNT_MANY, RELEASE_MANY};
+use super::encode::ttl;
+use super::scripts::{COUNT_MANY, EXTEND, RELEASE_MANY};
 use crate::node::redis::names;
+use crate::protocol::fencing::Carry;
 use crate::protocol::message::Operation;
+
+/// The most operations in one script, which keeps the server busy for 0.1 to 0.2 ms.
+pub(crate) const MAX_BATCH: usize = 64;
 
 /// What a script does for its operations, whose keys all differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -13,13 +18,23 @@ pub(crate) enum Batch {
     Releases,
     /// The counters of fenced sets. The `SET` of each precedes the script.
     Counters,
+    /// Extensions of exclusive leases.
+    Extensions,
 }
 
 impl Batch {
     pub(crate) fn encode(self, operations: &[&Operation], is_loaded: bool, prefix: &[u8]) -> Cmd {
-        let source = if self == Self::Releases { &RELEASE_MANY } else { &COUNT_MANY };
+        let source = match self {
+            Self::Releases => &RELEASE_MANY,
+            Self::Counters => &COUNT_MANY,
+            Self::Extensions => &EXTEND,
+        };
         let mut cmd = Cmd::with_capacity(3 * operations.len() + 5, 96 * (operations.len() + 1));
         cmd.arg(if is_loaded { ("EVALSHA", source.digest.as_str()) } else { ("EVAL", source.code) });
+        if self == Self::Extensions {
+            extension_arguments(&mut cmd, operations, prefix);
+            return cmd;
+        }
         let keys = operations.iter().map(|operation| operation.key().as_bytes());
         if let Some(Operation::SetFenced { retention, .. }) = operations.first() {
             cmd.arg(operations.len());
@@ -42,13 +57,34 @@ impl Batch {
         }
         cmd
     }
+
+    /// One reply for each operation; `None` for a reply of the wrong shape.
+    pub(crate) fn expand(self, reply: Value, count: usize) -> Option<Vec<Value>> {
+        match reply {
+            Value::Int(1) if self != Self::Extensions => Some(vec![Value::Int(1); count]),
+            Value::Array(each) if each.len() == count => Some(each),
+            _ => None,
+        }
+    }
 }
 
-/// One reply for each operation; `None` for a reply of the wrong shape.
-pub(crate) fn expand(reply: Value, count: usize) -> Option<Vec<Value>> {
-    match reply {
-        Value::Int(1) => Some(vec![Value::Int(1); count]),
-        Value::Array(each) if each.len() == count => Some(each),
+/// The keys and arguments of `extend.lua`, for one extension or several.
+pub(super) fn extension_arguments(cmd: &mut Cmd, operations: &[&Operation], prefix: &[u8]) {
+    let fenced = operations.iter().zip(1_usize..).filter_map(|(operation, number)| match operation {
+        Operation::Extend { key, carry, .. } => Some((number, key, (*carry)?)),
         _ => None,
+    });
+    cmd.arg(operations.len() + fenced.clone().count());
+    for operation in operations {
+        cmd.arg(operation.key().as_bytes());
+    }
+    for (_, key, _) in fenced.clone() {
+        cmd.arg(&names::counter(key.as_bytes(), prefix)[..]);
+    }
+    for operation in operations {
+        cmd.arg(&operation.owner().map(|owner| owner.to_hex()).unwrap_or_default()[..]).arg(ttl(operation));
+    }
+    for (number, _, Carry { token, retention }) in fenced {
+        cmd.arg(number).arg(token.as_u64()).arg(retention.given_millis());
     }
 }

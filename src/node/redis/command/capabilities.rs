@@ -19,7 +19,7 @@ pub(crate) struct Capabilities {
     pub(crate) set_ifeq: bool,
     /// Scripts may not call `TIME`.
     pub(crate) no_time: bool,
-    /// This user may run the scripts that serve many keys at once.
+    /// This user may run the scripts that batch releases and fencing counters.
     pub(crate) batches: bool,
 }
 
@@ -52,7 +52,7 @@ impl Capabilities {
             Operation::Auxiliary { request, .. } => {
                 primitives::source(request).and(Some("this request needs them"))?
             }
-            Operation::Inspect { .. } | Operation::ExtendAll { .. } => return None,
+            Operation::Inspect { .. } => return None,
             Operation::Release { .. } | Operation::HandOver { .. } if self.delete.is_some() => return None,
             _ if self.set_ifeq => return None,
             _ => {

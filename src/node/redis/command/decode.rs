@@ -6,11 +6,10 @@ use super::capabilities::Capabilities;
 use super::form::Form;
 use super::primitives;
 use super::values::holder;
-use crate::node::redis::sanitize::shown;
 use crate::node::redis::server_error::ServerError;
 use crate::protocol::fencing::{END, FencingToken, Retention};
 use crate::protocol::message::{
-    Extension, Found, Holder, HolderValue, Operation, Owner, Place, ReaderAction, Reply, Unknown,
+    Found, Holder, HolderValue, Operation, Owner, Place, ReaderAction, Reply, Unknown,
 };
 use crate::protocol::primitives::slots::Semaphore;
 
@@ -98,20 +97,6 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
         (Operation::Reader { action: ReaderAction::Release { asks: true }, .. }, Value::Int(2)) => {
             Reply::Awaited
         }
-        (Operation::ExtendAll { extensions }, Value::Array(answers)) => {
-            let each = extensions.as_slice();
-            if answers.len() != each.len() {
-                return garbled(value);
-            }
-            let read = |(answer, extension): (&Value, &Extension)| match answer {
-                Value::BulkString(error) => {
-                    Reply::Unknown(Unknown::Error(shown(&String::from_utf8_lossy(error))))
-                }
-                answer => decode_script(&extension.clone().into(), answer),
-            };
-            Reply::Each(answers.iter().zip(each).map(read).collect())
-        }
-        (Operation::ExtendAll { .. }, _) => garbled(value),
         (Operation::Queue { key, owner, .. }, _) => {
             decode_poll(Semaphore::of_waiter(key, *owner).as_ref(), value).unwrap_or_else(|| garbled(value))
         }

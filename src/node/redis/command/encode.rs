@@ -4,11 +4,11 @@ use redis::{Cmd, Pipeline, Value};
 
 use super::capabilities::NativeDelete;
 use super::form::Form;
-use super::primitives;
 use super::scripts::{CLAIM, EXTEND, FENCED_CLAIM, HAND_OVER, INSPECT, QUEUE, RAISE, RELEASE, Source};
+use super::{batch, primitives};
 use crate::node::redis::names;
 use crate::protocol::fencing::{Carry, Fence};
-use crate::protocol::message::{Extension, Operation, Owner, OwnerHex};
+use crate::protocol::message::{Operation, Owner, OwnerHex};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
@@ -119,7 +119,6 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
     match operation {
         Operation::Set { key, .. }
         | Operation::Claim { key, fence: None, .. }
-        | Operation::Extend { key, carry: None, .. }
         | Operation::Release { key, asks: false, .. } => {
             cmd.arg(1).arg(key.as_bytes()).arg(&owner[..]).arg(ttl(operation));
         }
@@ -141,30 +140,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             cmd.arg(2).arg(key.as_bytes()).arg(&names::counter(key.as_bytes(), prefix)[..]);
             cmd.arg(&owner[..]).arg(token.as_u64()).arg(retention.given_millis());
         }
-        Operation::Extend { key, ttl, carry: Some(Carry { token, retention }), .. } => {
-            cmd.arg(2).arg(key.as_bytes()).arg(&names::counter(key.as_bytes(), prefix)[..]);
-            cmd.arg(&owner[..]).arg(ttl.as_millis()).arg(1).arg(token.as_u64()).arg(retention.given_millis());
-        }
-        Operation::ExtendAll { extensions } => {
-            let each = extensions.as_slice();
-            let carried = || {
-                let each = each.iter().enumerate();
-                each.filter_map(|(index, extension)| Some((index, &extension.key, extension.carry?)))
-            };
-            cmd.arg(each.len() + carried().count());
-            for Extension { key, .. } in each {
-                cmd.arg(key.as_bytes());
-            }
-            for (_, key, _) in carried() {
-                cmd.arg(&names::counter(key.as_bytes(), prefix)[..]);
-            }
-            for Extension { owner, ttl, .. } in each {
-                cmd.arg(&owner.to_hex()[..]).arg(ttl.as_millis());
-            }
-            for (index, _, Carry { token, retention }) in carried() {
-                cmd.arg(index + 1).arg(token.as_u64()).arg(retention.given_millis());
-            }
-        }
+        Operation::Extend { .. } => batch::extension_arguments(cmd, &[operation], prefix),
         Operation::HandOver { key, client, hand_over, .. } => {
             let (semaphore, slot) = Semaphore::of_slot(key).unzip();
             cmd.arg(if semaphore.is_some() { 5 } else { 3 }).arg(key.as_bytes());
@@ -203,7 +179,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
     }
 }
 
-fn ttl(operation: &Operation) -> Option<u64> {
+pub(super) fn ttl(operation: &Operation) -> Option<u64> {
     match operation {
         Operation::Set { ttl, .. }
         | Operation::SetFenced { ttl, .. }
@@ -218,7 +194,7 @@ fn source(operation: &Operation) -> Option<&'static Source> {
         Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. } => &FENCED_CLAIM,
         Operation::Set { .. } | Operation::Claim { .. } => &CLAIM,
         Operation::Raise { .. } => &RAISE,
-        Operation::Extend { .. } | Operation::ExtendAll { .. } => &EXTEND,
+        Operation::Extend { .. } => &EXTEND,
         Operation::Release { .. } => &RELEASE,
         Operation::HandOver { .. } => primitives::queue_source(operation).unwrap_or(&HAND_OVER),
         Operation::Queue { .. } => primitives::queue_source(operation).unwrap_or(&QUEUE),

@@ -88,7 +88,6 @@ pub(crate) fn form(operation: &Operation, capabilities: Capabilities) -> Form {
         | Operation::Reader { .. }
         | Operation::Auxiliary { .. }
         | Operation::Extend { .. }
-        | Operation::ExtendAll { .. }
         | Operation::Raise { .. }
         | Operation::HandOver { .. }
         | Operation::Queue { .. } => Form::Digest,
@@ -154,6 +153,5 @@ pub(crate) fn without_scripts(
         return None;
     }
     capabilities.no_scripts = Some(RUN_SCRIPTS);
-    let can = capabilities.refuses(operation).is_none() && operation.keys() == 1;
-    can.then(|| self::form(operation, *capabilities))
+    capabilities.refuses(operation).is_none().then(|| self::form(operation, *capabilities))
 }

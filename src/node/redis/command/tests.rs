@@ -2,6 +2,7 @@
 
 use redis::{Cmd, Pipeline, Value};
 
+use super::batch::Batch;
 use super::encode::question;
 use super::*;
 use crate::node::redis::server_error::ServerError;
@@ -298,40 +299,28 @@ fn errors_inside_scripts_are_unknown() {
     }
 }
 
-/// An extension of many leases tells of each, an error included; any other number of answers is unusable.
+/// A batch of extensions needs one reply for each lease. The short reply of other batches confirms none.
 #[test]
-fn each_lease_of_many_is_answered_for_itself() {
+fn each_extension_of_a_batch_has_its_own_reply() {
     let [_, _, extend, _] = operations();
     let Operation::Extend { owner, ttl, .. } = extend else { panic!("extend") };
-    let extension = |key: &[u8]| Extension { key: Key::new(key), owner, ttl, carry: None };
-    let extensions = [&b"a"[..], b"b", b"c", b"d", b"e"].map(extension).to_vec();
-    let many = Operation::ExtendAll { extensions: Extensions::new(extensions).unwrap() };
-    let hex = "07070707070707070707070707070707";
-    let sent = packed(&many, Form::Digest);
-    assert!(sent.contains("$1 5 $1 a $1 b $1 c $1 d $1 e $32 "), "{sent}");
-    assert_eq!(sent.matches(&format!("$32 {hex} $4 1000 ")).count(), 5);
-
-    // Tokens come last, each with the place of its lease, counted from one.
-    let token = FencingToken::new(4711);
-    let carry = Carry { token, retention: Retention::new(std::time::Duration::from_secs(60)) };
-    let fenced = Extension { carry: Some(carry), ..extension(b"c") };
-    let extensions = Extensions::new(vec![extension(b"a"), extension(b"b"), fenced]).unwrap();
-    let sent = packed(&Operation::ExtendAll { extensions }, Form::Digest);
+    let extension = |key: &[u8], carry| Operation::Extend { key: Key::new(key), owner, ttl, carry };
+    let carry = Carry {
+        token: FencingToken::new(4711),
+        retention: Retention::new(std::time::Duration::from_secs(60)),
+    };
+    let batch = [&extension(b"a", None), &extension(b"b", None), &extension(b"c", Some(carry))];
+    let sent = Batch::Extensions.encode(&batch, true, b"").get_packed_command();
+    let sent = String::from_utf8_lossy(&sent).replace("\r\n", " ");
+    assert!(sent.contains("$1 4 $1 a $1 b $1 c $19 {c}:redquorum:fence $32 "), "{sent}");
+    assert_eq!(sent.matches(&format!("$32 {} $4 1000 ", "07".repeat(16))).count(), 3);
+    // Tokens come last, each with the position of its lease, counted from one.
     assert!(sent.contains("$1 3 $4 4711 "), "{sent}");
 
-    let other = Value::Array(vec![Value::BulkString(b"other".to_vec()), Value::Int(-1)]);
-    let failed = Value::BulkString(b"MISCONF no\r\nwrites".to_vec());
-    let answers = vec![Value::Int(1), Value::Int(0), other, failed, Value::Nil];
-    let Reply::Each(each) = decode(&many, Form::Digest, &Value::Array(answers)) else { panic!("each") };
-    assert_eq!(each[..2], [Reply::Granted, Reply::Absent]);
-    assert!(matches!(&each[2], Reply::Held(Holder { value: HolderValue::Foreign(_), .. })));
-    let Reply::Unknown(Unknown::Error(message)) = &each[3] else { panic!("{:?}", each[3]) };
-    assert_eq!(&**message, "MISCONF no\\r\\nwrites");
-    assert!(matches!(each[4], Reply::Unknown(Unknown::Garbled(_))));
-
-    let short = decode(&many, Form::Digest, &Value::Array(vec![Value::Int(1)]));
-    assert!(matches!(short, Reply::Unknown(Unknown::Garbled(_))), "{short:?}");
-    assert!(matches!(decode(&many, Form::Text, &Value::Int(1)), Reply::Unknown(Unknown::Garbled(_))));
+    let replies = vec![Value::Int(1), Value::Int(0), Value::Nil];
+    assert_eq!(Batch::Extensions.expand(Value::Array(replies.clone()), 3), Some(replies));
+    assert_eq!(Batch::Extensions.expand(Value::Array(vec![Value::Int(1)]), 3), None);
+    assert_eq!(Batch::Extensions.expand(Value::Int(1), 3), None);
     assert!(error("CROSSSLOT Keys in request don't hash to the same slot").is_about_keys());
     assert!(!error("LOADING").is_about_keys());
 }

@@ -20,9 +20,7 @@ use super::probe::reading::{Probe, micros, read_marker};
 use super::server_error::{ServerError, read};
 use crate::clock::Clock;
 use crate::protocol::fencing::{Carry, END, Fence, FencingToken, Retention};
-use crate::protocol::message::{
-    ClientId, ConnectionId, Extension, Extensions, HolderValue, Key, Operation, Owner, Reply, Unknown,
-};
+use crate::protocol::message::{ClientId, ConnectionId, HolderValue, Key, Operation, Owner, Reply, Unknown};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::restart::RestartDelay;
 use crate::protocol::time::Instant;
@@ -65,11 +63,6 @@ fn check_value(value: Value) -> Vec<Reply> {
         };
         let reply = decode(operation, form, value);
         assert_eq!(said(&reply), says(operation, form, value), "{operation:?} as {form:?}: {value:?}");
-        if let (Reply::Each(each), Value::Array(answers)) = (&reply, value) {
-            for (reply, answer) in each.iter().zip(answers) {
-                assert_eq!(reply.is_granted(), *answer == Value::Int(1), "{answer:?}");
-            }
-        }
         check_reply(operation, &reply);
         reply
     };
@@ -173,8 +166,6 @@ fn operations() -> Vec<Operation> {
     let ttl = Ttl::unchecked(Duration::from_secs(10));
     let retention = Retention::new(Duration::from_secs(60));
     let carry = Carry { token: FencingToken::new(1_700_000_000_000_000), retention };
-    let extension = |key: &[u8]| Extension { key: Key::new(key), owner, ttl, carry: None };
-    let extensions = Extensions::new([&b"a"[..], b"b", b"c"].map(extension).to_vec()).expect("three");
     let fence = Some(Fence::Advance { candidate: 1_700_000_000_000_000, retention });
     let queue = |rename_from, score| Operation::Queue {
         key: key.clone(),
@@ -194,7 +185,6 @@ fn operations() -> Vec<Operation> {
         Operation::Extend { key: key.clone(), owner, ttl, carry: None },
         Operation::Extend { key: key.clone(), owner, ttl, carry: Some(carry) },
         Operation::Raise { key: key.clone(), owner, carry },
-        Operation::ExtendAll { extensions },
         Operation::Release { key: key.clone(), owner, asks: false },
         Operation::Release { key: key.clone(), owner, asks: true },
         Operation::HandOver { key: key.clone(), owner, client, hand_over: ttl },
@@ -262,7 +252,7 @@ fn says(operation: &Operation, form: Form, value: &Value) -> Says {
             _ => Says::Nothing,
         },
         Form::Digest | Form::Text | Form::ReleaseAlone => match (operation, number) {
-            (_, None) | (Operation::Inspect { .. } | Operation::ExtendAll { .. }, _) => Says::Nothing,
+            (_, None) | (Operation::Inspect { .. }, _) => Says::Nothing,
             (Operation::Claim { fence: Some(_), .. }, Some(0)) => Says::CounterExhausted,
             (Operation::Claim { fence: Some(_), .. }, Some(number @ 1..)) if (number as u64) < END => {
                 Says::Fenced(number)
@@ -307,12 +297,6 @@ fn check_reply(operation: &Operation, reply: &Reply) {
         [false, true].into_iter().for_each(|polls| check_waiter(reply, polls));
     }
     match reply {
-        Reply::Each(each) => {
-            let Operation::ExtendAll { extensions } = operation else { panic!("each of one") };
-            assert_eq!(each.len(), extensions.as_slice().len());
-            assert!(!each.iter().any(|reply| matches!(reply, Reply::Each(_))));
-            each.iter().for_each(|reply| check_reply(operation, reply));
-        }
         Reply::Held(holder) => {
             assert!(!matches!(&holder.value, HolderValue::Foreign(value) if value.len() > 64))
         }

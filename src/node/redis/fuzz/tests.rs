@@ -124,7 +124,7 @@ fn replies_mean_what_they_say() {
             .map(|reply| format!("{reply:?}").split('(').take(1).collect::<String>());
         reached.borrow_mut().extend(names);
     });
-    let all = "Granted Fenced CounterExhausted Held Absent NotOurs HandedOver Reserved Each Queued QueueFull Found Unknown Refused";
+    let all = "Granted Fenced CounterExhausted Held Absent NotOurs HandedOver Reserved Queued QueueFull Found Unknown Refused";
     assert!(all.split(' ').all(|name| reached.borrow().contains(name)), "{reached:?}");
     check(damaged(answers()), |bytes| reply(&bytes));
 }

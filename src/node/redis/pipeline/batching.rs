@@ -1,4 +1,4 @@
-//! Serves releases, and the counters of fenced sets, with one script if several are ready together.
+//! Serves releases, extensions or the counters of fenced sets with one script if several are ready together.
 //!
 //! A batch goes out behind the other calls that were ready with it. So it is sent early if a later call has one of its keys:
 //! the commands for one key keep their order.
@@ -6,10 +6,10 @@
 use redis::Value;
 use smallvec::SmallVec;
 
-use super::{OutOfSync, Pending, Pipeline, Request};
+use super::{OutOfSync, Pending, Pipeline};
 use crate::node::Call;
 use crate::node::redis::address::Address;
-use crate::node::redis::command::batch::{self, Batch};
+use crate::node::redis::command::batch::{Batch, MAX_BATCH};
 use crate::node::redis::command::{self, Form};
 use crate::node::redis::connect::bounds::KEPT;
 use crate::protocol::message::Operation;
@@ -18,29 +18,27 @@ use crate::protocol::time::Instant;
 /// The fewest operations for which the script is cheaper than their own commands.
 const MIN_BATCH: usize = 3;
 
-/// The most, which keeps the server busy for some 100 µs.
-const MAX_BATCH: usize = 64;
-
 /// The calls that are collected for the next batches.
 #[derive(Default)]
 pub(super) struct Batches {
     /// By [`Batch`].
-    calls: [Vec<Call>; 2],
+    calls: [Vec<Call>; 3],
     /// The hashes of their keys.
     keys: Vec<u64>,
     /// Whether the server has been sent the script's text.
-    is_loaded: [bool; 2],
+    is_loaded: [bool; 3],
 }
 
 impl Pipeline<'_> {
     /// The batch that a call may join. Sends those that it must not overtake.
     pub(super) fn batch_for(&mut self, call: &Call) -> Option<Batch> {
-        let request =
-            call.request().filter(|_| self.capabilities.batches && !self.capabilities.one_by_one())?;
+        let (request, can_batch) = (call.request()?, self.capabilities.batches);
         let batch = match request.operation {
+            _ if self.capabilities.one_by_one() => None,
             // Without a cleanup the key is known to be another's, and its value may be long.
-            Operation::Release { .. } => request.cleanup.as_ref().map(|_| Batch::Releases),
-            Operation::SetFenced { .. } if !self.capabilities.no_time => Some(Batch::Counters),
+            Operation::Release { .. } if can_batch => request.cleanup.as_ref().map(|_| Batch::Releases),
+            Operation::SetFenced { .. } if can_batch && !self.capabilities.no_time => Some(Batch::Counters),
+            Operation::Extend { .. } => Some(Batch::Extensions),
             Operation::Set { .. } => None,
             _ => {
                 self.send_batches();
@@ -66,10 +64,10 @@ impl Pipeline<'_> {
             return;
         }
         self.batches.keys.clear();
-        for batch in [Batch::Releases, Batch::Counters] {
+        for batch in [Batch::Releases, Batch::Extensions, Batch::Counters] {
             let mut calls = std::mem::take(&mut self.batches.calls[batch as usize]);
             if calls.len() < MIN_BATCH {
-                calls.drain(..).for_each(|call| self.send(Request::Whole(call)));
+                calls.drain(..).for_each(|call| self.send(call));
             } else {
                 self.send_batch(batch, &mut calls);
             }
@@ -80,16 +78,13 @@ impl Pipeline<'_> {
     fn send_batch(&mut self, batch: Batch, calls: &mut Vec<Call>) {
         let mut asking = 0;
         for index in 0..calls.len() {
-            if let Some(Operation::Release { asks: true, .. }) =
-                calls[index].request().map(|it| &it.operation)
-            {
+            if let Some(Operation::Release { asks: true, .. }) = calls[index].operation() {
                 calls.swap(asking, index);
                 asking += 1;
             }
         }
         let (prefix, mut form) = (&self.settings.prefix, Form::Digest);
-        let operations: SmallVec<[_; MAX_BATCH]> =
-            calls.iter().filter_map(|call| Some(&call.request()?.operation)).collect();
+        let operations: SmallVec<[_; MAX_BATCH]> = calls.iter().filter_map(Call::operation).collect();
         for operation in operations.iter().filter(|_| batch == Batch::Counters) {
             form = command::form(operation, self.capabilities);
             let mut set = command::with_room_for(operation, form);
@@ -100,7 +95,7 @@ impl Pipeline<'_> {
         self.wire.next.add_command(batch.encode(&operations, is_loaded, prefix));
         drop(operations);
         self.pending.push_back(Pending::Batch(batch, calls.len()));
-        self.pending.extend(calls.drain(..).map(|call| Pending::Request(Request::Whole(call), form)));
+        self.pending.extend(calls.drain(..).map(|call| Pending::Call(call, form)));
     }
 
     /// Takes the replies to a batch, and gives each of its requests an outcome of its own.
@@ -115,10 +110,13 @@ impl Pipeline<'_> {
         let each = match replies.next().ok_or(OutOfSync)? {
             Value::ServerError(error) => {
                 self.batches.is_loaded[batch as usize] = false;
-                self.capabilities.batches &= !matches!(error.code(), "ERR" | "NOPERM" | "CROSSSLOT");
+                match (batch, error.code()) {
+                    (Batch::Extensions, code) => self.capabilities.one_slot |= code == "CROSSSLOT",
+                    (_, code) => self.capabilities.batches &= !matches!(code, "ERR" | "NOPERM" | "CROSSSLOT"),
+                }
                 Vec::new()
             }
-            reply => batch::expand(reply, count).ok_or(OutOfSync)?,
+            reply => batch.expand(reply, count).ok_or(OutOfSync)?,
         };
         let (mut sets, mut each) = (sets.into_iter(), each.into_iter());
         for _ in 0..count {
@@ -128,16 +126,17 @@ impl Pipeline<'_> {
                     let parts = vec![set, raised.unwrap_or(Value::Int(0)), Value::Int(i64::MAX)];
                     self.handle_reply(Value::Array(parts), address, at)?;
                 }
-                (None, Some(reply)) => {
-                    // MGET reads whole values, so it stays away from keys that may hold long ones.
-                    self.capabilities.batches &= !is_cut_value(&reply);
-                    self.handle_reply(reply, address, at)?;
-                }
-                // A compare-and-delete may be repeated.
-                (None, None) => match self.pending.pop_front() {
-                    Some(Pending::Request(request, _)) => self.send(request),
+                // The script failed as a whole, or returned this key's error as text. Releases and extensions are
+                // idempotent, so the call is repeated alone and gets its own error.
+                (None, None | Some(Value::BulkString(_))) => match self.pending.pop_front() {
+                    Some(Pending::Call(call, _)) => self.send(call),
                     _ => return Err(OutOfSync),
                 },
+                (None, Some(reply)) => {
+                    // MGET reads whole values, so it stays away from keys that may hold long ones.
+                    self.capabilities.batches &= batch != Batch::Releases || !is_cut_value(&reply);
+                    self.handle_reply(reply, address, at)?;
+                }
             }
         }
         Ok(())

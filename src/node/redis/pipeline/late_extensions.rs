@@ -49,21 +49,6 @@ impl LateExtensions {
 
     /// What an answer is worth to an operation that lengthens lives.
     pub(crate) fn weigh(&self, operation: &Operation, reply: Reply) -> Reply {
-        if self.owners.is_empty() && self.of_any.is_none() {
-            return reply;
-        }
-        match (operation, &reply) {
-            (Operation::ExtendAll { extensions }, Reply::Each(replies)) => {
-                let each = extensions.as_slice().iter().zip(replies.iter());
-                Reply::Each(
-                    each.map(|(one, reply)| self.weigh_one(&one.clone().into(), reply.clone())).collect(),
-                )
-            }
-            _ => self.weigh_one(operation, reply),
-        }
-    }
-
-    fn weigh_one(&self, operation: &Operation, reply: Reply) -> Reply {
         let (Some((owner, ttl)), Reply::Granted) = (life(operation), &reply) else { return reply };
         let shortest = self.owners.get(&owner).copied().into_iter().chain(self.of_any).min();
         if shortest.is_some_and(|shortest| shortest < ttl) {
@@ -87,7 +72,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::protocol::message::{Extension, Extensions, Key};
+    use crate::protocol::message::Key;
     use crate::protocol::validity::Drift;
 
     fn extend(byte: u8, seconds: u64) -> Operation {
@@ -112,26 +97,6 @@ mod tests {
         let (key, owner) = (Key::new(&b"k"[..]), Owner::from_bytes([1; 16]));
         late.sends(&Operation::Release { key, owner, asks: false });
         assert!(is_granted(&late, &extend(1, 60)));
-    }
-
-    /// Of several extensions in one script, each is worth what it would be by itself.
-    #[test]
-    fn each_of_many_is_weighed() {
-        let mut late = LateExtensions::default();
-        late.left(&extend(1, 10));
-        let many = [extend(1, 60), extend(2, 60), extend(1, 10)].map(|operation| match operation {
-            Operation::Extend { key, owner, ttl, carry } => Extension { key, owner, ttl, carry },
-            _ => unreachable!(),
-        });
-        let many = Operation::ExtendAll { extensions: Extensions::new(many.into()).expect("three") };
-
-        let Reply::Each(each) =
-            late.weigh(&many, Reply::Each([Reply::Granted, Reply::Granted, Reply::Granted].into()))
-        else {
-            panic!("each has an answer");
-        };
-
-        assert_eq!([&each[0], &each[1], &each[2]].map(Reply::is_granted), [false, true, true]);
     }
 
     /// Nothing is held against an extension once the server has forgotten the connections of earlier ones.

@@ -5,7 +5,6 @@
 mod batching;
 pub(super) mod late_extensions;
 pub(super) mod long_values;
-mod split;
 mod wire;
 
 use std::collections::VecDeque;
@@ -18,7 +17,6 @@ use tokio::time::Instant as TokioInstant;
 
 use self::batching::Batches;
 use self::late_extensions::LateExtensions;
-use self::split::{PartId, SplitCalls};
 use self::wire::Wire;
 use super::address::Address;
 use super::command::batch::Batch;
@@ -38,39 +36,14 @@ const MOST_PER_WRITE: usize = 64;
 /// A reply cannot belong to its request, so no later reply on this connection can be trusted.
 pub(super) struct OutOfSync;
 
-/// Who gets the reply to an operation.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly all are calls, and a box would be freed on another thread"
-)]
-enum Request {
-    Whole(Call),
-    Part(PartId, Box<Operation>),
-}
-
-impl Request {
-    fn operation(&self) -> Option<&Operation> {
-        match self {
-            Self::Whole(call) => call.request().map(|request| &request.operation),
-            Self::Part(_, operation) => Some(operation),
-        }
-    }
-
-    /// Behind its own release, nothing that creates a key may be sent in a second form (rule 2).
-    fn may_repeat(&self) -> bool {
-        let Self::Whole(call) = self else { return true };
-        call.request().is_some_and(|request| !(request.operation.creates() && request.mailbox.is_over()))
-    }
-}
-
 /// What the next reply belongs to.
 #[expect(
     clippy::large_enum_variant,
     reason = "nearly all are calls, and a box would be freed on another thread"
 )]
 enum Pending {
-    Request(Request, Form),
-    /// A script for this many of the requests that follow.
+    Call(Call, Form),
+    /// A script for this many of the calls that follow.
     Batch(Batch, usize),
     /// A `PING` with the number that its reply must have.
     Ping(u64),
@@ -82,7 +55,6 @@ enum Pending {
 enum Next {
     Finish(Reply),
     Resend(Form),
-    Split,
 }
 
 /// The requests on one connection. See the module.
@@ -94,7 +66,6 @@ pub(super) struct Pipeline<'a> {
     pub(super) wants_probe: bool,
     wire: Wire,
     pending: VecDeque<Pending>,
-    split: SplitCalls,
     batches: Batches,
 }
 
@@ -105,37 +76,18 @@ impl<'a> Pipeline<'a> {
         capabilities: Capabilities,
         late: &'a mut LateExtensions,
     ) -> Self {
-        let (wire, pending, split) = (Wire::new(connection), VecDeque::new(), SplitCalls::default());
-        Self {
-            settings,
-            capabilities,
-            late,
-            wants_probe: false,
-            wire,
-            pending,
-            split,
-            batches: Batches::default(),
-        }
+        let (wire, pending, batches) = (Wire::new(connection), VecDeque::new(), Batches::default());
+        Self { settings, capabilities, late, wants_probe: false, wire, pending, batches }
     }
 
     /// Adds a call to the next write.
     pub(super) fn push(&mut self, call: Call) {
-        let Some(operation) = call.request().map(|request| &request.operation) else { return };
+        let Some(operation) = call.operation() else { return };
         self.late.sends(operation);
-        if let Some(batch) = self.batch_for(&call) {
-            return self.collect(batch, call);
+        match self.batch_for(&call) {
+            Some(batch) => self.collect(batch, call),
+            None => self.send(call),
         }
-        if !matches!(operation, Operation::ExtendAll { .. }) {
-            return self.send(Request::Whole(call));
-        }
-        // A write of its own, because it takes the server longer.
-        self.flush();
-        if self.capabilities.one_by_one() {
-            self.send_split(call)
-        } else {
-            self.send(Request::Whole(call))
-        }
-        self.flush();
     }
 
     pub(super) fn push_ping(&mut self, token: u64) {
@@ -155,34 +107,22 @@ impl<'a> Pipeline<'a> {
         self.wire.flush();
     }
 
-    fn send(&mut self, mut request: Request) {
-        let Some(operation) = request.operation() else { return };
+    fn send(&mut self, mut call: Call) {
+        let Some(operation) = call.operation() else { return };
         match (self.capabilities.refuses(operation), command::form(operation, self.capabilities)) {
-            (Some(why), _) => self.finish(&mut request, Reply::Forbidden(why), self.settings.clock.now()),
-            (None, form) => self.send_as(request, form),
+            (Some(why), _) => self.finish(&mut call, Reply::Forbidden(why), self.settings.clock.now()),
+            (None, form) => self.send_as(call, form),
         }
     }
 
-    fn send_as(&mut self, request: Request, form: Form) {
-        let Some(operation) = request.operation() else { return };
+    fn send_as(&mut self, call: Call, form: Form) {
+        let Some(operation) = call.operation() else { return };
         let mut first = command::with_room_for(operation, form);
         command::encode(&mut first, operation, form, &self.settings.prefix);
         command::add_rest(self.wire.next.add_command(first), operation, form, &self.settings.prefix);
-        self.pending.push_back(Pending::Request(request, form));
+        self.pending.push_back(Pending::Call(call, form));
         if self.wire.next.len() >= MOST_PER_WRITE {
             self.wire.flush();
-        }
-    }
-
-    fn send_split(&mut self, call: Call) {
-        let Some(Operation::ExtendAll { extensions }) =
-            call.request().map(|request| request.operation.clone())
-        else {
-            return;
-        };
-        let extensions = extensions.as_slice();
-        for (part, extension) in self.split.insert(call, extensions.len()).zip(extensions) {
-            self.send(Request::Part(part, Box::new(extension.clone().into())));
         }
     }
 
@@ -205,14 +145,14 @@ impl<'a> Pipeline<'a> {
         let is_count = |reply: &Value| matches!(reply, Value::Int(_) | Value::ServerError(_));
         while let Some(reply) = replies.next() {
             match self.pending.front() {
-                Some(&Pending::Request(_, form)) if form.commands() > 1 => {
+                Some(&Pending::Call(_, form)) if form.commands() > 1 => {
                     let rest: SmallVec<[Value; 2]> = replies.by_ref().take(form.commands() - 1).collect();
                     if !rest.iter().all(is_count) {
                         return Err(OutOfSync);
                     }
                     self.handle_reply(command::joined(form, reply, &rest), address, at)?;
                 }
-                Some(Pending::Request(..)) => self.handle_reply(reply, address, at)?,
+                Some(Pending::Call(..)) => self.handle_reply(reply, address, at)?,
                 _ => match self.pending.pop_front() {
                     Some(Pending::Batch(batch, count)) => {
                         self.handle_batch(
@@ -237,19 +177,14 @@ impl<'a> Pipeline<'a> {
 
     /// The reply to the oldest request.
     fn handle_reply(&mut self, reply: Value, address: &Address, at: Instant) -> Result<(), OutOfSync> {
-        let Some(Pending::Request(mut request, form)) = self.pending.pop_front() else {
+        let Some(Pending::Call(mut call, form)) = self.pending.pop_front() else {
             return Err(OutOfSync);
         };
-        match self.interpret(&request, form, reply, address) {
-            Some(Next::Finish(reply)) => self.finish(&mut request, reply, at),
-            Some(Next::Resend(form)) => self.send_as(request, form),
-            Some(Next::Split) => {
-                if let Request::Whole(call) = request {
-                    self.send_split(call);
-                }
-            }
+        match self.interpret(&call, form, reply, address) {
+            Some(Next::Finish(reply)) => self.finish(&mut call, reply, at),
+            Some(Next::Resend(form)) => self.send_as(call, form),
             None => {
-                self.pending.push_front(Pending::Request(request, form));
+                self.pending.push_front(Pending::Call(call, form));
                 return Err(OutOfSync);
             }
         }
@@ -257,8 +192,8 @@ impl<'a> Pipeline<'a> {
     }
 
     /// `None` if the reply has the wrong shape.
-    fn interpret(&mut self, request: &Request, form: Form, value: Value, address: &Address) -> Option<Next> {
-        let operation = request.operation()?;
+    fn interpret(&mut self, call: &Call, form: Form, value: Value, address: &Address) -> Option<Next> {
+        let operation = call.operation()?;
         if let Some(expire) = command::end_of_counter(operation, &value, &self.settings.prefix) {
             self.push_upkeep(expire);
         }
@@ -266,11 +201,11 @@ impl<'a> Pipeline<'a> {
             Ok(value) => sanitize::without_password(operation, value, address),
             Err(error) => {
                 let error = error.without_password(address);
-                return Some(self.after_error(operation, form, &error, request.may_repeat()));
+                return Some(self.after_error(operation, form, &error, call.may_repeat()));
             }
         };
         if let Some(form) =
-            command::next_form(operation, form, &value, self.capabilities).filter(|_| request.may_repeat())
+            command::next_form(operation, form, &value, self.capabilities).filter(|_| call.may_repeat())
         {
             return Some(Next::Resend(form));
         }
@@ -295,54 +230,41 @@ impl<'a> Pipeline<'a> {
         if let Some(form) = other.filter(|_| may_repeat) {
             return Next::Resend(form);
         }
-        if matches!(operation, Operation::ExtendAll { .. })
-            && (capabilities.no_scripts.is_some() || error.is_about_keys())
-        {
-            capabilities.one_slot |= error.code == "CROSSSLOT";
-            return Next::Split;
-        }
         self.wants_probe |=
             matches!(error.code.as_str(), "READONLY" | "MASTERDOWN" | "MOVED" | "CLUSTERDOWN");
         Next::Finish(command::with_earlier_form(operation, form, command::decode_error(form, error)))
     }
 
-    fn finish(&mut self, request: &mut Request, reply: Reply, at: Instant) {
+    fn finish(&mut self, call: &mut Call, reply: Reply, at: Instant) {
         let Settings { node, node_table, .. } = self.settings;
-        if let Some(operation) = request.operation() {
+        if let Some(operation) = call.operation() {
             // A replica takes no writes, so this one may have been promoted.
             self.wants_probe |= operation.creates()
                 && reply.is_granted()
                 && node_table.last_eligibility(*node) == Eligibility::Replica;
             tracing::trace!(%node, operation = operation.name(), %reply, "answered");
         }
-        match request {
-            Request::Part(part, _) => self.split.finish(*part, reply, at),
-            Request::Whole(call) => {
-                let hand_over = call.next(&reply, at);
-                call.answer(reply, at);
-                if let Some(call) = hand_over {
-                    self.send(Request::Whole(call));
-                }
-            }
+        let hand_over = call.next(&reply, at);
+        call.answer(reply, at);
+        if let Some(call) = hand_over {
+            self.send(call);
         }
     }
 
     /// Whether a `SET … GET` is in flight.
     pub(super) fn fetches_holder(&self) -> bool {
-        self.pending
-            .iter()
-            .any(|pending| matches!(pending, Pending::Request(_, form) if form.asks_for_holder()))
+        self.pending.iter().any(|pending| matches!(pending, Pending::Call(_, form) if form.asks_for_holder()))
     }
 
     /// The connection has ended: the outcome of every request in flight is unknown. Returns whether there was one.
     pub(super) fn abort(&mut self, reason: &ServerMessage) -> bool {
         let (mut any, at) = (false, self.settings.clock.now());
         for pending in std::mem::take(&mut self.pending) {
-            let Pending::Request(mut request, form) = pending else { continue };
-            if let (Form::SetIfEq, Some(operation)) = (form, request.operation()) {
+            let Pending::Call(mut call, form) = pending else { continue };
+            if let (Form::SetIfEq, Some(operation)) = (form, call.operation()) {
                 self.late.left(operation);
             }
-            self.finish(&mut request, Reply::Unknown(Unknown::ConnectionLost(reason.clone())), at);
+            self.finish(&mut call, Reply::Unknown(Unknown::ConnectionLost(reason.clone())), at);
             any = true;
         }
         any

@@ -31,7 +31,7 @@ use super::probe::schedule::{Finding, Prober};
 use super::server_error;
 use super::settings::Settings;
 use crate::node::Inbox;
-use crate::protocol::message::{ConnectionId, ServerMessage};
+use crate::protocol::message::{ConnectionId, Operation, ServerMessage};
 use crate::protocol::wait_queue::rank::NodeName;
 
 /// How long a client that was dropped goes on writing what it admitted: the releases of its last guards.
@@ -181,6 +181,9 @@ impl<'a> Session<'a> {
         // Fetching such a value takes the server and the network long. A refusal without it is enough.
         self.long_values.are_present |= self.link.unread.has_cut();
         self.pipeline.capabilities.set_get &= !self.long_values.are_present;
+        if self.inbox.is_corked(cx) {
+            return Ok(false);
+        }
         if self.coalescing.should_yield(self.inbox) {
             cx.waker().wake_by_ref();
             return Ok(false);
@@ -202,7 +205,7 @@ impl<'a> Session<'a> {
                     return Err(ended);
                 }
             }
-            locks |= call.request().is_some_and(|request| request.operation.creates());
+            locks |= call.operation().is_some_and(Operation::creates);
             if Some(call.connection) == self.id {
                 self.pipeline.push(call)
             } else {
@@ -362,9 +365,7 @@ impl Drop for Session<'_> {
         let cx = &mut Context::from_waker(Waker::noop());
         self.inbox.shut();
         while let Poll::Ready(Some(call)) = self.inbox.poll_call(cx) {
-            if Some(call.connection) == self.id
-                && call.request().is_some_and(|request| request.operation.releases())
-            {
+            if Some(call.connection) == self.id && call.operation().is_some_and(Operation::releases) {
                 self.pipeline.push(call);
             }
         }

@@ -23,7 +23,7 @@ use super::*;
 use crate::clock::Clock;
 use crate::config::{ConnectionOptions, Credentials, CredentialsProvider};
 use crate::node::{Limits, Node, Outgoing, State, node};
-use crate::protocol::message::{CallId, ClientId, Extension, Extensions, Key, NotSent, Owner};
+use crate::protocol::message::{CallId, ClientId, Key, NotSent, Owner};
 use crate::protocol::message::{Operation, Reply};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::reconnect::Failure;
@@ -112,11 +112,10 @@ async fn calls_of_another_connection_are_not_sent() {
     let (link, mut server) = link().await;
     let Stage { inbox, history, settings, shutdown, mailbox, .. } = &mut stage;
     let session = Session::new(inbox, link, history, settings);
-    let mut answers = Vec::new();
-    tokio::select! {
+    let answers = tokio::select! {
         _ = session.run(shutdown) => panic!("the connection was given up"),
-        () = poll_fn(|cx| mailbox.poll_take(cx, &mut answers)) => {}
-    }
+        answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => answers,
+    };
 
     assert!(matches!(answers[0].reply, Reply::NotSent(NotSent::Down(_))), "{answers:?}");
     let mut sent = Vec::new();
@@ -235,21 +234,14 @@ fn answer_without_scripts(command: &str) -> String {
     format!("$32\r\n{}\r\n", "07".repeat(16))
 }
 
-fn extension(key: &[u8], seconds: u64) -> Extension {
+fn extend(node: &Node, mailbox: &Arc<Mailbox>, seconds: u64) {
     let (owner, ttl) = (Owner::from_bytes([7; 16]), Ttl::unchecked(Duration::from_secs(seconds)));
-    Extension { key: Key::new(key), owner, ttl, carry: None }
-}
-
-fn extend(node: &Node, mailbox: &Arc<Mailbox>, extensions: Vec<Extension>) {
-    let operation = match Extensions::new(extensions.clone()) {
-        Some(extensions) if extensions.as_slice().len() > 1 => Operation::ExtendAll { extensions },
-        _ => extensions[0].clone().into(),
-    };
+    let operation = Operation::Extend { key: Key::new(*b"k"), owner, ttl, carry: None };
     node.send(Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
 }
 
 /// Without scripts, an extension that was never answered may still shorten a later one. So on the next connection a longer
-/// one is not confirmed. Each lock has its own command.
+/// one is not confirmed.
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_extension_counts_against_longer_ones() {
     let mut stage = Stage::new();
@@ -259,7 +251,7 @@ async fn an_unanswered_extension_counts_against_longer_ones() {
     let first =
         Link { negotiated: Negotiated { capabilities: without_scripts(), ..Negotiated::default() }, ..first };
     let session = Session::new(inbox, first, history, settings);
-    extend(&node, &mailbox, vec![extension(b"k", 10)]);
+    extend(&node, &mailbox, 10);
     let ends = async {
         server.read_u8().await.unwrap();
         drop(server);
@@ -277,17 +269,14 @@ async fn an_unanswered_extension_counts_against_longer_ones() {
     let session = Session::new(inbox, second, history, settings);
     let mut running = pin!(session.run(shutdown));
     let mut replies = Vec::new();
-    for extensions in [vec![20], vec![10], vec![20, 10]] {
-        extend(&node, &mailbox, extensions.into_iter().map(|seconds| extension(b"k", seconds)).collect());
-        let mut answers = Vec::new();
+    for seconds in [20, 10] {
+        extend(&node, &mailbox, seconds);
         tokio::select! {
             _ = &mut running => panic!("the connection was given up"),
-            () = poll_fn(|cx| mailbox.poll_take(cx, &mut answers)) => {}
+            answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => replies.push(answers[0].reply.clone()),
         }
-        replies.extend(answers.into_iter().map(|answer| answer.reply));
     }
     assert!(matches!(replies[0], Reply::Unknown(_)) && replies[1] == Reply::Granted, "{replies:?}");
-    assert_eq!(replies[2], Reply::Each(replies[..2].into()));
 }
 
 /// Rule 10: a node that says its own password, when it is asked about itself, has it shown nowhere. A marker that it refuses is
