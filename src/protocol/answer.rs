@@ -8,15 +8,12 @@ use crate::protocol::time::Instant;
 /// The reply to one call, with the context that a lease needs to count it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Answer {
-    /// The node that was called.
     pub node: NodeId,
-    /// The ID of the call.
     pub call: CallId,
     /// The connection on which the call was sent.
     pub connection: ConnectionId,
     /// Whether the call can create a key, as a set, a claim or a queue poll can.
     pub creates: bool,
-    /// The outcome.
     pub reply: Reply,
     /// The node's vote eligibility at the time of the reply.
     pub eligibility: Eligibility,

@@ -25,7 +25,8 @@ pub struct Backoff {
     others: u32,
 }
 
-/// A pause is drawn from the upper half of its bound, which spreads contenders without ever being near zero.
+/// Except after a split vote, a pause is drawn from the upper half of its bound, which spreads contenders without ever
+/// being near zero.
 const JITTER_DIVISOR: u32 = 2;
 
 impl Backoff {

@@ -16,8 +16,8 @@ use crate::protocol::time::Instant;
 /// ahead. Synchronized clocks differ by less than a second.
 pub const MAX_CLOCK_LEAD: Duration = Duration::from_secs(10);
 
-/// Extra slack before a counter is implausible: other clients may know other nodes' clocks, and each claim adds at
-/// least one.
+/// Added to [`MAX_CLOCK_LEAD`] before a counter is rejected as implausibly high: other clients may know other nodes'
+/// clocks, and each claim adds at least one.
 const PLAUSIBILITY_SLACK: Duration = Duration::from_secs(1);
 
 /// How far a node's clock may lag behind the candidate of a [fenced
@@ -110,7 +110,6 @@ impl Retention {
 /// the token and renews the retention.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Carry {
-    /// The token.
     pub token: FencingToken,
     /// How long the counter is kept.
     pub retention: Retention,
@@ -133,9 +132,8 @@ pub enum Fence {
 /// A node's fencing counter for one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Counter {
-    /// The counter's value.
     pub number: u64,
-    /// The last millisecond of its lifetime, on the node's clock.
+    /// The last millisecond before the counter expires, on the node's clock.
     pub expires: u64,
 }
 
@@ -208,11 +206,9 @@ pub fn max_plausible(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Qu
 /// A grant with an implausible counter, which waits for another node to corroborate it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Doubted {
-    /// The node that granted.
     pub node: NodeId,
-    /// Its counter.
     pub number: FencingToken,
-    /// Whether the grant counts as a vote once it is corroborated.
+    /// Whether the grant counts as a vote once another node reports a counter as high.
     pub counts: bool,
 }
 
@@ -255,7 +251,6 @@ impl Fencing {
         Self { candidate, retention, near, started, highest, at_highest, claimed, settled, expected, doubted }
     }
 
-    /// When the acquire began.
     pub fn started(&self) -> Instant {
         self.started
     }

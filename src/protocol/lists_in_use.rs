@@ -206,7 +206,7 @@ enum Liveness {
     Over,
 }
 
-/// The verdict of one node's record on a starting client.
+/// What one node's record says about whether a client may start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compatibility {
     /// No conflict: the client may start.
@@ -256,7 +256,7 @@ impl Record {
 
     /// Judges a client that starts with the lists `mine`. `first` is its first reading of this record.
     ///
-    /// The client is [`Compatibility::Conflict`] only if all of these hold:
+    /// The result is [`Compatibility::Conflict`] only if all of these hold:
     ///
     /// - The last client to start here conflicts with it. So after a power failure, one stale client that starts first
     ///   cannot lock out the others.

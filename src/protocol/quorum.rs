@@ -38,12 +38,10 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// A set of nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Hash)]
 pub struct NodeSet(u64);
 
 impl NodeSet {
-    /// No node.
     pub const EMPTY: NodeSet = NodeSet(0);
 
     /// The first `count` nodes.
@@ -51,27 +49,22 @@ impl NodeSet {
         if count >= MAX_NODES { Self(u64::MAX) } else { Self((1 << count) - 1) }
     }
 
-    /// Adds a node.
     pub fn insert(&mut self, node: NodeId) {
         self.0 |= 1 << node.0;
     }
 
-    /// Removes a node.
     pub fn remove(&mut self, node: NodeId) {
         self.0 &= !(1 << node.0);
     }
 
-    /// Whether the node is in the set.
     pub fn contains(self, node: NodeId) -> bool {
         self.0 & (1 << node.0) != 0
     }
 
-    /// How many nodes are in the set.
     pub fn len(self) -> usize {
         self.0.count_ones() as usize
     }
 
-    /// Whether no node is in the set.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
@@ -172,7 +165,8 @@ impl Quorum {
         (!list.is_empty()).then_some(Self { present: list, next: NodeSet::EMPTY })
     }
 
-    /// The quorum of two lists, which may have nodes in common. `None` if one of them is empty. Two equal lists are one.
+    /// The quorum of two lists, which may have nodes in common. `None` if one of them is empty. Two equal lists count
+    /// as a single list.
     pub fn joint(present: NodeSet, next: NodeSet) -> Option<Self> {
         if present.is_empty() || next.is_empty() {
             return None;

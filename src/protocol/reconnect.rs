@@ -19,7 +19,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(1_950);
 /// A changed error is logged only if it persists this long, because a starting server goes through several.
 const LOG_CHANGE_AFTER: Duration = Duration::from_secs(2);
 
-/// The client reconnects to a node that has been a replica this long, which is at the second probe.
+/// The client reconnects to a node that has been a replica this long, which the second probe detects.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Each such reconnection doubles [`REPLICA_TIMEOUT`], up to about 4 minutes.
@@ -89,7 +89,7 @@ impl Reconnect {
 /// the old connection stays open. Reconnections back off while they keep finding a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Demotion {
-    /// Since when this connection leads to a replica.
+    /// Since when the server on this connection has been a replica.
     began: Option<Instant>,
     /// The number of such reconnections so far.
     doublings: u32,

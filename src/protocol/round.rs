@@ -76,17 +76,14 @@ impl Round {
         self.others = Vec::new();
     }
 
-    /// When the round started.
     pub fn started(&self) -> Instant {
         self.started
     }
 
-    /// The quorum against which votes are counted.
     pub fn quorum(&self) -> Quorum {
         self.quorum
     }
 
-    /// The outcome so far.
     pub fn verdict(&self) -> Verdict {
         self.verdict
     }
@@ -182,7 +179,6 @@ impl Round {
         votes.map(|(index, _)| NodeId::new(index)).collect()
     }
 
-    /// The nodes that granted.
     pub fn granted(&self) -> NodeSet {
         self.nodes_with(VoteKind::Granted)
     }
@@ -197,7 +193,7 @@ impl Round {
         self.votes.iter().all(|cast| matches!(cast.kind, VoteKind::Pending | VoteKind::Granted))
     }
 
-    /// How many more votes of any kind leave the round undecided, if it has only grants so far.
+    /// How many more votes of any kind leave the round undecided. `None` if any vote so far is not a grant.
     pub fn deferrable_votes(&self) -> Option<u8> {
         let granted = self.granted();
         let spare = |list: NodeSet| {
@@ -207,7 +203,7 @@ impl Round {
         self.quorum.lists().map(spare).min().filter(|_| self.is_unanimous())?.try_into().ok()
     }
 
-    /// The time to the latest vote, if a quorum has replied and not all with a grant.
+    /// The time from the start to the latest vote, if a quorum has replied and at least one vote is not a grant.
     pub fn quorum_replied(&self) -> Option<Duration> {
         let has_replied =
             !self.is_unanimous() && self.quorum.is_reached_by(self.nodes_where(Reply::is_an_answer));
@@ -289,8 +285,9 @@ impl Round {
         !self.nodes_where(may_be).is_empty()
     }
 
-    /// Whether this round of releases and the `replies` to its repetition together confirm the release. `kept` are the nodes
-    /// that cannot have lost the key in another way; there, a missing key shows that the first release arrived.
+    /// Whether a release is confirmed by this round together with `replies`, the replies to sending it a second time.
+    /// `kept` are the nodes that cannot have lost the key in another way; there, a missing key shows that the first
+    /// release arrived.
     pub fn is_released_after(&self, replies: &[Reply], kept: NodeSet) -> bool {
         let confirms = |node: &NodeId| {
             let reply = replies.get(node.index());

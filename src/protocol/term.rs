@@ -1,4 +1,4 @@
-//! What the holder of a lock has been told about it (rule 8).
+//! The validity or loss of a lock as reported to its holder (rule 8).
 //!
 //! The holder learns of a loss slightly before the lease's deadline, so the lease may still be extended after that. The holder
 //! has stopped its work by then. A reported loss is therefore final, whatever the lease does later.
@@ -64,7 +64,7 @@ pub enum Term {
     NotHeld,
     /// Valid until the deadline, and then lost for this reason.
     Until(Validity, Lost),
-    /// Neither this state nor its reason ever changes.
+    /// The lock is lost for this reason. This state is final.
     Over(Lost),
 }
 

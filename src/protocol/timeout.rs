@@ -48,7 +48,7 @@ impl RoundTrip {
         Duration::from_micros(smoothed + smoothed.max(4 * variation))
     }
 
-    /// Packed for an atomic.
+    /// Packs the estimate so that it can be stored in an `AtomicU64`.
     pub fn to_bits(self) -> u64 {
         (u64::from(self.smoothed) << 32) | u64::from(self.variation)
     }
@@ -62,9 +62,11 @@ impl RoundTrip {
 /// How long requests wait for replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timeouts {
-    /// How long a round waits for the rest once a quorum has replied without a verdict: the cost of a hung minority.
+    /// How long a round waits for the remaining nodes once a quorum has replied without a verdict. This is the delay
+    /// that a hung minority causes.
     pub reply: Duration,
-    /// How long it waits for a quorum to reply at all. `None` if the user has fixed `reply`, which then serves for both.
+    /// How long a round waits for a quorum to reply at all. `None` if the user has fixed `reply`, which then serves for
+    /// both.
     pub limit: Option<Duration>,
 }
 
@@ -74,8 +76,9 @@ impl Timeouts {
         Self { reply, limit: None }
     }
 
-    /// The defaults before any measurement. A hung minority costs 2 % of the TTL. Without a majority there is nothing to gain
-    /// by giving up early, so the limit is generous, but a dead connection is still replaced within seconds.
+    /// The defaults before any round trip has been measured. A hung minority delays a round by 2 % of the TTL. Without
+    /// a majority there is nothing to gain by giving up early, so the limit is generous, but a dead connection is still
+    /// replaced within seconds.
     pub fn for_ttl(ttl: Duration) -> Self {
         Self {
             reply: (ttl / 50).clamp(Duration::from_millis(10), Duration::from_millis(500)),

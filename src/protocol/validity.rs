@@ -17,18 +17,15 @@ pub struct Ttl(u64);
 /// Why a duration cannot be a TTL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TtlError {
-    /// It is zero.
     Zero,
-    /// It is less than a millisecond, which is the unit that servers count in.
+    /// It is shorter than a millisecond, the unit in which servers count.
     NotWholeMillis,
     /// It does not exceed the drift allowance, so no validity would be left.
     WithinDrift {
-        /// The drift allowance for this TTL.
         allowance: Duration,
     },
     /// It is longer than the client allows.
     AboveMaximum {
-        /// The longest TTL allowed.
         maximum: Duration,
     },
 }
@@ -70,7 +67,6 @@ impl Ttl {
         self.0
     }
 
-    /// The TTL as a duration.
     pub fn duration(self) -> Duration {
         Duration::from_millis(self.0)
     }
@@ -100,7 +96,7 @@ impl Drift {
     }
 }
 
-/// 1 %. Quartz drifts by some 0.01 %, a badly adjusted clock of a virtual machine by ten times that.
+/// 1 %. A quartz clock drifts by about 0.01 %, and a badly adjusted clock of a virtual machine by ten times that.
 impl Default for Drift {
     fn default() -> Self {
         Self::parts_per_million(10_000)

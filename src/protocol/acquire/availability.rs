@@ -7,11 +7,11 @@ use crate::protocol::time::Instant;
 /// When a quorum of nodes can vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Availability {
-    /// Now; or too few nodes are connected to tell, which an attempt will report.
+    /// A quorum can vote now, or too few nodes are connected to tell. In that case the next attempt reports the outage.
     Open,
-    /// At this time. All nodes are connected, so it cannot be sooner.
+    /// A quorum can vote from this time on. All nodes are connected, so it cannot be sooner.
     Surely(Instant),
-    /// Later, at a time that depends on disconnected or unconfirmed nodes.
+    /// A quorum can vote later, at a time that depends on disconnected or unconfirmed nodes.
     Perhaps,
 }
 

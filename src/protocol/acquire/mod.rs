@@ -26,8 +26,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(1);
 /// availability before the delay ends.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A queue that refused permanently is retried after this long, since permissions may change and a full queue may
-/// drain.
+/// After a queue has refused a waiter permanently, it is tried again after this long: ACL permissions may change, and a
+/// full queue may drain.
 const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long an acquisition may wait for the lock.
@@ -57,11 +57,10 @@ impl Wait {
 pub struct Rules {
     /// The configured nodes and their quorum.
     pub quorum: Quorum,
-    /// How long it may wait.
     pub wait: Wait,
     /// The pauses between attempts outside the wait queue.
     pub backoff: Backoff,
-    /// Whether it may use the wait queue.
+    /// Whether the acquisition may use the wait queue.
     pub queues: bool,
     /// Whether the key was recently contended, so that the first attempt is skipped in favour of the queue.
     pub contended: bool,
@@ -74,10 +73,7 @@ pub enum Step {
     Attempt(Asking),
     /// Wait in the queue. Report to [`Acquisition::handle_queued`], [`Acquisition::handle_claim_failed`],
     /// [`Acquisition::handle_unable`] and, at the deadline, [`Acquisition::handle_timeout`].
-    Queue {
-        /// When the wait ends.
-        until: Instant,
-    },
+    Queue { until: Instant },
     /// Sleep until this time, then call [`Acquisition::handle_timeout`].
     Sleep(Instant),
     /// Pass the nodes' current [`Availability`] to [`Acquisition::handle_availability`].
@@ -89,11 +85,8 @@ pub enum Step {
 /// A failed attempt or claim.
 #[derive(Clone, Debug)]
 pub struct Failed {
-    /// The cause.
     pub failure: Failure,
-    /// Each node's reply.
     pub round: Round,
-    /// When it failed.
     pub at: Instant,
 }
 
@@ -195,7 +188,6 @@ impl Acquisition {
         }
     }
 
-    /// The current step.
     pub fn step(&self) -> Step {
         match self.state {
             State::Attempting => Step::Attempt(self.asking),
@@ -206,7 +198,7 @@ impl Acquisition {
         }
     }
 
-    /// Whether contention at `now` leads into the queue.
+    /// Whether an attempt that finds the lock held at `now` is followed by waiting in the queue.
     pub fn would_queue(&self, now: Instant) -> bool {
         self.queues(now) && now < self.deadline
     }

@@ -99,19 +99,9 @@ pub enum Outcome {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unconfirmed {
     /// Fewer than `confirm` replicas acknowledged.
-    TooFewAcks {
-        /// How many did.
-        acks: u64,
-        /// How many must.
-        confirm: u64,
-    },
+    TooFewAcks { acks: u64, confirm: u64 },
     /// The primary and `confirm` replicas are not a majority of this group.
-    TooManyReplicas {
-        /// How many replicas it has.
-        replicas: u64,
-        /// The configured number.
-        confirm: u64,
-    },
+    TooManyReplicas { replicas: u64, confirm: u64 },
 }
 
 impl fmt::Display for Unconfirmed {

@@ -23,9 +23,8 @@ pub struct Cleanup {
     pub node: NodeId,
     /// The key, including the prefix.
     pub key: Key,
-    /// The owner to delete.
     pub owner: Owner,
-    /// The owner is among the key's readers, where a compare-and-delete would not find it.
+    /// Whether the owner is one of the key's readers, which a compare-and-delete would not find.
     pub is_reader: bool,
     /// If the node may keep a queue: this client's ID, and the length of the next waiter's reservation.
     queue: Option<(ClientId, Ttl)>,
@@ -90,7 +89,8 @@ impl Cleanup {
         }
     }
 
-    /// Nothing listened at the node's address at `now`, so the process that could execute a late set is gone.
+    /// Records that nothing listened at the node's address at `now`, so the process that could execute a late set is
+    /// gone.
     pub fn handle_gone(&mut self, now: Instant) {
         self.late_until = self.late_until.min(now.after(self.key_lifetime));
     }
@@ -100,7 +100,7 @@ impl Cleanup {
         self.key_lifetime
     }
 
-    /// Whether every set was answered.
+    /// Whether every command that can create the key has had its reply.
     pub fn is_answered(&self) -> bool {
         self.doubt.is_answered()
     }

@@ -31,9 +31,7 @@ pub struct CleanupId(pub u64);
 pub struct Settlement {
     /// The ID to pass to [`CleanupQueue::handle_reply`].
     pub cleanup: CleanupId,
-    /// The destination.
     pub node: NodeId,
-    /// What to send.
     pub operation: Operation,
 }
 
@@ -62,7 +60,7 @@ pub struct CleanupCounts {
 
 /// A client's pending cleanups, and when each is retried.
 ///
-/// After each `owe` or `handle_*`, drain [`CleanupQueue::poll_send`], then wait for [`CleanupQueue::poll_timeout`] or
+/// After each `push` or `handle_*`, drain [`CleanupQueue::poll_send`], then wait for [`CleanupQueue::poll_timeout`] or
 /// the next reply.
 #[derive(Clone, Debug, Default)]
 pub struct CleanupQueue {

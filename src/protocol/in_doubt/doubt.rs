@@ -31,13 +31,13 @@ pub struct Doubt {
 }
 
 impl Doubt {
-    /// The doubt for an owner that may be on the node, with no write in flight.
+    /// The state for an owner that may be on the node, with no write in flight.
     pub fn known(now: Instant, ttl: Ttl) -> Self {
         let expires_by = now.after(ttl.duration());
         Self { granted: true, written: true, expires_by, longest_millis: ttl.as_millis(), ..Self::default() }
     }
 
-    /// The doubt for an owner from another process, which may still have a write in flight.
+    /// The state for an owner that was transferred from another process, which may still have a write in flight.
     pub fn transferred(now: Instant, ttl: Ttl) -> Self {
         Self { granted: false, handed_on: true, ..Self::known(now, ttl) }
     }
@@ -163,7 +163,8 @@ impl Doubt {
         !self.granted && self.is_answered()
     }
 
-    /// Whether this reply to a compare-and-delete proves that the key is gone for good (rule 4).
+    /// Whether this reply to a compare-and-delete proves that the key is gone and no late write can recreate it (rule
+    /// 4).
     ///
     /// On the writes' own connection any definite reply does, because the node executed them first. On another
     /// connection an old write may still be in flight. There "deleted" settles it if only one write can have created

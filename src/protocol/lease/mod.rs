@@ -40,11 +40,9 @@ use crate::protocol::wait_queue::waiter::Reservation;
 /// The validated parameters of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Terms {
-    /// The configured nodes and their quorum.
     pub quorum: Quorum,
     /// The TTL that the acquire requests.
     pub ttl: Ttl,
-    /// The clock drift to allow for.
     pub drift: Drift,
     /// An acquire that leaves less validity than this fails.
     pub min_validity: Duration,
@@ -76,11 +74,9 @@ pub enum Asking {
 /// An operation that the driver must hand to a node now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ToSend {
-    /// The destination.
     pub node: NodeId,
     /// Identifies the round within the lease. The reply must carry it back.
     pub call: CallId,
-    /// What to send.
     pub operation: Operation,
     /// For a release: the cleanup to queue if its reply leaves the key in doubt. It travels with the command so that it
     /// outlives the lease.
@@ -155,10 +151,7 @@ pub enum Failure {
         until: Instant,
     },
     /// Enough nodes granted, but too late: less than the minimum validity was left.
-    Exhausted {
-        /// The validity that was left.
-        remaining: Duration,
-    },
+    Exhausted { remaining: Duration },
 }
 
 impl fmt::Display for Failure {
@@ -274,7 +267,7 @@ pub struct Lease {
     /// The waiter's polls that were unanswered when its claim began: their connection, and how many. Their replies never
     /// reach the lease, but the first reply to a claim on that connection proves that they were executed.
     unanswered_polls: (ConnectionId, u8),
-    /// The claim failed, and the waiter has not yet taken back the reservation.
+    /// Whether the claim failed and the waiter has not yet taken back its reservation with [`Lease::surrender`].
     can_surrender: bool,
     /// The nodes that were sent a release and have not replied to it.
     releasing: NodeSet,
@@ -592,7 +585,6 @@ impl Lease {
         &self.key
     }
 
-    /// The owner of this lease.
     pub fn owner(&self) -> Owner {
         self.owner
     }
@@ -607,7 +599,6 @@ impl Lease {
         self.call
     }
 
-    /// The current round.
     pub fn round(&self) -> &Round {
         &self.round
     }

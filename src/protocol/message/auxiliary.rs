@@ -21,30 +21,16 @@ pub const MAX_RECORD: usize = 640;
 /// The most bytes that [`Auxiliary::ReadLongRecord`] reads.
 pub const MAX_LONG_RECORD: usize = 8_192;
 
-/// A request outside any lease. It needs no cleanup if its reply is lost.
+/// A request outside any lease. It needs no cleanup if its reply is lost. A *record* is a string value with a TTL,
+/// stored under an auxiliary key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Auxiliary {
-    /// Store a record: an expiring string that is not empty.
-    WriteRecord {
-        /// The content.
-        value: Arc<[u8]>,
-        /// How long it is kept.
-        ttl: Ttl,
-    },
-    /// Store a record unless there is one. Either way it exists afterwards, and the reply is a grant.
-    RestoreRecord {
-        /// The content.
-        value: Arc<[u8]>,
-        /// How long it is kept.
-        ttl: Ttl,
-    },
-    /// Store a decimal number as a record, without lowering the number or the TTL that it has.
-    RaiseCount {
-        /// The number to raise it to.
-        count: u32,
-        /// The TTL to raise it to.
-        ttl: Ttl,
-    },
+    /// Store a record, which must not be empty.
+    WriteRecord { value: Arc<[u8]>, ttl: Ttl },
+    /// Store a record unless one exists. Either way it exists afterwards, and the reply is a grant.
+    RestoreRecord { value: Arc<[u8]>, ttl: Ttl },
+    /// Store a decimal number as a record. A higher number or a longer TTL that the record already has is kept.
+    RaiseCount { count: u32, ttl: Ttl },
     /// Read a record.
     ReadRecord,
     /// Read a record of up to [`MAX_LONG_RECORD`] bytes.
@@ -53,7 +39,7 @@ pub enum Auxiliary {
     ReadTtl,
     /// Count the readers of the key.
     CountReaders,
-    /// Replace this value with its tombstone, and keep the key's expiry.
+    /// Revoke a lock: if the key has this value, prefix it with [`TOMBSTONE`], and keep the key's expiry.
     Revoke(Arc<[u8]>),
     /// Delete the key if it is this owner's tombstone. Only that owner may ask, once it has stopped working.
     ClearTombstone(Owner),
@@ -86,7 +72,7 @@ pub enum Data {
     Ttl(Duration),
     /// The number of readers.
     Readers(u32),
-    /// The key has the tombstone, and expires after this time.
+    /// The key is revoked, and expires after this time.
     Revoked(Duration),
     /// For each probed key, whether it exists.
     Taken(Arc<[bool]>),
@@ -104,7 +90,6 @@ pub enum Data {
 /// A lock that a scan found on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scanned {
-    /// Its key.
     pub key: Key,
     /// Its holder and waiters.
     pub found: Found,

@@ -142,12 +142,10 @@ pub struct Owner([u8; 16]);
 pub type OwnerHex = [u8; 32];
 
 impl Owner {
-    /// An owner of these random bytes.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// The inverse of [`Owner::from_bytes`].
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0
     }
@@ -206,7 +204,6 @@ impl fmt::Display for Owner {
 pub struct ClientId([u8; 16]);
 
 impl ClientId {
-    /// A client of these random bytes.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }

@@ -9,7 +9,7 @@ use crate::protocol::quorum::Quorum;
 /// The most bytes of metadata.
 pub const MAX_METADATA: usize = 512;
 
-/// What an inspection of all nodes proves.
+/// Whether a key is held, according to the nodes' replies to an inspection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Occupancy {
     /// A majority has this value.
@@ -21,7 +21,7 @@ pub enum Occupancy {
 }
 
 impl Occupancy {
-    /// Reads each node's reply to an inspection.
+    /// Evaluates the replies to an inspection, one for each node.
     pub fn of(quorum: Quorum, replies: &[Reply]) -> Self {
         let having = |value| nodes_where(replies, |reply| value_in(reply) == Some(value));
         let values = || replies.iter().filter_map(value_in);
@@ -35,7 +35,8 @@ impl Occupancy {
     }
 }
 
-/// Whether a writer has a lock's gate while nobody has the lock itself exclusively, by the inspections of both.
+/// Whether a writer waits for a read-write lock: it holds the gate, and nobody holds the lock exclusively. `lock` and
+/// `gate` are the replies to the inspections of the two keys.
 pub fn is_writer_waiting(quorum: Quorum, lock: &[Reply], gate: &[Reply]) -> bool {
     let is_exclusive = matches!(Occupancy::of(quorum, lock), Occupancy::Held(value) if !value.is_shared());
     let gate = Occupancy::of(quorum, gate);
@@ -56,21 +57,21 @@ pub struct HolderRecord {
     pub token: Option<FencingToken>,
     /// When it acquired the lock, in milliseconds since 1970 on its own clock.
     pub acquired: u64,
-    /// The caller's text.
+    /// The text that the holder attached to the lock.
     pub metadata: String,
     /// Whether the holder still waits for another key. Stored as the version `waiting`, which older client versions ignore.
     pub is_waiting: bool,
 }
 
 impl HolderRecord {
-    /// The stored form.
     pub fn encode(&self, owner: Owner) -> Vec<u8> {
         let token = self.token.map_or_else(|| "-".to_owned(), |token| token.to_string());
         let version = if self.is_waiting { "waiting" } else { "1" };
         format!("{version} {} {token} {} {}", owner.whole(), self.acquired, self.metadata).into_bytes()
     }
 
-    /// Reads the record of `owner`. Records outlive their locks, so that of any other owner is `None`.
+    /// Parses a stored record. Returns `None` if it is malformed or not that of `owner`, since records outlive their
+    /// locks.
     pub fn decode(stored: &[u8], owner: Owner) -> Option<Self> {
         let mut fields = str::from_utf8(stored).ok()?.splitn(5, ' ');
         let version = fields.next()?;

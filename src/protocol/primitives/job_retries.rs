@@ -9,15 +9,15 @@ use super::holder::Occupancy;
 use crate::protocol::backoff::{Backoff, RetryReason};
 use crate::protocol::time::Instant;
 
-/// How often a split vote is retried whatever the deadline.
+/// This many split votes are retried even after the deadline.
 const SPLIT_RETRIES: u32 = 8;
 
 /// Why an acquire failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cause {
-    /// It met other clients, and an inspection then showed this.
+    /// Other clients held some of the nodes. This is the result of the inspection that followed.
     Contention(Occupancy),
-    /// No quorum is expected for this long, which is zero if it is not known.
+    /// No quorum is expected for this long; zero if the duration is unknown.
     Outage(Duration),
 }
 

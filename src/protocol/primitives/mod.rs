@@ -1,4 +1,5 @@
-//! The decisions of the primitives that are composed of leases. Exclusion always comes from the leases themselves.
+//! The decision logic of the primitives that are built on leases. Mutual exclusion always comes from the leases
+//! themselves.
 
 pub mod holder;
 pub mod job_retries;

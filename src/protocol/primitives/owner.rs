@@ -1,11 +1,11 @@
-//! The marks in an owner's leading bits. They tell the scripts what a queue entry waits for, in a form that older client
-//! versions store and pass on unchanged.
+//! Marks in an owner's leading bits, which tell the scripts what a queue entry waits for. Because they are part of the
+//! owner, older client versions store and pass them on unchanged.
 //!
 //! Marks affect only the order of waiters. A random owner may bear one by chance, which is harmless.
 
 use crate::protocol::message::Owner;
 
-/// `wake_readers.lua` tests this prefix. Its first bit is clear, so it is no writer's.
+/// `wake_readers.lua` tests this prefix. Its first bit is clear, so it cannot be mistaken for a writer.
 const READER_MARK: [u8; 2] = [0x7e, 0xad];
 
 /// `slot_queue.lua` tests this prefix, and `offer.lua` the byte after it.
@@ -19,7 +19,8 @@ const WRITER_BIT: u8 = 0x80;
 pub enum OwnerKind {
     /// Anything else. All 128 bits are random.
     Plain,
-    /// A writer at the gate of a read-write lock. Half of all plain owners look like this, so it has a meaning only there.
+    /// A writer at the gate of a read-write lock. Half of all plain owners have this bit too, so it is meaningful only
+    /// on a gate's key.
     Writer,
     /// A reader in the queue of the gate.
     QueuedReader,
@@ -31,7 +32,7 @@ pub enum OwnerKind {
 }
 
 impl OwnerKind {
-    /// An owner of this kind.
+    /// Builds an owner of this kind from random bytes.
     pub fn owner(self, mut random: [u8; 16]) -> Owner {
         match self {
             Self::Plain => {}

@@ -11,7 +11,7 @@ use super::nodes_where;
 use crate::protocol::message::{Data, Found, HolderValue, READERS, Reply, TOMBSTONE};
 use crate::protocol::quorum::{NodeSet, Quorum, majority};
 
-/// The longest value whose tombstone an inspection is known to show whole.
+/// The longest value that can be revoked. An inspection truncates long values, and must show the whole tombstone.
 const MAX_VALUE: usize = 63 - TOMBSTONE.len();
 
 /// Why a revocation does not begin.
@@ -27,8 +27,8 @@ pub enum Obstacle {
     NoQuorum,
 }
 
-/// The bytes to revoke, from each node's reply to an inspection. `shown` is the value as [`HolderValue::whole`] shows it.
-/// A value and its tombstone count as the same, so a revocation can be repeated.
+/// The stored value to revoke, given each node's reply to an inspection. `shown` is the expected holder, as formatted
+/// by [`HolderValue::whole`]. A value and its tombstone count as the same, so a revocation can be repeated.
 pub fn target(quorum: Quorum, replies: &[Reply], shown: &str) -> Result<Arc<[u8]>, Obstacle> {
     let named = replies.iter().filter_map(value_in).find(|value| value.whole() == shown).map(original);
     let originals: Vec<_> = replies.iter().cloned().map(without_tombstone).collect();

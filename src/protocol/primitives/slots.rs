@@ -76,8 +76,8 @@ impl Semaphore {
         OwnerKind::QueuedForPermit { last_slot: self.last_slot }
     }
 
-    /// The slots that may be free by the nodes' replies to a probe of all slots, the most promising last. Nodes that refuse
-    /// probes rule out no slot.
+    /// The slots that may be free, according to the nodes' replies to a probe of all slots. The most promising is last.
+    /// Nodes that refuse probes rule out no slot.
     pub fn candidates(&self, quorum: Quorum, replies: &[Reply], random: u32) -> Vec<u8> {
         let ranked = self.slots().filter_map(|slot| {
             let taken = nodes_where(replies, |reply| {

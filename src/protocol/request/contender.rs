@@ -32,7 +32,8 @@ enum Activity {
     /// Nothing is in progress here; the acquisition's current step says what comes next.
     Idle,
     Attempting,
-    /// The attempt failed for lack of suspect nodes, which may recover. They are checked again at `check_at`.
+    /// The attempt failed, but could have reached a quorum with the suspect nodes, which may recover. They are checked
+    /// again at `check_at`.
     AwaitingNodes {
         failed: Box<Failed>,
         check_at: Instant,
@@ -291,8 +292,8 @@ impl Contender {
         self.acquisition.handle_failure(failed, host.random(), now);
     }
 
-    /// Whether to probe for a free slot. That is unnecessary if the request will queue. The first attempt gets a probe even
-    /// after the deadline, so that a very short wait finds a free permit whenever no wait at all would.
+    /// Whether to probe for a free slot. That is unnecessary if the request will queue. The first attempt is followed
+    /// by a probe even after the deadline, so that a very short wait never does worse than no wait.
     fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
         let acquisition = &self.acquisition;
         semaphore.slots().len() > 1

@@ -40,7 +40,6 @@ pub trait Host: NodeStates {
     /// An owner that was never sent before (rule 2). After `None` the request stops, and the host reports why.
     fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner>;
 
-    /// The client's ID in the queues.
     fn client(&self) -> ClientId;
 
     /// Whether the node's wake-ups reach the client.
@@ -108,11 +107,9 @@ pub enum Observation<'a> {
     QueueEntered(&'a Waiter),
     /// The queue node reported the waiter's position.
     Queued {
-        /// The waiter.
         waiter: &'a Waiter,
-        /// Its position.
         place: &'a Place,
-        /// Whether the node had dropped its entry.
+        /// Whether the node had dropped the waiter's entry.
         dropped: bool,
     },
     /// A queue poll took this long.

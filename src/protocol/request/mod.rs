@@ -31,8 +31,8 @@ use crate::protocol::validity::Validity;
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::Waiter;
 
-/// Before the request succeeds, a key is extended if its validity ends more than TTL / this before that of the last key. So
-/// the caller gets nearly a whole TTL.
+/// Before the request succeeds, it extends each key whose validity ends more than TTL / `MAX_LAG_DIVISOR` before that
+/// of the last key. So the caller gets nearly a whole TTL.
 const MAX_LAG_DIVISOR: u32 = 10;
 
 /// The budget for trying keys in parallel: this many attempts per key at the start, and as many again for each key that is
@@ -67,7 +67,6 @@ pub enum Outcome {
     Failed {
         /// The lease that could not be acquired.
         index: usize,
-        /// Why.
         end: End,
     },
 }
@@ -108,7 +107,6 @@ impl Request {
         request
     }
 
-    /// What the request asks for.
     pub fn spec(&self) -> &Spec {
         &self.spec
     }
@@ -134,12 +132,13 @@ impl Request {
         }
     }
 
-    /// Whether it waits for something other than its own attempts, so that a closing client has to interrupt it.
+    /// Whether the request waits for something other than its own attempts, so that a closing client has to interrupt
+    /// it.
     pub fn is_waiting(&self) -> bool {
         matches!(self.phase, Phase::Acquiring) && self.head().is_some_and(|head| !head.is_attempting())
     }
 
-    /// Whether it waits for a key while it holds others that the caller will depend on.
+    /// Whether the request waits for a key while it already holds other keys, not counting a writer's gate.
     pub fn holds_early_keys(&self) -> bool {
         self.held > self.spec.target.first_guarded() && self.is_waiting()
     }
@@ -157,7 +156,7 @@ impl Request {
         self.advance(host);
     }
 
-    /// Replies and signals for the owner that the host listens for.
+    /// Processes replies and signals for the owner that was passed to [`Host::listen`].
     pub fn handle_queue(
         &mut self,
         replies: impl IntoIterator<Item = Answer>,
@@ -170,7 +169,7 @@ impl Request {
         }
     }
 
-    /// Each node's reply to [`Host::probe`].
+    /// Processes the replies to [`Host::probe`], one for each node.
     pub fn handle_probe(&mut self, replies: &[Reply], host: &mut impl Host) {
         if let Some(Part::Waiting(head)) = self.parts.get_mut(self.held) {
             head.handle_probe(replies, &self.spec, host);

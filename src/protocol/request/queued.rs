@@ -24,7 +24,7 @@ pub(super) struct Queued {
     pub(super) waiter: Waiter,
     /// When a stay in a slot's own queue ends. `None` in any other queue.
     slot_queue_until: Option<Instant>,
-    /// The release of a reservation was sent, and its reply is outstanding.
+    /// Whether the release of a reservation was sent and its reply is outstanding.
     is_releasing: bool,
 }
 

@@ -11,7 +11,8 @@ use crate::protocol::timeout::Timeouts;
 /// Two, because a round can end before the client has noticed all its broken connections.
 const MAX_RETRIES: u8 = 2;
 
-/// The bounds of the pause between two checks of a suspect node. Within them it is an eighth of the time waited.
+/// The bounds of the pause between two checks of a suspect node. Within them, the pause is an eighth of the time
+/// waited.
 const MIN_RECHECK: Duration = Duration::from_millis(1);
 const MAX_RECHECK: Duration = Duration::from_millis(50);
 

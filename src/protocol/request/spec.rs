@@ -13,7 +13,7 @@ use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{QueueNodes, Ranks, SILENT_AFTER};
 
-/// The most keys of one request. Their commands take an eighth of what a node admits.
+/// The most keys of one request. Their commands fill an eighth of a node's backlog limit.
 pub const MAX_KEYS: usize = 256;
 
 /// On slow links a waiting writer's gate lasts this many round-trip timeouts, so that there is time to renew it.
@@ -22,13 +22,12 @@ const GATE_ROUND_TRIPS: u32 = 6;
 /// A validated request.
 #[derive(Clone, Debug)]
 pub struct Spec {
-    /// What to acquire.
     pub target: Target,
     /// The terms of each lease.
     pub terms: Terms,
     /// How long the request may wait.
     pub wait: Wait,
-    /// Whether it may wait in a queue.
+    /// Whether the request may wait in a queue.
     pub queues: bool,
     /// The pauses between attempts outside the queue.
     pub backoff: Backoff,
@@ -54,19 +53,9 @@ pub enum Target {
     /// Any one slot.
     Permit(Semaphore),
     /// The key, shared with other readers.
-    Read {
-        /// The key.
-        key: Key,
-        /// Its gate.
-        gate: Key,
-    },
+    Read { key: Key, gate: Key },
     /// The gate and then the key.
-    Write {
-        /// The key.
-        key: Key,
-        /// Its gate.
-        gate: Key,
-    },
+    Write { key: Key, gate: Key },
 }
 
 /// How one lease of a request is acquired.

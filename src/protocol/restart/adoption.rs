@@ -1,4 +1,4 @@
-//! Whether a node without a marker is new, and may vote at once, or may have lost its data.
+//! Decides whether a node without a marker is new, and may vote at once, or may have lost its data.
 
 use std::time::Duration;
 
@@ -43,7 +43,6 @@ pub struct FirstUse {
 }
 
 impl FirstUse {
-    /// No node has been probed yet.
     pub fn new(quorum: Quorum) -> Self {
         Self {
             quorum,

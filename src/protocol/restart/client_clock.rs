@@ -51,7 +51,7 @@ impl Paused {
         self.jump.by
     }
 
-    /// How much shorter it may have been.
+    /// How much shorter than [`Paused::by`] the pause may have been.
     pub fn within(self) -> Duration {
         self.jump.within
     }
@@ -98,7 +98,6 @@ pub struct ClientClock {
 }
 
 impl ClientClock {
-    /// No jump has been seen.
     pub fn new(quorum: Quorum) -> Self {
         Self { quorum, jumps: PerNode::new(quorum.places()), last_pause: None }
     }

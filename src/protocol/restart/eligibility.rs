@@ -15,13 +15,13 @@ pub const PROBE_VALIDITY: Duration = Duration::from_secs(10);
 /// Whether a node's grants count towards a quorum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Eligibility {
-    /// They count in rounds that began at this moment or later.
+    /// Grants count in rounds that began at this moment or later.
     CountsFrom(Instant),
-    /// They do not count: the node is a replica.
+    /// Grants do not count: the node is a replica.
     Replica,
-    /// They do not count: the node is the same server as an earlier one of the list.
+    /// Grants do not count: the node is the same server as an earlier one of the list.
     SameAs(NodeId),
-    /// They do not count: several servers alternate behind this address.
+    /// Grants do not count: several servers alternate behind this address.
     Several,
     /// The node is a replicated group whose primary is confirmed. See [`group`](crate::protocol::group).
     Confirmed {
@@ -30,7 +30,8 @@ pub enum Eligibility {
         /// Extensions count in rounds that began at this time or later.
         extends_from: Instant,
     },
-    /// They do not count: the node is a replicated group without a valid confirmation, so another server may be its primary.
+    /// Grants do not count: the node is a replicated group without a valid confirmation, so another server may be its
+    /// primary.
     Unconfirmed,
 }
 

@@ -11,9 +11,7 @@ use super::{Id, Role};
 pub struct Identity {
     /// Its run ID.
     pub run: Option<Id>,
-    /// Its role.
     pub role: Option<Role>,
-    /// Its marker.
     pub marker: Option<Id>,
     /// Its replication ID.
     pub replication: Option<Id>,
@@ -23,7 +21,7 @@ pub struct Identity {
     pub marker_as_replica: Option<Id>,
 }
 
-/// How a node duplicates another, which costs it its vote.
+/// How a node duplicates another. A duplicate does not vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Double {
     /// It is the same server as this earlier node, or cannot be distinguished from it.

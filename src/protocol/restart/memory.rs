@@ -13,7 +13,7 @@ use crate::protocol::validity::Drift;
 /// A node's clock counts as stepped if it gains or loses more than this between two probes, in addition to drift.
 const CLOCK_STEP_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// How long the other nodes get to show that a clock jump was a pause of the client's own clock.
+/// After a node's clock jumps, the other nodes get this long to show that it was really the client's clock that paused.
 pub const CLOCK_SETTLES: Duration = Duration::from_secs(1);
 
 /// A durable restart is trusted only if it happened this soon after the last probe. The probe counter cannot reveal the
@@ -139,8 +139,8 @@ impl Memory {
         self.marker.is_some_and(|marker| self.outdated_marker == Some(marker.id))
     }
 
-    /// Whether it is still open which clock caused a jump, the node's or the client's. The next probe should then come
-    /// early.
+    /// Whether it is still undecided which clock caused a jump, the node's or the client's. The next probe should then
+    /// come early.
     pub fn awaits_clock(&self) -> bool {
         self.pending_step.is_some()
     }

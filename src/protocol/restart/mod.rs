@@ -46,7 +46,7 @@ pub struct RestartDelay {
 }
 
 impl RestartDelay {
-    /// `delay` is the longest TTL that anyone uses for the names that this client locks.
+    /// `delay` is the longest TTL that any client uses for the keys that this client locks.
     pub fn new(delay: Ttl, drift: Drift) -> Self {
         Self { min_age: delay.duration().saturating_add(drift.allowance(delay)), drift }
     }
@@ -67,7 +67,6 @@ impl RestartDelay {
 pub struct Id(u64);
 
 impl Id {
-    /// Hashes an identifier.
     pub fn of(bytes: &[u8]) -> Self {
         use std::hash::{DefaultHasher, Hasher};
         let mut hasher = DefaultHasher::new();
@@ -101,7 +100,6 @@ pub enum MarkerSeen {
     Unread,
     /// It does not exist. The memory age is unknown until a client creates it.
     Absent,
-    /// It exists.
     Found(Marker),
 }
 
@@ -116,11 +114,10 @@ pub struct Reading {
     pub time: Option<u64>,
     /// Its replication ID (`master_replid`).
     pub replication: Option<Id>,
-    /// Its role.
     pub role: Option<Role>,
-    /// The marker.
     pub marker: MarkerSeen,
-    /// Present on a new connection, and on an existing one if the server may have been replaced behind a proxy.
+    /// The server process. It is read on a new connection, and on an existing one if the server may have been replaced
+    /// behind a proxy.
     pub run: Option<Run>,
     /// Its previous replication ID (`master_replid2`), which a promoted replica reports.
     pub former: Option<Id>,

@@ -69,12 +69,10 @@ impl ContendedKeys {
         }
     }
 
-    /// How many keys are remembered.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether no key is remembered.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

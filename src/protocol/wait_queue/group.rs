@@ -110,11 +110,12 @@ struct OwnerState {
     woken: Option<Instant>,
     /// Its group and score. A replaced leader keeps them, although it is no longer a member.
     group: Option<(GroupName, u64)>,
-    /// The node may have dropped its entry, so it has to poll.
+    /// Whether the node may have dropped the owner's entry, so that it has to poll.
     unconfirmed: bool,
     /// See [`PollResult::predecessor`].
     predecessor: Option<Owner>,
-    /// The client woke this owner directly, on releasing the lock before it. The node's wake-up is still to come.
+    /// Whether the client woke this owner itself, when it released the previous lock. The node's wake-up is still to
+    /// come.
     woken_early: bool,
 }
 
@@ -212,7 +213,6 @@ impl Group {
 }
 
 impl Groups {
-    /// Creates the state for `client`, without waiters.
     pub fn new(client: ClientId) -> Self {
         let (owners, groups, signals) = Default::default();
         Self {
@@ -301,7 +301,8 @@ impl Groups {
         Some(cleanup.in_queue(self.client, Ttl::unchecked(PASSED_ON_RESERVATION)))
     }
 
-    /// Whether this is the first wake-up for an owner that is due one. Such wake-ups are exempt from the rate limit.
+    /// Whether this is the first wake-up for an owner whose turn may have come. Such wake-ups are exempt from the rate
+    /// limit.
     fn expects_wake_up(&mut self, owner: Owner) -> bool {
         let Some(state) = self.owners.get(&owner) else {
             return self
@@ -412,7 +413,8 @@ impl Groups {
         clock.is_stopped
     }
 
-    /// A member has an entry on this node, so cancel any move away from it, and let the groups on worse nodes follow.
+    /// Called when a member has an entry on this node. Cancels its group's move to another node, and makes the key's
+    /// groups on lower-ranked nodes move here.
     fn gather_groups(&mut self, (node, key): &GroupName, now: Instant) {
         if let Some(group) = self.groups.get_mut(&(*node, key.clone())) {
             group.follows = None;
@@ -526,8 +528,8 @@ impl Groups {
         leads
     }
 
-    /// The waiter of `owner` continues with a new owner on the node `to`. If it led and `to` ranks worse, its group
-    /// follows.
+    /// Records that the waiter of `owner` continues with a new owner on the node `to`. If it was the leader and `to`
+    /// ranks worse, its group follows.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
         // This includes a leader that was replaced: waiting for a silent node makes every leader overdue before it moves.
         if let Some((name, score)) = self.owners.get(&owner).and_then(|state| state.group.clone())

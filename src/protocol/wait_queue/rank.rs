@@ -12,7 +12,7 @@ pub const QUEUE_TTL: Duration = Duration::from_secs(60);
 /// A hand-over skips a client that has not polled for this long.
 pub const SILENT_AFTER: Duration = Duration::from_secs(3);
 
-/// Most waiters in the queue of one key. At 150 bytes each, a queue costs its node 15 MB at most.
+/// The most waiters in the queue of one key. At 150 bytes each, a queue costs its node 15 MB at most.
 pub const MAX_QUEUED_WAITERS: u64 = 100_000;
 
 /// The most dead entries that one poll or release skips. Each blocks the server for 10 to 25 µs. The next poll
@@ -34,7 +34,7 @@ impl NodeName {
         self.0.max(1)
     }
 
-    /// From [`NodeName::to_bits`].
+    /// The inverse of [`NodeName::to_bits`].
     pub fn from_bits(bits: u64) -> Self {
         Self(bits)
     }
@@ -145,7 +145,6 @@ impl Ranks {
         QueueNodes { client, nodes: self.set(), best, asked, early }
     }
 
-    /// The nodes as a set.
     pub fn set(&self) -> NodeSet {
         self.as_slice().iter().copied().collect()
     }
@@ -154,7 +153,6 @@ impl Ranks {
 /// The queue nodes of a lease's key, which its release must notify.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct QueueNodes {
-    /// The client that the lease belongs to.
     pub client: ClientId,
     /// The nodes that may keep a queue for the key.
     pub nodes: NodeSet,

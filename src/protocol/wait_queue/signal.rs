@@ -35,7 +35,6 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Adds a signal.
     pub fn add(&mut self, signal: Signal) {
         match signal {
             Signal::Woken => self.woken = true,
@@ -48,7 +47,6 @@ impl Signals {
         }
     }
 
-    /// Whether no signal is pending.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -59,7 +59,6 @@ const NO_TTL_CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 /// The settings of one waiter.
 #[derive(Clone, Copy, Debug)]
 pub struct WaiterSettings {
-    /// The client that the waiter belongs to.
     pub client: ClientId,
     /// The TTL of a reservation.
     pub hand_over: Ttl,
@@ -72,11 +71,9 @@ pub struct WaiterSettings {
 /// An operation that the driver must hand to a node now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ToSend {
-    /// The destination.
     pub node: NodeId,
     /// The ID that the reply must carry back.
     pub call: CallId,
-    /// What to send.
     pub operation: Operation,
     /// For a release: the cleanup to queue if its reply does not settle it.
     pub cleanup: Option<Cleanup>,
@@ -92,7 +89,7 @@ pub struct Reservation {
     pub node: NodeId,
     /// What the claiming owner may have written to that node.
     pub doubt: Doubt,
-    /// Whether refusing nodes are retried within the round.
+    /// Whether the claim retries refusing nodes within its round.
     pub patient: bool,
 }
 
@@ -103,7 +100,6 @@ pub enum Event {
     Claim(Reservation),
     /// A poll showed the waiter in the queue.
     Queued {
-        /// Its position.
         place: Place,
         /// Whether the node had dropped the entry, and this poll restored it.
         dropped: bool,
@@ -200,7 +196,7 @@ pub struct Waiter {
     /// The consecutive failed claims that showed no holder.
     claims_without_holder: u32,
     jitter: u64,
-    /// It gave up its reservation, but may still have a queue entry, which it must remove before it re-enters.
+    /// Whether it gave up its reservation but may still have a queue entry, which it must remove before it re-enters.
     must_leave: bool,
     /// See [`Waiter::wait_for_turns`].
     waits_for_turns: bool,
@@ -245,7 +241,7 @@ impl Waiter {
         }
     }
 
-    /// Gives it the position that it had in another queue.
+    /// Starts the waiter with the position that it had in another queue.
     #[must_use]
     pub fn with_score(self, score: Option<u64>) -> Self {
         Self { score, ..self }
@@ -256,8 +252,8 @@ impl Waiter {
         self.score
     }
 
-    /// Makes it a waiter that locks another key than the one it queues under: a semaphore's slot, or the key behind a gate.
-    /// Its claim uses a separate owner, so it has to leave the queue explicitly even after a success.
+    /// Marks a waiter that queues under one key but locks another: a semaphore's slot, or the key behind a gate. Its
+    /// claim uses a separate owner, so it has to leave the queue explicitly even after a success.
     pub fn wait_for_turns(&mut self) {
         self.waits_for_turns = true;
     }
@@ -328,12 +324,13 @@ impl Waiter {
         }
     }
 
-    /// Sets whether the client gets no wake-ups from the node, which can change with its ACL permissions.
+    /// With `polls` set, the waiter relies on polling because the client gets no wake-ups from the node. That can
+    /// change with the client's ACL permissions.
     pub fn set_polls(&mut self, polls: bool) {
         self.polls = polls;
     }
 
-    /// The reply timeout for its next requests, since round trips may have changed during a long wait.
+    /// Sets the reply timeout for its next requests, since round trips may have changed during a long wait.
     pub fn set_reply_timeout(&mut self, reply_timeout: Duration) {
         self.settings.reply_timeout = reply_timeout;
     }
@@ -348,12 +345,10 @@ impl Waiter {
         self.asked
     }
 
-    /// The key whose queue it is in.
     pub fn key(&self) -> &Key {
         &self.key
     }
 
-    /// The owner that waits in the queue.
     pub fn owner(&self) -> Owner {
         self.own.owner
     }
@@ -408,7 +403,6 @@ impl Waiter {
         }
     }
 
-    /// Whether it leads its group.
     pub fn leads(&self) -> bool {
         self.leads
     }

@@ -1,4 +1,4 @@
-//! What is stored about a job's runs for people to read. No decision depends on it.
+//! The stored history of a job's runs, for reports. Whether a period runs never depends on it.
 
 use std::cmp::Reverse;
 
@@ -21,16 +21,15 @@ pub struct Run {
     pub period: Vec<u8>,
     /// The number of this attempt within the period, from 1.
     pub attempt: u32,
-    /// Who ran it.
+    /// A description of the caller that ran it.
     pub runner: String,
     /// In milliseconds since 1970, on the runner's clock.
     pub started: u64,
-    /// When it ended, and with success or with the reason for its failure.
+    /// When it ended, in the same unit, and its result with the reason for a failure. `None` while it runs.
     pub ended: Option<(u64, Result<(), String>)>,
 }
 
 impl Run {
-    /// The stored form.
     pub fn encode(&self) -> String {
         let Self { serial, attempt, started, .. } = self;
         let (ended, result, reason) = match &self.ended {
@@ -42,7 +41,6 @@ impl Run {
         format!("1\t{serial}\t{attempt}\t{started}\t{ended}\t{result}\t{period}\t{runner}\t{reason}")
     }
 
-    /// Reads the stored form.
     pub fn decode(line: &[u8]) -> Option<Self> {
         let fields: Vec<_> = str::from_utf8(line).ok()?.split('\t').collect();
         let ["1", serial, attempt, started, ended, result, period, runner, reason, ..] = fields[..] else {
@@ -65,18 +63,18 @@ impl Run {
     }
 }
 
-/// Text that fits into a field.
+/// Truncates `text` to [`MAX_TEXT`] bytes, and replaces the field and line separators with spaces.
 fn field(text: &str) -> String {
     let fitting = text.char_indices().take_while(|(at, character)| at + character.len_utf8() <= MAX_TEXT);
     fitting.map(|(_, character)| if matches!(character, '\t' | '\n') { ' ' } else { character }).collect()
 }
 
-/// The last run of each of a job's latest periods, newest first. Stored one run a line.
+/// The last run of each of a job's latest periods, newest first. Each run is stored as one line.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct History(Vec<Run>);
 
 impl History {
-    /// Joins the nodes' copies, since any of them may have missed a write.
+    /// Merges the nodes' copies, since any of them may have missed a write.
     pub fn merge(replies: &[Reply]) -> Self {
         let lines = replies.iter().filter_map(stored).flat_map(|copy| copy.split(|byte| *byte == b'\n'));
         Self::of(lines.filter_map(Run::decode).collect())
@@ -93,7 +91,6 @@ impl History {
         Self(latest)
     }
 
-    /// The runs, newest first.
     pub fn runs(&self) -> &[Run] {
         &self.0
     }

@@ -1,8 +1,8 @@
 //! Running a job once per period: a lock, and for each period a count of its attempts and a record of its success.
 //!
-//! Both are read and written under the lock. A write that a quorum confirmed while the lock was valid precedes the next
-//! holder's read of a quorum, and the two quorums share a node. Only a success and used-up attempts may also be read
-//! without the lock, because they are never taken back.
+//! The count and the record are read and written under the lock. A write that a quorum confirmed while the lock was
+//! valid precedes the next holder's read of a quorum, and the two quorums share a node. Two facts may also be read
+//! without the lock, because they are final: that the period has succeeded, and that its attempts are used up.
 
 mod history;
 mod records;
@@ -21,18 +21,18 @@ use crate::protocol::validity::Ttl;
 /// The pause before a record is read or written again.
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// What a caller asks of a period.
+/// The settings for running one period of a job.
 #[derive(Clone, Debug)]
 pub struct Terms {
     /// The period's id.
     pub period: Vec<u8>,
     /// How long its records are kept.
     pub retention: Ttl,
-    /// The most starts, if they are limited.
+    /// The most attempts in the period; `None` for no limit.
     pub max_attempts: Option<u32>,
-    /// Whether to run in spite of a success or the limit.
+    /// Whether to run even if the period has already succeeded or used up its attempts.
     pub again: bool,
-    /// The caller, for the history.
+    /// A description of the caller, for the history.
     pub runner: String,
 }
 
@@ -70,40 +70,40 @@ pub enum Step {
 pub struct Batch {
     /// The pause before sending.
     pub delay: Duration,
-    /// The calls.
     pub calls: Vec<Call>,
     /// How long to wait for their replies.
     pub until: Until,
 }
 
-/// When a [`Batch`] ends at the latest.
+/// How long the driver waits for the replies to a [`Batch`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
-    /// Immediately.
+    /// It does not wait.
     Sent,
-    /// When a quorum has confirmed each call.
+    /// Until a quorum has confirmed each call.
     Confirmed,
-    /// When all nodes have replied, so that a process may exit afterwards. A minority gets the usual timeout.
+    /// Until all nodes have replied, so that the process may exit afterwards. Once a quorum has replied, the other
+    /// nodes get only the reply timeout.
     Replied,
-    /// The same, but a minority gets as long as a quorum would.
+    /// Like `Replied`, but every node gets the full timeout of a round.
     Exhaustive,
 }
 
 /// How a period ended for this caller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum End {
-    /// It has succeeded before.
+    /// The period has already succeeded.
     AlreadyDone,
     /// Another client has the lock.
     InProgress,
-    /// It has not succeeded, and has no attempt left.
+    /// The period has not succeeded, and its attempts are used up.
     Exhausted {
-        /// How many were made.
+        /// How many attempts were made.
         attempts: u32,
         /// The last of them, if the history has it.
         last: Option<Run>,
     },
-    /// Too few of these replies tell whether it is due.
+    /// Too few nodes replied to tell whether the period is due. These are their replies.
     Unknown(Vec<Reply>),
     /// The start was not recorded: too few of these replies confirm it, or they came after the lock had ended.
     StartUnrecorded(Vec<Reply>),
@@ -131,7 +131,7 @@ pub struct Job {
 /// What the current batch is for.
 #[derive(Clone, Debug)]
 enum State {
-    /// Looking for a success without the lock. This step follows if there is none.
+    /// Checking for a success record without the lock. This step follows if there is none.
     Peeking(Step),
     Reading {
         is_retry: bool,
@@ -317,7 +317,7 @@ impl Job {
         Step::Send(Batch { delay: Duration::ZERO, calls, until })
     }
 
-    /// Returns the calls only while the lock is valid. Later, they could overwrite the next holder's records.
+    /// Returns the calls only while the lock is valid. After that, they could overwrite the next holder's records.
     fn under_lock(&self, calls: impl IntoIterator<Item = Call>, context: Context) -> Vec<Call> {
         calls.into_iter().filter(|_| !context.validity.is_zero()).collect()
     }

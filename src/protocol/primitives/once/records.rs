@@ -22,12 +22,12 @@ pub fn record_key(key: &Key, prefix: &[u8], period: &[u8]) -> Key {
     period_key(key, prefix, period, DONE_SUFFIX)
 }
 
-/// The record of a job's latest periods.
+/// The key of the record of a job's latest periods.
 pub fn history_key(key: &Key, prefix: &[u8]) -> Key {
     auxiliary_key(key, prefix, HISTORY_SUFFIX)
 }
 
-/// The id is in hex, so that no two pairs of key and id share a record.
+/// The period's id is hex-encoded, so that no two pairs of key and id share a record.
 fn period_key(key: &Key, prefix: &[u8], period: &[u8], suffix: &[u8]) -> Key {
     auxiliary_key(key, prefix, &[b":", hex(period).as_bytes(), suffix].concat())
 }
@@ -39,11 +39,8 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 /// One request to some nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Call {
-    /// The recipients.
     pub nodes: NodeSet,
-    /// The record.
     pub key: Key,
-    /// What to do with it.
     pub request: Auxiliary,
 }
 
@@ -93,7 +90,7 @@ pub enum Period {
 }
 
 impl Period {
-    /// Reads each node's reply to a read of the record.
+    /// Evaluates the replies to a read of the success record, one for each node.
     pub fn of(quorum: Quorum, replies: &[Reply]) -> Self {
         let missing = nodes_where(replies, |reply| *reply == Reply::Absent);
         if replies.iter().any(|reply| stored(reply).is_some()) {
@@ -116,7 +113,7 @@ pub fn is_read(quorum: Quorum, replies: &[Reply]) -> bool {
     quorum.is_reached_by(nodes_where(replies, |reply| *reply == Reply::Absent || stored(reply).is_some()))
 }
 
-/// The latest run that the replies to a read of a success describe.
+/// The latest successful run in the replies to a read of the success record.
 pub fn success(replies: &[Reply]) -> Option<Run> {
     replies.iter().filter_map(|reply| Run::decode(stored(reply)?)).max_by_key(|run| run.started)
 }
@@ -125,7 +122,7 @@ pub(super) fn stored(reply: &Reply) -> Option<&Arc<[u8]>> {
     if let Reply::Data(Data::Record(value)) = reply { Some(value) } else { None }
 }
 
-/// The attempts that one node has counted; `None` if it did not tell.
+/// The attempt count in one node's reply; `None` if the node gave no valid count.
 fn count(reply: &Reply) -> Option<u32> {
     match reply {
         Reply::Absent => Some(0),
@@ -157,7 +154,7 @@ impl<'a> Reading<'a> {
         self.counts.iter().filter_map(count).max().unwrap_or_default()
     }
 
-    /// Whether a quorum has told its count.
+    /// Whether a quorum has reported its attempt count.
     pub(super) fn is_counted(&self, quorum: Quorum) -> bool {
         quorum.is_reached_by(nodes_where(self.counts, |reply| count(reply).is_some()))
     }

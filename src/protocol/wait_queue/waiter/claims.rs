@@ -50,7 +50,7 @@ impl Waiter {
         }
     }
 
-    /// Handles a failed claim. `doubt` is the queue node's, handed back by the lease.
+    /// Handles a failed claim. `doubt` is the queue node's state, as returned by the lease's `surrender`.
     ///
     /// - On the best reachable node, the waiter keeps its reservation and retries.
     /// - On any other node, it gives the reservation up without a hand-over, backs off, and re-enters on the best node.
