@@ -21,8 +21,8 @@ pub(crate) enum Notice {
     Gone(NodeId),
 }
 
-/// The sender of notices to the janitor. It counts those in transit, or the client would seem idle while a cleanup is
-/// still in the channel.
+/// Sends notices to the janitor. It counts those in transit, because the client would otherwise seem idle while a
+/// cleanup is still in the channel.
 #[derive(Debug)]
 pub(crate) struct CleanupChannel {
     notices: mpsc::UnboundedSender<Notice>,
@@ -31,7 +31,6 @@ pub(crate) struct CleanupChannel {
 }
 
 impl CleanupChannel {
-    /// Creates the sender and the janitor's receiver.
     pub(crate) fn channel() -> (Arc<Self>, mpsc::UnboundedReceiver<Notice>) {
         let (notices, receiver) = mpsc::unbounded_channel();
         (

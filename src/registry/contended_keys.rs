@@ -49,17 +49,17 @@ impl ContendedKeys {
         &self.attempts[key.quick_hash() as usize % self.attempts.len()]
     }
 
-    /// As [`contended_keys::ContendedKeys::note`].
+    /// See [`contended_keys::ContendedKeys::note`].
     pub(crate) fn note(&self, key: &Key, node: NodeId) {
         self.change(|keys| keys.note(key, node));
     }
 
-    /// As [`contended_keys::ContendedKeys::contains`].
+    /// See [`contended_keys::ContendedKeys::contains`].
     pub(crate) fn contains(&self, key: &Key) -> bool {
         self.count.load(Ordering::Relaxed) > 0 && self.lock().contains(key)
     }
 
-    /// As [`contended_keys::ContendedKeys::released`].
+    /// See [`contended_keys::ContendedKeys::released`].
     pub(crate) fn released(&self, key: &Key, node: NodeId, reply: &Reply) {
         // Only these two replies can add a key. For the others, skip the mutex if there is no key to remove.
         if matches!(reply, Reply::Awaited | Reply::HandedOver) || self.count.load(Ordering::Relaxed) > 0 {

@@ -16,7 +16,8 @@ use crate::protocol::wait_queue::rank::NodeName;
 pub(crate) struct ListsInUse {
     quorum: Quorum,
     addresses: Box<[Arc<str>]>,
-    /// Whether this client records its start. It does not with `allow_other_lists`, so as not to lock out the others.
+    /// Whether this client records that it has started. With `allow_other_lists` it does not, so that it cannot lock
+    /// out the other clients.
     announces: bool,
     /// Whether the client has tried to take a lock. One that only inspects the nodes cannot conflict with others.
     takes_locks: AtomicBool,
@@ -123,8 +124,8 @@ impl ListsInUse {
         self.lock().iter().map(|seen| seen.record.clone()).collect()
     }
 
-    /// Judges this starting client. `first` are its first readings. A majority of the nodes must agree on a conflict,
-    /// so that one hostile node cannot lock clients out.
+    /// Decides whether this client may start. `first` are its first readings. A majority of the nodes must agree on a
+    /// conflict, so that one hostile node cannot lock clients out.
     pub(crate) fn compatibility(&self, first: &Records, now: Instant) -> Compatibility {
         let seen = self.lock();
         let mine = self.mine(&seen, now);

@@ -55,7 +55,6 @@ impl Wakeups {
         })
     }
 
-    /// This client's ID in the queues.
     pub(crate) fn client(&self) -> ClientId {
         self.client
     }
@@ -68,7 +67,7 @@ impl Wakeups {
         Listening { wakeups: self.clone(), owner }
     }
 
-    /// As [`Groups::handle_wake_up`]. Works from any thread, and never waits.
+    /// Calls [`Groups::handle_wake_up`]. Works from any thread, and never waits.
     pub(crate) fn heard(&self, node: NodeId, owner: Owner, key: Key) {
         let now = self.clock.now();
         let (owed, dropped) = self.change(|groups| {
@@ -100,13 +99,13 @@ impl Wakeups {
         self.due.notified().await;
     }
 
-    /// As [`Groups::handle_timeout`].
+    /// Calls [`Groups::handle_timeout`].
     pub(crate) fn handle_timeout(&self) {
         let now = self.clock.now();
         self.change(|groups| groups.handle_timeout(now));
     }
 
-    /// As [`Groups::handle_usable`].
+    /// Calls [`Groups::handle_usable`].
     pub(crate) fn usable(&self, node: NodeId) {
         self.change(|groups| groups.handle_usable(node));
     }

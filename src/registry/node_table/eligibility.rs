@@ -27,7 +27,7 @@ pub(super) struct Cell {
     task: AtomicWaker,
     /// The index of the node that this one duplicates.
     same_as: AtomicU8,
-    /// Its marker was replicated from that node and must be replaced.
+    /// Whether its marker was replicated from that node and must be replaced.
     has_copied_marker: AtomicBool,
 }
 
@@ -63,7 +63,7 @@ impl NodeTable {
         self.confirmation(node).map_or(server, |confirmation| confirmation.apply(server, now))
     }
 
-    /// The eligibility by the server's probes alone, ignoring its group's confirmation.
+    /// The eligibility according to the server's probes alone, ignoring its group's confirmation.
     pub(crate) fn server_eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
         let Some(cell) = self.cells.get(node.index()) else { return Eligibility::COUNTS };
         // Writers store `votes_from` before `checked_invalidations`, and this reads them in the opposite order. So a reader

@@ -30,9 +30,9 @@ pub(crate) struct GroupInfo {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Replica {
     pub(crate) address: Arc<str>,
-    /// It has acknowledged nothing on its present connection.
+    /// Whether it has acknowledged nothing on its current connection.
     pub(crate) is_syncing: bool,
-    /// It has not acknowledged anything for some seconds. A primary lists a vanished replica for up to a minute.
+    /// Whether it has acknowledged nothing for some seconds. A primary lists a vanished replica for up to a minute.
     pub(crate) is_silent: bool,
 }
 
