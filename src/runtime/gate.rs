@@ -1,4 +1,4 @@
-//! The gate that the writer of a read-write lock holds beside its key.
+//! The gate of a read-write lock: a second lock, which a writer holds to keep new readers out.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

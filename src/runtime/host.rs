@@ -32,7 +32,8 @@ use crate::protocol::wait_queue::rank::Ranks;
 use crate::protocol::wait_queue::waiter::ToSend;
 use crate::registry::{Attempt, Listening, Mailbox};
 
-/// After waiting this long for a lock that the client itself holds, a request logs that: the waiting task may be the holder.
+/// A request logs a message after waiting this long for a lock that its own client holds, because the waiting task may
+/// be the holder.
 const LONG_WAIT_FOR_OWN_LOCK: Duration = Duration::from_secs(10);
 
 /// The held leases of a request, which have no guards yet.
@@ -51,7 +52,6 @@ pub(crate) enum NotAcquired {
     Failed(Key, End),
 }
 
-/// The [`Host`] of one request.
 pub(super) struct RequestHost<'a> {
     shared: &'a Arc<Shared>,
     metrics_kind: metrics::Kind,
@@ -72,10 +72,11 @@ struct Running<'a> {
 
 /// The resources of a request while it is in a queue.
 struct Waiting {
-    /// A new mailbox for each owner, because its release ends the mailbox, which blocks fallback writes (rule 2).
+    /// Each owner gets a new mailbox, because releasing an owner ends its mailbox, and an ended mailbox blocks fallback
+    /// writes (rule 2).
     mailbox: Arc<Mailbox>,
     listening: Option<Listening>,
-    /// When the wait began; `None` once it was logged that the client holds the lock itself.
+    /// When the wait began; `None` after the message about [`LONG_WAIT_FOR_OWN_LOCK`] has been logged.
     since: Option<Instant>,
     _counted: Option<Counted>,
     _gauge: metrics::Waiting,

@@ -18,7 +18,7 @@ pub(crate) struct Request {
     pub(crate) keeping: KeepAlive,
     /// The lock's fencing token, if it has one.
     pub(crate) carry: Option<Carry>,
-    /// The transferred state; `None` if the parts are from another machine and not portable.
+    /// The transferred state; `None` if the `LockParts` are from another machine and not portable.
     pub(crate) resumed: Option<Resumed>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) enum NotResumed {
     Closed,
     /// The client's runtime has ended.
     RuntimeEnded,
-    /// The parts cannot prove that the lock was held continuously.
+    /// The transferred `LockParts` cannot prove that the lock was held continuously.
     Unknowable,
     /// Its validity ended before it was resumed.
     Expired,

@@ -1,4 +1,4 @@
-//! What only some held leases have: a holder record, and a minimum hold.
+//! The optional features of a held lease: a holder record, and a minimum hold.
 
 use std::sync::Arc;
 use std::time::Duration;
