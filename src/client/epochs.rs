@@ -251,7 +251,7 @@ impl Epochs {
     /// suffices.
     async fn until_it_votes(&self, present: &Epoch, next: &Shared) -> Result<(), ChangeError> {
         let Settings { delay, clock, config, .. } = &self.settings;
-        let delay = delay.map_or(Duration::ZERO, |delay| delay.least());
+        let delay = delay.map_or(Duration::ZERO, |delay| delay.min_age());
         // The probe interval also covers the few seconds for which a new group waits in addition.
         let longest = delay.saturating_add(PROBE_INTERVAL).saturating_add(config.connect_timeout());
         let until = clock.now().after(longest);

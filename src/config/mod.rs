@@ -321,9 +321,9 @@ mod tests {
     #[test]
     fn the_restart_delay_covers_the_longest_ttl() {
         let config = Config { ttl: ms(1_000), max_ttl: Some(ms(5_000)), ..Config::default() };
-        assert_eq!(config.delay().unwrap().unwrap().least(), ms(5_052));
+        assert_eq!(config.delay().unwrap().unwrap().min_age(), ms(5_052));
         let longer = Config { delay: Delay::Of(ms(20_000)), ..config.clone() };
-        assert_eq!(longer.delay().unwrap().unwrap().least(), ms(20_202));
+        assert_eq!(longer.delay().unwrap().unwrap().min_age(), ms(20_202));
         assert!(longer.check(three()).is_ok());
         let shorter = Config { delay: Delay::Of(ms(4_999)), ..config.clone() };
         let error = shorter.check(three()).unwrap_err();

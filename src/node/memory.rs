@@ -110,7 +110,7 @@ impl Server {
     fn eligibility(&self, delay: Option<RestartDelay>) -> Eligibility {
         let (at, age) = self.lock().memory;
         delay.map_or(Eligibility::COUNTS, |delay| {
-            Eligibility::CountsFrom(at.after(delay.least().saturating_sub(age)))
+            Eligibility::CountsFrom(at.after(delay.min_age().saturating_sub(age)))
         })
     }
 

@@ -190,12 +190,12 @@ impl Shared {
         let (Some(delay), Some(remaining)) = (self.delay, holder.and_then(|holder| holder.remaining)) else {
             return;
         };
-        if remaining > delay.least() && !self.restart_delay_is_short.swap(true, Ordering::Relaxed) {
+        if remaining > delay.min_age() && !self.restart_delay_is_short.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 safety = true,
                 %key,
                 ?remaining,
-                delay = ?delay.least(),
+                delay = ?delay.min_age(),
                 "a lock lives longer than the restart delay of this client: set restart_delay to the longest TTL that any \
                  client uses for this name, or a node that restarts may give the lock to a second holder"
             );

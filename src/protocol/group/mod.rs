@@ -180,7 +180,7 @@ impl Confirmer {
     /// reports no replicas. Without a restart `delay`, which is meant for tests, a new term is not waited out either.
     pub fn new(confirm: u8, quorum: Quorum, delay: Option<RestartDelay>) -> Self {
         let handover = delay.map_or(Duration::ZERO, |delay| predecessor_wait(delay.drift()));
-        let grant_wait = handover.saturating_add(delay.map_or(Duration::ZERO, RestartDelay::least));
+        let grant_wait = handover.saturating_add(delay.map_or(Duration::ZERO, RestartDelay::min_age));
         // G5: with several nodes, a lock can stay valid on the others while the old primary expires its key and grants it to
         // another client. The new primary's stale copy of the key must not confirm an extension until that grant has
         // expired.

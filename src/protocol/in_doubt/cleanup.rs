@@ -96,7 +96,7 @@ impl Cleanup {
     }
 
     /// The longest lifetime of this owner's key, including the margins.
-    pub fn life(&self) -> Duration {
+    pub fn key_lifetime(&self) -> Duration {
         self.key_lifetime
     }
 
@@ -106,7 +106,7 @@ impl Cleanup {
     }
 
     /// Whether the node has replied to a release.
-    pub fn is_heard(&self) -> bool {
+    pub fn has_replied(&self) -> bool {
         self.has_replied
     }
 
@@ -118,7 +118,7 @@ impl Cleanup {
     /// Applies a reply to the compare-and-delete; `None` if it settles the cleanup.
     ///
     /// Any definite reply shows that the owner has left the queue. The first one also shows that the node is running,
-    /// so the key of an unanswered set expires within one [`life`](Self::life).
+    /// so the key of an unanswered set expires within one [`key_lifetime`](Self::key_lifetime).
     ///
     /// A poll from a dead connection may still be executed later. It can give the owner one reservation, or queue it
     /// again; then the client receives at most one wake-up, and passes the key on.

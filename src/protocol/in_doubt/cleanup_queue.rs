@@ -109,7 +109,7 @@ impl CleanupQueue {
         cleanup.handle_connections_closed(before, since);
         node.gone.into_iter().for_each(|since| cleanup.handle_gone(since));
         let others = if node.ends.is_empty() { Duration::ZERO } else { node.longest_key_lifetime };
-        (node.last_activity, node.longest_key_lifetime) = (now, others.max(cleanup.life()));
+        (node.last_activity, node.longest_key_lifetime) = (now, others.max(cleanup.key_lifetime()));
         node.due.insert((now, id));
         node.ends.insert((cleanup.ends(), id));
         let full = node.ends.len() > MAX_CLEANUPS_PER_NODE;

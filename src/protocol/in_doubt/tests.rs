@@ -78,7 +78,7 @@ fn a_cleanup_tells_what_was_answered() {
     );
     let heard =
         cleanup(unanswered_set(), 1).after(C2, &Reply::Absent, at(1)).expect("the set may be on its way");
-    assert!(heard.is_heard() && !cleanup(unanswered_set(), 1).is_heard());
+    assert!(heard.has_replied() && !cleanup(unanswered_set(), 1).has_replied());
 }
 
 /// Once a reply shows that the owner has left the queue, the cleanup covers only a key from a late poll.
@@ -124,7 +124,7 @@ fn a_release_that_found_a_waiter_owes_the_hand_over() {
     let Operation::HandOver { client: by, hand_over: life, .. } = left.operation() else {
         panic!("{:?}", left.operation());
     };
-    assert_eq!((by, life, left.is_heard()), (client, hand_over, true));
+    assert_eq!((by, life, left.has_replied()), (client, hand_over, true));
     assert_eq!(left.after(C1, &Reply::Absent, at(2)), None);
 }
 

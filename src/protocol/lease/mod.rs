@@ -327,7 +327,7 @@ impl Lease {
                 .fence
                 .map(|fence| Box::new(Fencing::new(fence, options.near, options.expected, now))),
         };
-        if options.reservation.is_some_and(|reservation| reservation.patient) {
+        if options.reservation.is_some_and(|reservation| reservation.retries_refusals) {
             lease.retry_refusals();
         }
         lease

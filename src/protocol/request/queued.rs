@@ -172,7 +172,7 @@ impl Queued {
             // It is this reader's turn, so it does not yield to a writer at the gate.
             lease.share(None);
         }
-        if reservation.patient {
+        if reservation.retries_refusals {
             lease.retry_refusals();
         }
         Some(lease)

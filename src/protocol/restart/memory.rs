@@ -316,8 +316,8 @@ impl Memory {
     /// address.
     fn record_run_change(&mut self, before: Option<Id>, run: Option<Id>, now: Instant) {
         if !self.expects_failovers && run.is_some() && self.earlier_runs.contains(&run) {
-            let least = self.delay.map(RestartDelay::least).unwrap_or_default();
-            self.alternates_until = now.after(ALTERNATION_HOLDOFF.max(least));
+            let min_age = self.delay.map(RestartDelay::min_age).unwrap_or_default();
+            self.alternates_until = now.after(ALTERNATION_HOLDOFF.max(min_age));
         }
         self.earlier_runs[self.run_changes % RUN_HISTORY_LEN] = before;
         self.run_changes += 1;

@@ -52,7 +52,7 @@ impl RestartDelay {
     }
 
     /// The delay including its drift allowance.
-    pub fn least(self) -> Duration {
+    pub fn min_age(self) -> Duration {
         self.min_age
     }
 

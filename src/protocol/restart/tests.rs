@@ -62,7 +62,7 @@ fn young(until: Instant) -> Option<Uncounted> {
 /// The required memory age is delay × (1 + drift) + 2 ms, and the bound is inclusive.
 #[test]
 fn the_delay_includes_the_drift_allowance() {
-    assert_eq!(delay().least(), MIN_AGE);
+    assert_eq!(delay().min_age(), MIN_AGE);
     let eligibility = Eligibility::CountsFrom(at(10));
     assert_eq!(eligibility.objection(at(9)), young(at(10)));
     assert_eq!(eligibility.objection(at(10)), None);

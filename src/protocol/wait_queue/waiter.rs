@@ -90,7 +90,7 @@ pub struct Reservation {
     /// What the claiming owner may have written to that node.
     pub doubt: Doubt,
     /// Whether the claim retries refusing nodes within its round.
-    pub patient: bool,
+    pub retries_refusals: bool,
 }
 
 /// What a waiter reports to its driver.
@@ -554,10 +554,13 @@ impl Waiter {
         self.push(operation, None);
     }
 
-    fn claim(&mut self, patient: bool) {
+    fn claim(&mut self, retries_refusals: bool) {
         self.state = State::Claiming;
-        self.event =
-            Some(Event::Claim(Reservation { node: self.current_node(), doubt: self.own.doubt, patient }));
+        self.event = Some(Event::Claim(Reservation {
+            node: self.current_node(),
+            doubt: self.own.doubt,
+            retries_refusals,
+        }));
     }
 
     fn handle_place(&mut self, place: Place, now: Instant) {

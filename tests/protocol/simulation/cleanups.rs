@@ -103,14 +103,14 @@ impl World {
     pub fn take_on(&mut self, client: usize, owner: usize, cleanup: Cleanup, named: bool) {
         let node = cleanup.node.index();
         let (record, now) = (&self.owners[owner], self.cleanup_now(client));
-        let finding = if cleanup.is_heard() {
+        let finding = if cleanup.has_replied() {
             invariants::answer_bounds_cleanup(record, node, cleanup.ends(), now)
         } else {
             invariants::cleanup_is_bounded(record, &cleanup)
         };
         self.demand(Invariant::CleanupsAreBounded, finding);
         self.owners[owner].nodes[node].released = true;
-        let (unanswered, heard) = (!cleanup.is_answered(), cleanup.is_heard());
+        let (unanswered, heard) = (!cleanup.is_answered(), cleanup.has_replied());
         let cleanup = self.falsify_cleanup(cleanup, now);
         let actor = &mut self.clients[client];
         let (number, to) = (actor.cleanups.len(), cleanup.node);

@@ -37,8 +37,8 @@ fn doubt() -> Doubt {
 }
 
 /// A claim on five nodes, with the reservation.
-fn claim(patient: bool) -> Lease {
-    claim_with(Some(Reservation { node: NodeId::new(VOTER), doubt: doubt(), patient }))
+fn claim(retries_refusals: bool) -> Lease {
+    claim_with(Some(Reservation { node: NodeId::new(VOTER), doubt: doubt(), retries_refusals }))
 }
 
 /// A claim on five nodes, with known queue nodes.
@@ -60,8 +60,11 @@ fn a_reply_to_the_claim_proves_earlier_polls_executed() {
         (C1, unknown(), false),
         (ConnectionId(2), Reply::Granted, false),
     ] {
-        let mut lease =
-            claim_with(Some(Reservation { node: NodeId::new(VOTER), doubt: looking, patient: false }));
+        let mut lease = claim_with(Some(Reservation {
+            node: NodeId::new(VOTER),
+            doubt: looking,
+            retries_refusals: false,
+        }));
         while let Some(ToSend { node, call, operation, .. }) = lease.poll_send() {
             lease.handle_sent(node, call, Ok(connection), at(0));
             let reply = if node.index() == VOTER { reply.clone() } else { Reply::Granted };
@@ -78,8 +81,8 @@ fn other() -> Reply {
     Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes([9; 16])), remaining: None })
 }
 
-/// Claims go out in the order of releases, starting with a quorum that ends with the voter. A patient claim sends plain
-/// sets to all nodes but the voter; any other sends claims everywhere.
+/// Claims go out in the order of releases, starting with a quorum that ends with the voter. A claim with
+/// `retries_refusals` sends plain sets to all nodes but the voter; any other sends claims everywhere.
 #[test]
 fn claims_go_in_the_order_of_releases() {
     let sends = drain(&mut claim(true), at(0));
@@ -96,8 +99,8 @@ fn claims_go_in_the_order_of_releases() {
     assert_ne!(names(&sends)[..2], [(0, "claim"), (2, "claim")]);
 }
 
-/// A patient claim retries a refusing node, and counts the refusal only when the retry budget ends. A reply after the
-/// verdict is final.
+/// A claim with `retries_refusals` retries a refusing node, and counts the refusal only when the retry budget ends. A
+/// reply after the verdict is final.
 #[test]
 fn refusals_are_not_final_for_a_patient_claim() {
     let mut lease = claim(true);
@@ -219,7 +222,7 @@ fn a_release_asks_unless_a_waiter_is_known() {
     assert_eq!(released(Options::default(), Asking::Set, &[0, 1]), hands_over);
     let contended = Options { contended: true, ..Options::default() };
     assert_eq!(released(contended, Asking::Set, &[0, 1, 2]), hands_over);
-    let reservation = Some(Reservation { node: NodeId::new(VOTER), doubt: doubt(), patient: false });
+    let reservation = Some(Reservation { node: NodeId::new(VOTER), doubt: doubt(), retries_refusals: false });
     assert_eq!(
         released(Options { reservation, ..Options::default() }, Asking::Claim, &[0, 1, 2]),
         hands_over
@@ -258,7 +261,7 @@ fn a_release_asks_where_waiters_may_be() {
 /// If the ranking has changed since the claim, waiters may be in the old queue and in the new one.
 #[test]
 fn a_release_hands_over_in_old_and_new_queues() {
-    let reservation = Reservation { node: NodeId::new(VOTER), doubt: doubt(), patient: false };
+    let reservation = Reservation { node: NodeId::new(VOTER), doubt: doubt(), retries_refusals: false };
     let options = Options { queues: Some(one(3)), reservation: Some(reservation), ..Options::default() };
     let mut lease = Lease::acquire(terms(5), key(), OWNER, Asking::Claim, options, at(0));
     round_trip(&mut lease, at(0), &Reply::Granted, at(1));

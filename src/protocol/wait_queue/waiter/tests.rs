@@ -54,7 +54,7 @@ fn drain(waiter: &mut Waiter, connection: ConnectionId, now: Instant) -> Vec<(Ca
 fn claimed(waiter: &mut Waiter) -> Option<bool> {
     let Some(Event::Claim(vote)) = waiter.poll_event() else { return None };
     assert_eq!((vote.node, vote.doubt), (waiter.node(), waiter.doubt()));
-    Some(vote.patient)
+    Some(vote.retries_refusals)
 }
 
 /// Rule 2: after a failed claim, a new owner takes over the entry and the reservation, and the old one is never sent
