@@ -1,7 +1,7 @@
-//! One client: carries the messages of the shipped `Request`, `Lease` and `CleanupQueue`, as the runtime does.
+//! One client: carries the messages of the library's `Request`, `Lease` and `CleanupQueue`, as the runtime does.
 //!
-//! It has no policy. What it does next (ask, extend, let go, wait no longer) is chosen by the search, at every moment
-//! at which it could be done.
+//! It makes no decisions. The search chooses its next action (acquire, extend, drop, time out), and tries each one at
+//! every point where it is possible.
 
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::fencing::{Carry, Fence, FencingToken, Retention};
@@ -23,28 +23,28 @@ use super::witness::Witness;
 use crate::simulation::bugs::Bug;
 use crate::simulation::invariants::{Finding, Invariant, require};
 
-/// What can befall a client, or be done by it.
+/// An input to a client: an action of its caller, or an event from outside.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Stimulus {
-    /// It asks all nodes for the lock.
+    /// The client sends an acquire to all nodes.
     Try,
     Extend,
     /// The future or guard is dropped.
     Drop,
-    /// It waits for answers no longer.
+    /// The current round times out.
     TimeOut,
-    /// It takes its lock apart, for another process.
+    /// The client turns its lock into parts, to transfer it to another process.
     HandOn,
-    /// Its process ends.
+    /// The client's process exits.
     Die,
-    /// A node has given this owner its vote.
+    /// A wake-up arrives: the node has reserved the key for this owner.
     Wake {
         node: u8,
         owner: Owner,
     },
-    /// It goes on with a lock that was taken apart.
+    /// The client resumes a lock that another process transferred.
     Resume(Parcel),
-    /// What it took apart is another's now.
+    /// Another client has taken the parts of the lock that this one transferred.
     Forget,
     Answer {
         node: u8,
@@ -55,31 +55,31 @@ pub enum Stimulus {
     Lose {
         node: u8,
     },
-    /// There is a new one, to a node that is this now.
+    /// The client reconnects to a node. `present` is that node's current run.
     Connect {
         node: u8,
         present: Present,
     },
-    /// Time went by: cleanups are looked at, and a waiter looks at its node.
+    /// Time has advanced: due cleanups are retried, and a waiter polls its queue.
     Settle,
 }
 
-/// A lock on its way to another process.
+/// A lock in transfer to another process, like `LockParts`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Parcel {
     pub owner: Owner,
-    /// Until when it was valid, if the other process has the same clock.
+    /// The end of its validity, if the other process has the same clock.
     pub(super) before: Option<Instant>,
     owed: bool,
     token: Option<FencingToken>,
 }
 
-/// A client's access to one node.
+/// A client's connection to one node.
 #[derive(Clone, Copy, Debug)]
 struct Door {
     open: bool,
     connection: ConnectionId,
-    /// What is known of the node's memory; `None` if no node is restarted.
+    /// The client's evidence of data loss on the node; `None` if the scope restarts no node.
     known: Option<Known>,
 }
 
@@ -89,31 +89,31 @@ pub struct Client {
     pub(super) lease: Option<Lease>,
     pub(super) requester: Requester,
     pub(super) cleanup_queue: CleanupQueue,
-    /// Settlements that are not answered yet.
+    /// The number of cleanup retries in flight.
     settling: u8,
     doors: [Door; NODES],
     pub(super) tries: u8,
     extensions: u8,
-    /// What it has taken apart, or could not resume.
+    /// A lock that the client has turned into parts, or could not resume.
     pub(super) parcel: Option<Parcel>,
-    /// What it resumes.
+    /// The parts from which the current lease is resumed.
     pub(super) resumed: Option<Parcel>,
     pub(super) witness: Witness,
-    /// Answers that are kept from it while an injected bug does so.
+    /// Replies that an injected bug holds back.
     pub(super) withheld: Vec<Answer>,
     dead: bool,
 }
 
-/// What follows from a stimulus, beside the client's new state.
+/// The outputs of a stimulus, besides the client's new state.
 #[derive(Debug, Default)]
 pub struct Effects {
     pub sends: Vec<(NodeId, Call)>,
     pub sights: Sights,
-    /// The token of a lock that is held from now on.
+    /// The fencing token of a lock that was just acquired.
     pub token: Option<u64>,
     /// The first invariant that did not hold.
     pub violation: Option<(Invariant, String)>,
-    /// What happened, told for people; empty unless it is asked for.
+    /// A readable trace of what happened; `None` unless one was requested.
     pub story: Option<Vec<String>>,
     pub broken: Option<Bug>,
 }
@@ -133,29 +133,29 @@ impl Effects {
     }
 }
 
-/// What the search has to know of a client at a glance.
+/// The part of a client's state that the search reads, cached for each distinct client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
-    /// Of the lease that it has, or of its place in the queue.
+    /// The owner of its lease, or of its queue entry.
     pub owner: Option<Owner>,
-    /// Until when it may act under it.
+    /// Until when the holder relies on its lock.
     pub valid_until: Option<Instant>,
     pub token: Option<FencingToken>,
     pub parcel: Option<Parcel>,
-    /// It has asked for the lock before.
+    /// Whether it has started an acquire yet.
     pub begun: bool,
     pub can_try: bool,
     pub can_resume: bool,
     pub can_extend: bool,
     pub can_hand_on: bool,
-    /// For answers to a round.
+    /// Whether a round is waiting for replies.
     pub waits: bool,
-    /// For the lock, in the queue.
+    /// Whether it waits in the queue.
     pub queues: bool,
     pub dead: bool,
     pub settles: bool,
     pub connected: NodeSet,
-    /// Nodes to which it owes something.
+    /// The nodes for which it has pending cleanups.
     pub owes: NodeSet,
 }
 
@@ -180,7 +180,7 @@ impl Client {
         }
     }
 
-    /// What is left of one whose process has ended.
+    /// The state of this client after its process has exited.
     fn dead(&self, scope: &Scope) -> Self {
         let mut dead = Self { dead: true, tries: 0, extensions: 0, ..Self::new(self.number, scope) };
         dead.doors.iter_mut().for_each(|door| door.open = false);
@@ -207,7 +207,7 @@ impl Client {
             can_try: idle && !program.resumes,
             can_resume: idle && program.resumes,
             can_extend: held && self.extensions > 0,
-            // For another machine, the nodes have to know of every set.
+            // A transfer to another machine requires that no write is in flight.
             can_hand_on: held
                 && program
                     .hands_on
@@ -222,7 +222,7 @@ impl Client {
         }
     }
 
-    /// Takes in one stimulus. Calls and replies are given as they are, beside their numbers.
+    /// Processes one stimulus. For [`Stimulus::Answer`], `answered` has the call and the reply that its IDs refer to.
     pub fn take(
         &mut self,
         scope: &Scope,
@@ -314,7 +314,7 @@ impl Client {
         }
     }
 
-    /// As `LockGuard::into_parts` does.
+    /// Turns the lock into parts, as `LockGuard::into_parts` does.
     fn hand_on(&mut self, scope: &Scope, effects: &mut Effects) {
         let Some(mut lease) = self.lease.take() else { return };
         effects.tell(|| format!("{} takes its lock apart, for another process", self.name()));
@@ -370,7 +370,7 @@ impl Client {
             Purpose::Settlement(cleanup) => {
                 self.settling -= 1;
                 let granted = Reply::Granted;
-                // "Deleted" on the connection of everything before.
+                // The injected bug reports "deleted" in place of the real reply.
                 let (connection, reply) = match scope.settles_falsely(reply) {
                     true => (call.connection, &granted),
                     false => (call.connection, reply),
@@ -412,7 +412,7 @@ impl Client {
         self.see_decision(scope, number, &call.operation, effects);
     }
 
-    /// Takes everything that the lease has to give: sends first, then what happened, until there is nothing.
+    /// Drains the lease: first its sends, then its events, until there are none.
     pub(super) fn drain(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         loop {
             self.see_validity(scope, now, effects);
@@ -449,7 +449,7 @@ impl Client {
         }
     }
 
-    /// Hands a call to a node's door.
+    /// Puts a call on the connection to a node, if that is open.
     pub(super) fn send(
         &self,
         node: NodeId,
@@ -465,7 +465,7 @@ impl Client {
         Ok(door.connection)
     }
 
-    /// Sends what is owed and due.
+    /// Sends the cleanups that are due.
     fn settle(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         let now = scope.cleanup_now(now);
         let before = self.cleanup_queue.settled();
@@ -492,7 +492,8 @@ impl Client {
             effects.sights.add(Seen::CleanupSettled);
         }
         if self.cleanup_queue.open() == 0 && self.settling == 0 {
-            // An empty cleanup queue is as good as new: it only counts what was there.
+            // An empty cleanup queue differs from a new one only in its counters. Reset it, so that equal states
+            // compare equal.
             self.cleanup_queue = CleanupQueue::default();
         }
     }

@@ -1,4 +1,4 @@
-//! What must happen somewhere in a scope. In a search in which no client ever gets the lock, every invariant would hold.
+//! Events that must occur somewhere in a scope. If no client ever got the lock, every invariant would hold trivially.
 
 use std::fmt;
 
@@ -11,29 +11,29 @@ counters! {
     HeldAfterSplit,
     /// No contender had a quorum.
     SplitVote,
-    /// Another held the lock, or the vote was split.
+    /// Another client held the lock, or the vote was split.
     Contended,
-    /// Too few nodes answered.
+    /// Too few nodes replied.
     Unavailable,
-    /// Failed by the restart delay alone.
+    /// An acquire failed only because of the restart delay.
     TooYoung,
-    /// Enough grants, and too late.
+    /// A quorum granted, but too late.
     Exhausted,
-    /// A grant that does not count.
+    /// A grant did not count, because its node was in the restart delay.
     YoungNode,
     /// A lock was extended.
     Extended,
-    /// An extension was not confirmed, and the old validity stood.
+    /// An extension was not confirmed, and the old validity remained.
     Unconfirmed,
-    /// An extension found the quorum gone.
+    /// An extension found that too few nodes still had the key.
     ExtensionLost,
-    /// An extension's quorum came after the old validity.
+    /// An extension reached its quorum after the old validity had ended.
     ExtensionTooLate,
-    /// An answer settled a cleanup.
+    /// A reply settled a cleanup.
     CleanupSettled,
     /// A cleanup was left to the TTL.
     CleanupLeftToTtl,
-    /// A validity ended while its holder was still there.
+    /// A lock expired before its holder released it.
     Expired,
     /// A set was executed after its connection had ended.
     StraySet,
@@ -41,15 +41,15 @@ counters! {
     Raised,
     /// A key was set again where it was missing.
     Healed,
-    /// A lock was handed on to another process.
+    /// A lock was transferred to another process.
     HandedOn,
-    /// Another process went on with a lock.
+    /// Another process resumed a lock.
     Resumed,
     /// A woken waiter got the lock.
     HandedOver,
-    /// A waiter got the lock after a look at its node: it was not woken, or not in time.
+    /// A waiter found its reservation by polling: it was not woken, or not in time.
     VoteFound,
-    /// A claim from the queue failed, and the waiter kept its vote.
+    /// A claim from the queue failed, and the waiter kept its reservation.
     VoteKept,
     /// A hand-over went to a waiter behind one that had died.
     DeadPassedOver,
@@ -57,7 +57,7 @@ counters! {
     StaleWakeUp,
 }
 
-/// What was seen.
+/// A set of [`Seen`] events.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sights(u64);
 

@@ -1,6 +1,6 @@
-//! One client as the `Host` of the shipped `Request`.
+//! One client as the `Host` of the library's `Request`.
 //!
-//! It has no policy. When it asks, retries, gives up, hears a wake-up or dies is chosen by the search.
+//! It makes no decisions. The search chooses when it acquires, retries, gives up, receives a wake-up or dies.
 
 use std::fmt;
 use std::time::Duration;
@@ -32,29 +32,29 @@ use crate::simulation::invariants::{Invariant, require};
 /// The reply timeout of a client that waits in the queue.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
-/// The least that a request waits between two attempts.
+/// The shortest pause of a request between two attempts.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 
-/// A client's request, and its part in the queue.
+/// A client's request, and its state in the wait queue.
 #[derive(Clone, Debug)]
 pub struct Requester {
-    /// Until it has the lock or gives up.
+    /// `None` once it has the lock or has given up.
     pub request: Option<Request>,
     groups: OwnGroups,
-    /// How many owners it had.
+    /// How many owners it has created.
     owners: u8,
     /// The owner that it listens for, unless a lease has taken that over.
     listens: Option<Owner>,
     /// The event of its lease that the request has yet to take.
     pub event: Option<Event>,
-    /// The last owner whose late wake-up was answered by a release, and when. The next one within a short time needs
-    /// none.
+    /// The last owner whose late wake-up was passed on by a release, and when. A repeated wake-up within a short time
+    /// needs no second release.
     answered: Option<(Owner, Instant)>,
-    /// It was given a vote by the reply to a poll, and not by a wake-up.
+    /// Whether it learnt of its reservation from the reply to a poll, and not from a wake-up.
     found: bool,
 }
 
-/// The groups of a client, made when they are needed.
+/// A client's `Groups`, created on first use.
 #[derive(Clone, Debug)]
 struct OwnGroups {
     client: ClientId,
@@ -77,7 +77,7 @@ impl Scope {
         rank::rank(&self.key(), &names, self.quorum())
     }
 
-    /// Whether this node keeps the queue: as long as it is well, no client waits at another one.
+    /// Whether this node keeps the queue. It ranks first, and no waiter here fails over to another.
     pub fn keeps_queue(&self, node: usize) -> bool {
         self.queue && self.ranks().as_slice().first() == Some(&NodeId::new(node))
     }
@@ -94,7 +94,7 @@ impl Requester {
     }
 }
 
-/// A client during one stimulus.
+/// The request's `Host` for the duration of one stimulus.
 struct Actor<'a> {
     client: &'a mut Client,
     scope: &'a Scope,
@@ -254,7 +254,7 @@ impl Client {
         if self.requester.request.is_some() {
             return self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
         }
-        // A poll never times out here. A round does when the search says so.
+        // A poll never times out here. A round times out when the search chooses.
         let timeouts = if queues { Timeouts::fixed(PATIENCE) } else { scope.terms().timeouts };
         let spec = Spec {
             target: Target::Lock(scope.key()),
@@ -316,7 +316,7 @@ impl Client {
         !signals.is_empty()
     }
 
-    /// Forgets a lease that is over. Its cleanups see to the replies to its release.
+    /// Forgets a lease that is over. Its cleanups handle the replies to its release.
     pub(super) fn forget_ended_lease(&mut self, now: Instant) {
         if let Some(lease) = self.lease.take_if(|lease| lease.end().is_some()) {
             self.requester.groups.get().forget(lease.owner(), now);
@@ -329,7 +329,7 @@ impl Client {
         }
     }
 
-    /// The reply to a poll.
+    /// Processes the reply to a queue poll.
     pub(super) fn hear_poll(&mut self, scope: &Scope, answer: Answer, effects: &mut Effects) {
         if self.requester.request.is_some() && self.lease.is_none() {
             self.requester.found = answer.reply == Reply::Reserved;
@@ -339,7 +339,7 @@ impl Client {
         });
     }
 
-    /// A node says that it has given its vote to an owner of this client.
+    /// Processes a wake-up: the node has reserved the key for an owner of this client.
     pub(super) fn wake(
         &mut self,
         scope: &Scope,
@@ -366,7 +366,7 @@ impl Client {
         self.requester.found = false;
     }
 
-    /// Time went by: the waiter polls again, if it is due.
+    /// Time has advanced, so the waiter polls again if that is due.
     pub(super) fn poll_again(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         if self.queues(scope) && !scope.never_polls() {
             self.requester.groups.get().handle_timeout(now);
@@ -381,13 +381,13 @@ impl Client {
     }
 }
 
-/// A value with hash maps, which print the same things in any order: here each `{…}` is sorted.
+/// Gives a value that contains hash maps a deterministic `Debug` output, by sorting the entries of each `{…}`.
 #[derive(Clone)]
 pub struct Unordered<T>(pub T);
 
 impl<T: fmt::Debug> fmt::Debug for Unordered<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // What was before each bracket that is open, and the parts in it so far.
+        // For each open bracket: the text before it, and the comma-separated parts inside it so far.
         let mut open: Vec<(String, Vec<String>)> = Vec::new();
         let mut part = String::new();
         for sign in format!("{:?}", self.0).chars() {

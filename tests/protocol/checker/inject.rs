@@ -1,5 +1,5 @@
-//! What each injected bug of `simulation/bugs.rs` does here, if this world can express it. All of it happens at the
-//! boundary, as in the simulation: the protocol is told something else, or what it asks for is left undone.
+//! The effect of each injected bug of `simulation/bugs.rs` in the model checker, if it can be expressed here. As in the
+//! simulation, bugs act at the boundary: the protocol gets false input, or its commands are not carried out.
 
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::fencing::Fence;
@@ -22,7 +22,7 @@ impl Scope {
         self.broken == Some(bug)
     }
 
-    /// What a node takes for the present.
+    /// The time on a node's clock in this step.
     pub fn node_moment(&self, step: u8) -> Instant {
         match self.broken {
             Some(Bug::DriftBeyondBound) => self.moment(2 * step),
@@ -31,7 +31,7 @@ impl Scope {
         }
     }
 
-    /// What a client takes for the present: the first one may have stood still, or its clock was set back.
+    /// The time on a client's clock in this step. A bug may pause the first client's clock, or set it back.
     pub fn client_moment(&self, client: u8, step: u8) -> Instant {
         match self.broken {
             Some(Bug::WallClock | Bug::ClockSleeps) if client == 0 => self.moment(step.saturating_sub(1)),
@@ -39,12 +39,12 @@ impl Scope {
         }
     }
 
-    /// What the one who settles cleanups takes for the present.
+    /// The time that the cleanup queue is given.
     pub fn cleanup_now(&self, now: Instant) -> Instant {
         if self.has(Bug::CleanupsEndEarly) { now.after(self.ttl().duration() * 100) } else { now }
     }
 
-    /// A cleanup as it is taken on: unchanged, unless silence is taken for an answer.
+    /// The cleanup that enters the cleanup queue. It is unchanged, unless a bug treats silence as a reply.
     pub fn falsify_cleanup(&self, cleanup: Cleanup, now: Instant) -> Cleanup {
         if !self.has(Bug::CleanupsEndInSilence) {
             return cleanup;
@@ -52,7 +52,7 @@ impl Scope {
         cleanup.clone().after(ConnectionId(u64::MAX), &Reply::Absent, now).unwrap_or(cleanup)
     }
 
-    /// Whether an answer is taken for one that settles a cleanup.
+    /// Whether a bug makes this reply settle a cleanup.
     pub fn settles_falsely(&self, reply: &Reply) -> bool {
         self.has(Bug::DenialSettles) && reply.denies_ownership()
             || self.has(Bug::HandOverForgotten) && *reply == Reply::Awaited
@@ -63,7 +63,7 @@ impl Scope {
         self.has(Bug::UndoOnlyGrants) && !granted.contains(node)
     }
 
-    /// Whether a waiter leaves its queue without a word.
+    /// Whether a waiter leaves its queue without sending a release.
     pub fn leaves_without_release(&self) -> bool {
         self.has(Bug::LeavesWithoutRelease)
     }
@@ -73,12 +73,12 @@ impl Scope {
         self.has(Bug::StaleWakeUpIgnored)
     }
 
-    /// Whether an owner waits on although it was released.
+    /// Whether an owner stays in the queue although it was released.
     pub fn keeps_owner(&self) -> bool {
         self.has(Bug::HeadKeepsItsOwner)
     }
 
-    /// Whether no waiter looks at its node again.
+    /// Whether waiters never poll again.
     pub fn never_polls(&self) -> bool {
         self.has(Bug::NeverWokenNorPolling)
     }
@@ -88,14 +88,14 @@ impl Scope {
         self.has(Bug::CleanupForgottenAtDoor)
     }
 
-    /// Which of so many requests is executed next.
+    /// The index of the request that a node executes next, out of this many on one connection.
     pub fn first_of(&self, requests: usize) -> usize {
         usize::from(self.has(Bug::OrderNotKept) && requests > 1)
     }
 }
 
 impl Client {
-    /// The moment that the lease is told.
+    /// The time that the lease is given.
     pub fn lease_now(&self, scope: &Scope, now: Instant) -> Instant {
         let lease = self.lease.as_ref();
         match (scope.broken, self.witness.acts_until, lease) {
@@ -107,7 +107,7 @@ impl Client {
         }
     }
 
-    /// What the holder takes for the end of its validity.
+    /// The end of the validity as the holder sees it. `told` is the one that the lease reports.
     pub fn falsify_validity(&self, scope: &Scope, told: Option<Instant>, now: Instant) -> Option<Instant> {
         let (before, lease) = (self.witness.acts_until, self.lease.as_ref()?);
         let took = now.since(lease.round().started());
@@ -124,7 +124,7 @@ impl Client {
         }
     }
 
-    /// Tells the lease of an answer, or of something else.
+    /// Passes a reply to the lease, or what an injected bug makes of it.
     pub fn feed(&mut self, scope: &Scope, call: &Call, answer: Answer, now: Instant, effects: &mut Effects) {
         let (node, now) = (answer.node, self.lease_now(scope, now));
         let extension = matches!(call.operation, Operation::Extend { .. });
@@ -157,7 +157,7 @@ impl Client {
         }
     }
 
-    /// Before a timeout: the silent count as grants.
+    /// Called before a timeout. The injected bug counts nodes that have not replied as grants.
     pub fn falsify_timeout(&mut self, scope: &Scope, now: Instant) {
         let Some(lease) = self.lease.as_mut().filter(|_| scope.has(Bug::UnknownCounts)) else { return };
         let open: Vec<_> = lease.round().votes().map(|vote| vote.reply.is_none()).collect();
@@ -166,7 +166,8 @@ impl Client {
         }
     }
 
-    /// A claim from the queue has begun: the vote of the queue's node counts as a grant, or each node has granted.
+    /// Called when a claim from the queue starts. The injected bugs count the reservation as a grant of the queue node,
+    /// or of all nodes.
     pub fn falsify_claim(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         let nodes = match scope.broken {
             Some(Bug::VoteIsGrant) => 1,
@@ -182,7 +183,7 @@ impl Client {
         }
     }
 
-    /// A missing key is set again, though the validity is over, or no quorum has confirmed.
+    /// Heals a missing key although the validity has ended, or no quorum has confirmed.
     fn heal_regardless(&mut self, scope: &Scope, node: NodeId, now: Instant, effects: &mut Effects) {
         let Some(lease) = &self.lease else { return };
         let (key, owner) = (lease.key().clone(), lease.owner());
@@ -194,7 +195,7 @@ impl Client {
         self.see_send(scope, owner, node, lease.call(), &operation, now, effects);
     }
 
-    /// Beside a send: the same again, or an extension behind a release.
+    /// Called for each send. The injected bugs send it twice, or follow a release with an extension.
     pub fn falsify_send(
         &mut self,
         scope: &Scope,
@@ -216,7 +217,7 @@ impl Client {
 }
 
 impl Node {
-    /// What a node does instead while an injected bug is on; `None` where it does the usual.
+    /// Executes an operation as an injected bug would; `None` if no bug affects it.
     pub fn execute_falsely(&mut self, scope: &Scope, operation: &Operation, now: Instant) -> Option<Reply> {
         let key = scope.key();
         match (scope.broken?, operation) {
@@ -265,7 +266,7 @@ impl Node {
     }
 }
 
-/// Tells a lease of a grant that no node gave.
+/// Passes the lease a grant that no node sent.
 fn grant(lease: &mut Lease, node: NodeId, now: Instant) {
     let answer = Answer {
         node,

@@ -1,8 +1,8 @@
-//! A model checker: the shipped protocol in every order of events that a small scope has.
+//! A model checker: runs the library's protocol through every order of events in a small scope.
 //!
-//! The simulation draws histories, and finds what is likely. Here nothing is drawn: the search tries whatever can
-//! happen next, in each state, the nearest states first. What holds then, holds in all of the scope; and the
-//! history that breaks an invariant is a shortest one.
+//! The simulation samples random histories, so it finds likely bugs. This search is breadth-first, and tries every
+//! event that is possible in each state. An invariant that passes therefore holds in the whole scope, and the trace of
+//! a violation is a shortest one.
 //!
 //! `docs/testing.md` says how to run it and what the scopes leave out.
 
@@ -34,10 +34,10 @@ use scope::Scope;
 use scopes::{Size, bugs, scopes};
 use world::World;
 
-/// So many states of each scope are searched: all of a small one, and the nearest of a full one.
+/// The most states searched per scope. That covers a small scope, and the shallowest states of a full one.
 const MOST: usize = 2_000_000;
 
-/// Searches the scopes, and fails with the story if an invariant does not hold.
+/// Searches the scopes, and fails with a trace if an invariant does not hold.
 fn search_all(size: Size) {
     let mut all = 0;
     let only = std::env::var("REDQUORUM_SCOPE").unwrap_or_default();
@@ -54,7 +54,7 @@ fn search_all(size: Size) {
         all += states;
         if !exhausted {
             assert_eq!(size, Size::Full, "{}: not all of it was searched", scope.name);
-            // What has to be seen may be further away. The small scopes show it.
+            // The search stopped early, so the required events may lie deeper. The small scopes check them.
             continue;
         }
         let missing: Vec<_> = must_see.into_iter().filter(|seen| !world.sights.has(*seen)).collect();
@@ -63,20 +63,20 @@ fn search_all(size: Size) {
     println!("{all} states");
 }
 
-/// Every invariant holds in every state of each scope, and what has to be possible happens.
+/// Every invariant holds in every state of each scope, and each scope's required events occur.
 #[test]
 fn every_invariant_holds_in_every_order() {
     search_all(Size::Small);
 }
 
-/// The same for the scopes in full: minutes, and some gigabytes.
+/// The same for the full scopes, which takes minutes and several gigabytes.
 #[test]
 #[ignore = "takes minutes: make soak"]
 fn every_invariant_holds_in_every_order_of_the_full_scopes() {
     search_all(Size::Full);
 }
 
-/// Each rule that a scope can express, broken on purpose, is found by the invariant that watches over it.
+/// Each injected bug that a scope can express is caught by its invariant.
 #[test]
 fn every_broken_rule_has_a_shortest_story() {
     let mut unnoticed = Vec::new();
@@ -94,8 +94,7 @@ fn every_broken_rule_has_a_shortest_story() {
     assert!(unnoticed.is_empty(), "not found: {unnoticed:?}");
 }
 
-/// Other names make no other history: what a client or node becomes under another name does not depend on the way
-/// there.
+/// The symmetry reduction is sound: the renamed state of a client or node does not depend on the path that led to it.
 #[test]
 fn names_make_no_difference() {
     // A queue or a second list tells the nodes apart, so those scopes are searched without renaming.
@@ -108,8 +107,7 @@ fn names_make_no_difference() {
     }
 }
 
-/// What the search leaves out makes no difference: tried one by one, all orders lead to the same ends, seen from
-/// outside. Without a queue, and with one.
+/// The reductions lose nothing: a search without them reaches the same observable states, with and without a queue.
 #[test]
 fn what_is_left_out_makes_no_difference() {
     let scopes = scopes(Size::Small);

@@ -17,16 +17,16 @@ use crate::simulation::queue_witness::Change;
 pub struct Node {
     pub store: Store,
     pub present: Present,
-    /// The owner whose key was set by a request that was on its way for more than a step, after a release was answered.
-    /// Its client may have forgotten it.
+    /// The key's owner, if its set was in flight for more than a step and was executed after its release. Its client
+    /// may have forgotten it by then.
     pub late: Option<Owner>,
-    /// The owners that were released here, as long as one of their sets may come later than that.
+    /// The owners that were released here. Tracked only in scopes where a set can arrive after its release.
     pub cleared: Vec<Owner>,
     /// Clients whose process has ended.
     pub gone: Vec<ClientId>,
 }
 
-/// Who has the key on a node, and where its fencing counter stands.
+/// The owner of the key on a node, and the value of its fencing counter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Holding {
     pub owner: Owner,
@@ -34,8 +34,9 @@ pub struct Holding {
 }
 
 impl Node {
-    /// Executes an operation. `late` says that it was on its way for more than a step. Tells the invariant that it broke, if
-    /// any: a command of one owner touches no other's key, and takes no life from its own.
+    /// Executes an operation. `late` means that it was in flight for more than a step. Returns the reply, and the
+    /// invariant that was violated, if any: for example, a command must not change another owner's key, or shorten the
+    /// TTL of its own.
     pub fn execute(
         &mut self,
         scope: &Scope,
@@ -86,7 +87,7 @@ impl Node {
         (reply, broken)
     }
 
-    /// Time goes by: what is over is gone.
+    /// Advances to this step, and clears `late` if the key has expired.
     pub fn pass(&mut self, scope: &Scope, step: u8) {
         if self.holding(scope, step).is_none() {
             self.late = None;

@@ -1,5 +1,5 @@
-//! The invariants of a scope with a wait queue: a free key goes to the first live waiter, and each one gets the lock in the
-//! end, also if no wake-up ever comes.
+//! The invariants of a scope with a wait queue: a free key goes to the first live waiter, and every waiter eventually
+//! gets the lock, even if all wake-ups are lost.
 
 use redquorum::protocol::message::{ClientId, HolderValue, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
@@ -11,18 +11,18 @@ use super::state_invariants::Violation;
 use super::world::World;
 use crate::simulation::invariants::Invariant;
 
-/// Waiters have to be served within this many steps: a vote that was not heard of ends, and the next look finds the
-/// next one, for each of them.
+/// All waiters must get the lock within this many steps. That allows each of them one reservation that expires
+/// unnoticed, and a poll that finds the next one.
 const SOON: u8 = 8;
 
-/// Whose turn it is when a node has a free key.
+/// The waiter that must get a node's free key next, and all waiters in its queue.
 pub struct Turn {
     first: Option<Owner>,
     waiting: Vec<Owner>,
 }
 
 impl Turn {
-    /// The invariant that is broken if this one has the node's vote now, if any.
+    /// The invariant that is violated if the key is now reserved for `holder`, if any.
     pub fn broken_by(self, holder: Option<&HolderValue>) -> Option<Violation> {
         let Self { first, waiting } = self;
         let whose = |owner: Owner| name(client_of(owner));
@@ -44,8 +44,8 @@ impl Turn {
     }
 }
 
-/// To whom this operation gives the node's vote; `None` if it gives none. That is the first in the queue whose client
-/// is alive and has used its last vote.
+/// The waiter for which this operation must reserve the key; `None` if it reserves nothing. That is the first in the
+/// queue whose client is alive and did not let its last reservation expire.
 pub fn whose_turn(node: &mut Node, scope: &Scope, operation: &Operation, now: Instant) -> Option<Turn> {
     let key = scope.key();
     let holder = node.store.holder(&key, now).map(|holder| holder.value);
@@ -80,8 +80,8 @@ pub fn whose_turn(node: &mut Node, scope: &Scope, operation: &Operation, now: In
     Some(Turn { first, waiting: entries.iter().map(|(_, entry, _)| *entry).collect() })
 }
 
-/// Whether a holder that lets go learns that clients wait here, if some do. One that waited before hands over at once, or
-/// returns a vote, and stays in the queue.
+/// Whether a release that frees the key reports the node's waiters, if there are any. A client that came through the
+/// queue is exempt: it hands over directly, or gives up a reservation and stays queued.
 pub fn hears_of_waiters(
     node: &mut Node,
     scope: &Scope,
@@ -97,7 +97,7 @@ pub fn hears_of_waiters(
 }
 
 impl World {
-    /// The beginning: the first client has the lock, and the others wait in their order.
+    /// Builds the initial state: the first client holds the lock, and the others wait in order.
     pub(super) fn queue_up(&mut self, mut first: State) -> State {
         for client in 0..self.clients() as u8 {
             let mut next = Some(Event::Try(client));
@@ -109,7 +109,7 @@ impl World {
         first
     }
 
-    /// An answer or request that is on its way.
+    /// The event that delivers a reply or executes a request, if any is in flight.
     fn under_way(&self, state: &State) -> Option<Event> {
         let wires = (0..self.clients()).flat_map(|client| (0..NODES).map(move |node| (client, node)));
         wires.into_iter().find_map(|(client, node)| {
@@ -119,7 +119,8 @@ impl World {
         })
     }
 
-    /// From here on nothing goes wrong but that each wake-up is lost. Then each waiter gets the lock soon.
+    /// Checks liveness from this state: with no further fault, but every wake-up lost, each waiter gets the lock within
+    /// [`SOON`] steps.
     pub(super) fn serves_all(&mut self, from: State) -> Result<(), Violation> {
         let (mut state, mut way) = (from, Vec::new());
         let last = from.rest().step + SOON;

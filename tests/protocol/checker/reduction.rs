@@ -1,4 +1,4 @@
-//! What the search does at once, in place of trying each moment for it.
+//! Partial-order reduction: events that the search applies immediately, instead of trying them in every order.
 
 use redquorum::protocol::message::Operation;
 
@@ -10,25 +10,25 @@ use super::transitions::{ClientCase, Taken};
 use super::world::World;
 
 impl World {
-    /// The bit of a connection that may end, if this is one.
+    /// This connection's bit in `Rest::cuts`; zero if the scope never cuts it.
     pub(super) fn cut(&self, client: u8, node: u8) -> u8 {
         let place = self.scope().cuts.iter().position(|cut| *cut == (client, node));
         place.map_or(0, |place| 1 << place)
     }
 
-    /// Whether this connection lasts from now on.
+    /// Whether this connection can no longer be cut, nor its node restarted.
     fn lasts(&self, state: &State, client: u8, node: u8) -> bool {
         let rest = state.rest();
         rest.cuts & self.cut(client, node) == 0 && (rest.crashes == 0 || node != self.scope().crashing)
     }
 
-    /// Does at once what makes no difference whenever it is done, so that the search need not try each moment for it.
-    /// On a connection that lasts, these are:
+    /// Immediately applies the events whose timing cannot matter, so that the search need not try each order. On a
+    /// connection that can no longer fail, there are two kinds.
     ///
-    /// - An answer to a claim that decides nothing. What the client does next, it does by the answer that decides.
-    /// - A release of a key that the node does not have: no other client gives it one.
+    /// One is a reply to a claim that decides nothing: the client acts only on the deciding reply. The other is a
+    /// release of a key that the node does not have: no other client can set it for that owner.
     ///
-    /// And nothing depends on the cleanup of a release whose answer is sure to come.
+    /// Releases on such a connection also lose their cleanups, because their replies are certain to arrive.
     pub(super) fn calm_down(&mut self, next: &mut State) -> Result<(), Violation> {
         if self.scope().plain {
             return Ok(());
@@ -43,7 +43,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether a client only takes note of an answer.
+    /// Whether a reply makes the client send nothing, and leaves its [`Summary`](super::client::Summary) unchanged.
     fn decides_nothing(&mut self, case: ClientCase) -> bool {
         let story = self.works.story.take();
         let before = *self.works.summary(case.0);
@@ -53,12 +53,12 @@ impl World {
         quiet && *self.works.summary(after) == before
     }
 
-    /// Whether a call is a release of a key that the node does not have, and no client waits for its answer.
+    /// Whether a call is a release of a key that the node does not have, and no client waits for its reply.
     fn finds_nothing(&self, state: &State, node: usize, call: u32) -> bool {
         let call = self.works.calls.get(call);
         let has =
             self.works.holding(state.words[node]).is_some_and(|holding| Some(holding.owner) == call.owner());
-        // Where no client waits, a hand-over is a release.
+        // On a node without a queue, a hand-over is a plain release.
         let releases = match call.operation {
             Operation::Release { .. } => true,
             Operation::HandOver { .. } => !self.scope().keeps_queue(node),

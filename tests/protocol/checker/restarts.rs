@@ -1,5 +1,4 @@
-//! What a node tells of itself on a new connection, and what its client makes of that: the shipped `Memory` decides
-//! from when on the node's grants count.
+//! What a node reports on a new connection. The library's `Memory` decides from that when the node's grants count.
 
 use std::time::Duration;
 
@@ -13,35 +12,35 @@ use redquorum::protocol::validity::{Drift, Ttl};
 use super::scope::Scope;
 use crate::simulation::bugs::Bug;
 
-/// A node's present run, and what it remembers.
+/// A node's current run, and whether it has lost its data.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Present {
-    /// How many runs there were before.
+    /// The number of earlier runs.
     pub runs: u8,
-    /// The step in which this one began, if it is not the first.
+    /// The step in which this run began, if it is not the first.
     pub began: Option<u8>,
-    /// The step in which the node lost its memory.
+    /// The step in which the node last lost its data.
     pub forgot: Option<u8>,
 }
 
 impl Present {
-    /// After a restart in this step.
+    /// The state after a restart in this step, with its data if it `remembers`.
     pub fn restarted(self, step: u8, remembers: bool) -> Self {
         let forgot = if remembers { self.forgot } else { Some(step) };
         Self { runs: self.runs + 1, began: Some(step), forgot }
     }
 }
 
-/// What a client knows of a node's memory.
+/// A client's evidence of data loss on one node.
 #[derive(Clone, Copy, Debug)]
 pub struct Known {
     memory: Memory,
-    /// What the node was at the last look.
+    /// The node's state at the last probe.
     seen: Present,
 }
 
 impl Known {
-    /// From before the search, if any node is restarted in it.
+    /// The state after one probe before the search begins; `None` if the scope restarts no node.
     pub fn new(scope: &Scope) -> Option<Self> {
         let longest = match scope.broken {
             Some(Bug::RestartDelayTooShort) => Ttl::unchecked(Duration::from_millis(1)),
@@ -53,8 +52,8 @@ impl Known {
         (scope.restarts + scope.wipes > 0).then_some(known)
     }
 
-    /// The client looks at the node on this new connection. Each look raises a count there. The node writes to disk
-    /// before it answers. If its marker was gone, another client has set a new one at once.
+    /// Probes the node on this new connection, which increments its probe counter. The node fsyncs every write. If it
+    /// lost its marker, another client is assumed to have set a new one immediately.
     pub fn probe(&mut self, scope: &Scope, node: Present, connection: ConnectionId, step: u8) {
         let (origin, now) = (Instant::default(), scope.moment(step));
         let moment = |step: Option<u8>| step.map_or(origin, |step| scope.moment(step));
@@ -81,7 +80,7 @@ impl Known {
         self.seen = node;
     }
 
-    /// What the node's grants are worth.
+    /// The node's vote eligibility.
     pub fn eligibility(&self, scope: &Scope) -> Eligibility {
         match scope.broken {
             Some(Bug::MemoryLossUnguarded | Bug::CountersLost) => Eligibility::COUNTS,

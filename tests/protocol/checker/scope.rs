@@ -1,4 +1,4 @@
-//! What one search covers: who there is, what they may do, what may go wrong, and for how long.
+//! What one search covers: the clients, their actions, the faults, and the number of time steps.
 
 use std::time::Duration;
 
@@ -11,41 +11,41 @@ use redquorum::protocol::validity::{Drift, Ttl};
 use super::symmetry::Turn;
 use crate::simulation::bugs::Bug;
 
-/// Nodes of every scope: the fewest of which one may be away.
+/// The number of nodes in every scope: the fewest that tolerate one failure.
 pub const NODES: usize = 3;
 
-/// Time goes by in steps of this length. It is longer than all pauses and margins of the protocol, so that nothing
-/// which is to happen "soon" is left for a later step.
+/// Time advances in steps of this length. It exceeds all pauses and margins of the protocol, so a short timer never
+/// lasts beyond the next step.
 const STEP: Duration = Duration::from_secs(10);
 
-/// The same with a wait queue: longer than a vote lives, and than a waiter waits before it looks again.
+/// The step length with a wait queue: longer than a reservation's TTL, and than the poll interval.
 const STEP_IN_QUEUE: Duration = Duration::from_millis(1_100);
 
-/// The step at which a search begins: clocks are far from their origin.
+/// The step at which a search begins, so that clocks are far from their origin.
 const BEGIN: u32 = 1_000;
 
 /// What a client may do at most.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Program {
-    /// How often it asks for the lock, under a new owner each time.
+    /// How many attempts it may make, each with a new owner.
     pub tries: u8,
     pub extensions: u8,
-    /// Whether it may hand its lock on to another process, and whether that has the same clock.
+    /// Whether it may transfer its lock to another process, and whether that has the same clock.
     pub hands_on: Option<Clocks>,
-    /// It does not ask for the lock, but resumes one that was handed on.
+    /// Whether it resumes a transferred lock instead of acquiring one.
     pub resumes: bool,
-    /// It waits in the queue.
+    /// Whether it waits in the queue.
     pub waits: bool,
 }
 
 impl Program {
-    /// Asks for the lock so often, and lets go.
+    /// A client that makes this many attempts, and does nothing with a lock but release it.
     pub const fn tries(tries: u8) -> Self {
         Self { tries, extensions: 0, hands_on: None, resumes: false, waits: false }
     }
 }
 
-/// What two processes have in common.
+/// Whether the two processes of a transfer share a clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Clocks {
     /// They run on one machine.
@@ -57,26 +57,26 @@ pub enum Clocks {
 pub struct Scope {
     pub name: &'static str,
     pub clients: &'static [Program],
-    /// How many steps time goes on.
+    /// How many times the clock may advance.
     pub steps: u8,
-    /// For how many steps a key lives.
+    /// The TTL of a key, in steps.
     pub life: u32,
-    /// The connections that may end, once each, by client and node. Where all clients and nodes are alike, one of them
-    /// stands for all others.
+    /// The connections that may be cut, once each, as (client, node). If all clients and nodes are symmetric, one
+    /// connection represents all.
     pub cuts: &'static [(u8, u8)],
-    /// The node that may be restarted, with its memory or without, and how often each.
+    /// The node that may be restarted: `restarts` times with its data, and `wipes` times without.
     pub crashing: u8,
     pub restarts: u8,
     pub wipes: u8,
     pub fenced: bool,
-    /// The clients have two lists without a common node, as during a change of nodes.
+    /// Whether the clients have two disjoint node lists, as during a change of nodes.
     pub joint: bool,
-    /// There is a wait queue. The first client has the lock, and the others stand there in their order. One client may
-    /// die.
+    /// Whether there is a wait queue. If so, the first client starts with the lock, the others are queued in order, and
+    /// one client may die.
     pub queue: bool,
-    /// Tries each order, also where it makes no difference, and folds nothing: to compare with.
+    /// Turns off the partial-order and symmetry reductions, for comparison.
     pub plain: bool,
-    /// What is broken on purpose.
+    /// The injected bug, if any.
     pub broken: Option<Bug>,
 }
 
@@ -85,7 +85,7 @@ impl Scope {
         Key::new(*b"k")
     }
 
-    /// The present at a step.
+    /// The time in this step.
     pub fn moment(&self, step: u8) -> Instant {
         Instant::default().after(self.step() * (BEGIN + u32::from(step)))
     }
@@ -94,13 +94,13 @@ impl Scope {
         if self.queue { STEP_IN_QUEUE } else { STEP }
     }
 
-    /// The life given to a key: it ends just before a step, and the validity with it. So a validity that were a little
-    /// too long would outlast its keys.
+    /// The TTL of a key. The key and its validity both end just before a step, so a validity that is slightly too long
+    /// outlasts its keys.
     pub fn ttl(&self) -> Ttl {
         Ttl::unchecked(self.step() * self.life - Duration::from_millis(1))
     }
 
-    /// A client may stop waiting for answers at any moment, also at once.
+    /// The reply timeout is zero, so that the search may time out a round at any point.
     pub fn terms(&self) -> Terms {
         Terms {
             quorum: self.quorum(),
@@ -117,8 +117,8 @@ impl Scope {
         quorum.expect("three nodes")
     }
 
-    /// The life that an extension asks for: the last of a lease asks for that which the key had at first, those before
-    /// for a step less.
+    /// The TTL of an extension, when `left` more may follow. The last one requests the original TTL, and earlier ones a
+    /// step less.
     pub fn extension_ttl(&self, left: u8) -> Ttl {
         if left == 0 { self.ttl() } else { self.short_ttl() }
     }
@@ -127,7 +127,7 @@ impl Scope {
         Ttl::unchecked(self.step() * (self.life.max(2) - 1) - Duration::from_millis(1))
     }
 
-    /// The owner of a client's try.
+    /// The owner of a client's attempt with this number.
     pub fn owner(&self, client: u8, number: u8) -> Owner {
         let number = if self.broken == Some(Bug::OwnerReused) { 0 } else { number };
         let mut bytes = [0; 16];
@@ -135,7 +135,8 @@ impl Scope {
         Owner::from_bytes(bytes)
     }
 
-    /// Whether it is as before if clients and nodes get other names: the same connections may end, and the same node.
+    /// Whether a renaming of clients and nodes preserves the scope: the connections that may be cut, and the node that
+    /// may crash.
     pub fn is_same_for(&self, turn: &Turn) -> bool {
         let same = |(client, node): &(u8, u8)| {
             self.cuts.contains(&(turn.clients[usize::from(*client)], turn.nodes[usize::from(*node)]))
@@ -144,35 +145,35 @@ impl Scope {
         self.cuts.iter().all(same) && (!crashes || turn.nodes[usize::from(self.crashing)] == self.crashing)
     }
 
-    /// Whether a lock may go from one client to another.
+    /// Whether a lock may be transferred between clients.
     pub fn hands_on(&self) -> bool {
         self.clients.iter().any(|client| client.resumes)
     }
 
-    /// Whether these two clients may do the same, and would go on in the same way.
+    /// Whether these two clients are interchangeable: they have the same program and the same clock.
     pub fn is_alike(&self, client: usize, other: usize) -> bool {
         let clocks_differ = self.fenced || matches!(self.broken, Some(Bug::WallClock | Bug::ClockSleeps));
         client == other || (self.clients[client] == self.clients[other] && !clocks_differ)
     }
 
-    /// What a client's wall clock suggests for a fencing counter. Only the first client's is right, all others are far
+    /// A client's candidate for a fencing token. Only the first client's wall clock is right; all others are far
     /// behind.
     pub fn candidate(&self, client: u8, now: Instant) -> u64 {
         if client == 0 { now.as_nanos() / 1_000 } else { u64::from(client) }
     }
 }
 
-/// What people call a client.
+/// The letter that names a client in traces.
 pub fn name(client: usize) -> char {
     char::from(b'A' + client as u8)
 }
 
-/// Whose owner it is.
+/// The client that an owner belongs to.
 pub fn client_of(owner: Owner) -> usize {
     usize::from(owner.to_hex()[1] - b'0')
 }
 
-/// Which of its client's owners it is.
+/// The index of an owner among those of its client.
 pub fn number_of(owner: Owner) -> u8 {
     owner.to_hex()[3] - b'0'
 }

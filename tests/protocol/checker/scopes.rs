@@ -7,12 +7,12 @@ use crate::simulation::bugs::Bug;
 /// How much of a scope is searched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Size {
-    /// So little that `make test` has the time for it.
+    /// Small enough for `make test`.
     Small,
     Full,
 }
 
-/// Two clients ask for one lock, once each, for one step. Nothing goes wrong.
+/// Two clients make one attempt each on one lock, within one step and without faults.
 const CALM: Scope = Scope {
     name: "calm",
     clients: &[Program::tries(1), Program::tries(1)],
@@ -41,7 +41,7 @@ const EXTENDS_AND_HANDS_ON: Program = Program { extensions: 1, ..HANDS_ON };
 const HANDS_ON: Program = Program { hands_on: Some(Clocks::Same), ..ONCE };
 const SENDS_AWAY: Program = Program { hands_on: Some(Clocks::Different), ..ONCE };
 
-/// All scopes, each with what has to be seen in it.
+/// All scopes, each with the events that must occur in it.
 pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
     use Seen::*;
     let full = size == Size::Full;
@@ -190,7 +190,7 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
     ]
 }
 
-/// Where each injected bug is found, if a scope can express it.
+/// The scope that catches each injected bug, for those that a scope can express.
 pub fn bugs() -> Vec<(Bug, Scope)> {
     use Bug::*;
     let later = Scope { steps: 2, life: 2, ..CALM };

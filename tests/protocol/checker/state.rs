@@ -1,31 +1,31 @@
-//! One state of the whole world as a few numbers, and what can happen next in it.
+//! A global state as an array of IDs, and the events that lead from one state to the next.
 
 use super::scope::NODES;
 
-/// Most clients of a scope.
+/// The most clients of a scope.
 pub(super) const CLIENTS: usize = 3;
 
-/// Numbers of nodes, clients and wires, and what is left.
+/// The length of a state: one ID for each node, client and wire, and one word for [`Rest`].
 pub(super) const WORDS: usize = NODES + CLIENTS + CLIENTS * NODES + 1;
 
 /// The bit for a client that may still die.
 pub(super) const MAY_DIE: u8 = 128;
 
-/// One state: the numbers of its parts.
+/// One state: the interned IDs of its nodes, clients and wires.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct State {
     pub(super) words: [u32; WORDS],
 }
 
-/// What a state has beside its parts.
+/// The fields that are packed into a state's last word.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rest {
     pub(super) step: u8,
-    /// A bit for each connection that may still end, and [`MAY_DIE`].
+    /// A bit for each connection that may still be cut, and [`MAY_DIE`].
     pub(super) cuts: u8,
-    /// Four bits for restarts, four for wipes.
+    /// The remaining restarts in the low four bits, and the remaining wipes in the high four.
     pub(super) crashes: u8,
-    /// The number of the highest token that was handed out, from one; zero for none.
+    /// The index of the last issued token in `Transitions::tokens`, plus one; zero if there is none.
     pub(super) token: u8,
 }
 
@@ -51,7 +51,6 @@ impl State {
         self.words[WORDS - 1] = u32::from_le_bytes([step, cuts, crashes, token]);
     }
 
-    /// A number that differs for nearly all states.
     pub fn hash(&self) -> u64 {
         let mix = |hash: u64, word: &u32| {
             (hash.rotate_left(5) ^ u64::from(*word)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
@@ -61,7 +60,7 @@ impl State {
     }
 }
 
-/// Something that can happen next.
+/// A transition of the search. Its numbers are the client and then the node, where both apply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Event {
     Try(u8),
@@ -69,21 +68,21 @@ pub enum Event {
     Drop(u8),
     TimeOut(u8),
     HandOn(u8),
-    /// A client resumes the lock that another one took apart.
+    /// The first client resumes the lock that the second one transferred.
     Resume(u8, u8),
     /// A client's process ends.
     Die(u8),
-    /// A client hears that this node has given it its vote.
+    /// A client receives a wake-up from this node.
     Wake(u8, u8),
     /// A node executes the next request on a wire.
     Execute(u8, u8),
     /// A client reads the next reply.
     Deliver(u8, u8),
-    /// A node executes this call of a connection that ended in this step.
+    /// A node executes this call, whose connection was cut in this step.
     Stray(u8, u8, u32, u8),
     Cut(u8, u8),
     Connect(u8, u8),
-    /// A node is restarted, with its memory or without.
+    /// A node restarts with its data. `Wipe` is a restart without.
     Restart(u8),
     Wipe(u8),
     Step,

@@ -11,7 +11,7 @@ use super::world::World;
 use crate::simulation::bugs::Bug;
 use crate::simulation::invariants::Invariant;
 
-/// The invariants that are broken when a node has a key that its client has forgotten.
+/// The invariants that are violated when a node has a key that its client has forgotten.
 const LEFT_BEHIND: [Invariant; 4] = [
     Invariant::CleanupsOutlastTheirKey,
     Invariant::ReleaseReachesEveryWrite,
@@ -19,11 +19,12 @@ const LEFT_BEHIND: [Invariant; 4] = [
     Invariant::NoLeftovers,
 ];
 
-/// An invariant that did not hold, and how.
+/// A violated invariant, with a description.
 pub type Violation = (Invariant, String);
 
 impl World {
-    /// What can be seen from outside, without names: which clients act, and how many keys each has.
+    /// The observable state, sorted to hide the clients' names: whether each client holds a valid lock, and on how many
+    /// nodes it has the key.
     pub fn outside(&self, state: &State) -> Vec<(bool, usize)> {
         let now = self.scope().moment(state.rest().step);
         let clients = 0..self.clients();
@@ -37,13 +38,13 @@ impl World {
         seen
     }
 
-    /// What is found counts if its invariant does: while an injected bug is on, only the one whose checker has to find it.
+    /// Checks an invariant. While a bug is injected, only the invariant that must catch it is checked.
     pub(super) fn demand(
         &self,
         invariant: Invariant,
         finding: impl FnOnce() -> Result<(), String>,
     ) -> Result<(), Violation> {
-        // A key that no client clears is one finding here, for each of these invariants.
+        // A leaked key is one check here, which stands for all the invariants in `LEFT_BEHIND`.
         let asked = self.scope().broken.map(Bug::invariant);
         let invariant = if invariant == Invariant::CleanupsOutlastTheirKey {
             asked.filter(|asked| LEFT_BEHIND.contains(asked)).unwrap_or(invariant)
@@ -54,7 +55,7 @@ impl World {
         if counts { finding().map_err(|detail| (invariant, detail)) } else { Ok(()) }
     }
 
-    /// The invariants of every state.
+    /// Checks the invariants that must hold in every state.
     pub(super) fn judge(&self, state: &State) -> Result<(), Violation> {
         let step = state.rest().step;
         let acts = |client: &usize| {
@@ -83,8 +84,8 @@ impl World {
         Ok(())
     }
 
-    /// A quorum of nodes keeps the key of a client that may act. A node that forgot since is excused: the restart delay
-    /// answers for it.
+    /// A client with a valid lock has its key on a quorum. A node that has lost its data counts too, because the
+    /// restart delay covers it.
     fn is_covered(&self, state: &State, client: usize) -> Result<(), String> {
         let owner = self.summary(state, client).owner;
         let keeps = |node: &usize| {
@@ -99,7 +100,7 @@ impl World {
         Err(format!("{} may act, and {keeping} nodes keep its key", name(client)))
     }
 
-    /// A quorum of nodes stands at the token of a client that may act.
+    /// A client with a valid fenced lock has its key, and a counter of at least its token, on a quorum.
     fn is_stood_at(&self, state: &State, client: usize) -> Result<(), String> {
         let &Summary { owner, token: Some(token), .. } = self.summary(state, client) else {
             return Ok(());
@@ -116,8 +117,8 @@ impl World {
         Err(format!("{} has token {token}, and {standing} nodes stand at it", name(client)))
     }
 
-    /// The client of each key on a node, or of each place in its queue, still knows of it: by its lease, a release
-    /// under way, or a cleanup. A set that was on its way for more than a step may come too late for that.
+    /// Each key or queue entry on a node is still tracked by its client: by a lease, a release in flight, or a cleanup.
+    /// A set that was in flight for more than a step is exempt.
     fn is_accounted_for(&self, state: &State, node: usize, owner: Owner) -> Result<(), String> {
         let clears = |call: &u32| {
             let call = self.works.calls.get(*call);

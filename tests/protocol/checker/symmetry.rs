@@ -1,15 +1,15 @@
-//! States that differ only in what their nodes and clients are called are one.
+//! Symmetry reduction: states that differ only in the names of their nodes and clients count as one.
 //!
-//! A *turn* gives nodes and clients other names. The image of a client under a turn is not made by renaming, which
-//! would take a look into each value of the protocol: it is what a client of the other name becomes when it goes
-//! through the same, with the other names. So the protocol itself says what the image is. [`Images::check`] compares
-//! all cases that were worked out: the image does not depend on the way there.
+//! A *turn* is a permutation of nodes and clients, and the *image* of a state is that state after the turn. Renaming a
+//! client in place would need access to the internals of every protocol type. Instead, its image is computed by
+//! replaying its history on a client of the other name, with all names permuted. [`Images::check`] verifies that the
+//! image does not depend on which history is replayed.
 
 use super::client::Stimulus;
 use super::scope::{NODES, Scope};
 use super::transitions::{CallOrigin, ClientCase, NodeCase, NodeOrigin, Transitions};
 
-/// Other names: the node and client of each place gets the name that stands there.
+/// A permutation of nodes and clients: the one at index `i` is renamed to the value at index `i`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Turn {
     pub nodes: Vec<u8>,
@@ -31,7 +31,7 @@ impl Turn {
     }
 }
 
-/// All orders of this many names.
+/// All permutations of `0..count`.
 fn orders(count: usize) -> Vec<Vec<u8>> {
     (0..count).fold(vec![Vec::new()], |orders, next| {
         let insert = |order: &Vec<u8>, place| {
@@ -43,18 +43,18 @@ fn orders(count: usize) -> Vec<Vec<u8>> {
     })
 }
 
-/// The images of numbered parts, as far as they are known.
+/// A cache of images, by interned ID and turn.
 #[derive(Debug, Default)]
 struct Table {
     turns: usize,
     images: Vec<u32>,
 }
 
-/// Not known yet.
+/// Marks an image that has not been computed.
 const NONE: u32 = u32::MAX;
 
 impl Table {
-    /// The first turn changes nothing.
+    /// Turn 0 is the identity.
     fn get(&self, part: u32, turn: usize) -> Option<u32> {
         if turn == 0 {
             return Some(part);
@@ -71,11 +71,11 @@ impl Table {
     }
 }
 
-/// The turns of a scope, and the images that were needed so far.
+/// The turns of a scope, and the images that have been computed so far.
 #[derive(Debug)]
 pub struct Images {
     pub turns: Vec<Turn>,
-    /// The turn that takes each one back.
+    /// The index of each turn's inverse.
     pub back: Vec<usize>,
     clients: Table,
     nodes: Table,
@@ -85,7 +85,7 @@ pub struct Images {
 }
 
 impl Images {
-    /// Nodes are alike in each scope with one list and no queue. Clients are if they may do the same.
+    /// Nodes are interchangeable in a scope with one list and no queue. Clients are if they have the same program.
     pub fn new(scope: &Scope) -> Self {
         let keeps = |names: &Vec<u8>| {
             let alike = |(place, name): (usize, &u8)| scope.is_alike(place, usize::from(*name));
@@ -99,7 +99,7 @@ impl Images {
             .flat_map(|nodes| clients.iter().map(move |clients| turn(nodes, clients)))
             .collect();
         turns.retain(|turn| scope.is_same_for(turn) && (!(scope.queue || scope.joint) || turn.is_none()));
-        // The first changes nothing.
+        // The identity comes first.
         turns.sort_by_key(|turn| !turn.is_none());
         let place = |turn: &Turn| turns.iter().position(|other| *other == turn.inverse()).unwrap_or(0);
         let back = turns.iter().map(place).collect();
@@ -108,8 +108,8 @@ impl Images {
         Self { turns, back, clients, nodes, calls, replies, wires }
     }
 
-    /// For each case that was worked out so far: what comes of it under other names has the other name of what came of
-    /// it. Returns how many comparisons that were.
+    /// Asserts, for each transition computed so far, that renaming and then applying it gives the same result as
+    /// applying it and then renaming. Returns the number of comparisons.
     pub fn check(&mut self, works: &mut Transitions) -> usize {
         let (clients, nodes) = (works.client_cases(), works.node_cases());
         for turn in 1..self.turns.len() {
@@ -165,7 +165,7 @@ impl Images {
             | Stimulus::Die
             | Stimulus::Forget
             | Stimulus::Settle => stimulus,
-            // Its owner keeps its name: a client that hands on is like no other, and so is one in a queue.
+            // The owner is not renamed: a client that transfers a lock, or waits in a queue, is symmetric to no other.
             Stimulus::Resume(_) | Stimulus::Wake { .. } => stimulus,
         };
         (self.client(works, client, turn), stimulus, step)
@@ -203,8 +203,8 @@ impl Images {
         image
     }
 
-    /// The call that the image of its client makes in its place: to the other name of its node, and the how manieth
-    /// there.
+    /// The image of a call: the one that the client's image sends to the renamed node, at the same position among its
+    /// calls to that node.
     pub fn call(&mut self, works: &mut Transitions, call: u32, turn: usize) -> u32 {
         if let Some(image) = self.calls.get(call, turn) {
             return image;

@@ -1,4 +1,4 @@
-//! What happened, told for people.
+//! Formats events for a readable trace.
 
 use redquorum::protocol::lease::Event;
 use redquorum::protocol::message::{HolderValue, Operation, Reply};
@@ -34,13 +34,13 @@ pub fn of_event(event: &Event) -> String {
     }
 }
 
-/// An operation and whose it is.
+/// An operation's name, with that of its client.
 pub fn of_operation(operation: &Operation) -> String {
     let whose = operation.owner().map_or('?', |owner| name(client_of(owner)));
     format!("{whose}'s {}", operation.name())
 }
 
-/// The same call to several nodes is one line.
+/// Merges the lines for the same call to several nodes into one.
 pub fn joined(lines: Vec<String>) -> Vec<String> {
     let mut joined: Vec<String> = Vec::with_capacity(lines.len());
     for line in lines {

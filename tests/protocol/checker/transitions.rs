@@ -1,5 +1,4 @@
-//! What single clients and nodes make of what befalls them: each case is worked out once, by the protocol itself, and
-//! remembered.
+//! The transitions of single clients and nodes. Each is computed once, by the protocol itself, and then cached.
 
 use redquorum::protocol::message::{Owner, Reply, Unknown};
 
@@ -12,36 +11,37 @@ use super::state_invariants::Violation;
 use super::trace;
 use super::wire::{Call, Wire};
 
-/// How a client came to be what it is.
+/// The input of a client's transition: its state's ID, the stimulus, and the step.
 pub type ClientCase = (u32, Stimulus, u8);
 
-/// A node executes a call in a step; whether it was on its way for longer than that.
+/// The input of a node's transition: its state's ID, the call's ID, whether the call was in flight for more than a
+/// step, and the step.
 pub type NodeCase = (u32, u32, bool, u8);
 
-/// How a node came to be what it is.
+/// The transition that first produced a node's state. A leading `u32` is the ID of the previous state.
 #[derive(Clone, Copy, Debug)]
 pub enum NodeOrigin {
-    /// It is new.
+    /// The initial state.
     Empty,
-    /// It was restarted in this step; whether it remembers.
+    /// A restart in this step, and whether the node kept its data.
     Restarted(u32, u8, bool),
     Executed(NodeCase),
-    /// Time went on to this step.
+    /// Time advanced to this step.
     Passed(u32, u8),
-    /// This client is gone since this step.
+    /// This client disconnected in this step.
     Left(u32, u8, u8),
 }
 
-/// How a call came to be.
+/// The transition that first produced a call.
 #[derive(Clone, Copy, Debug)]
 pub enum CallOrigin {
-    /// It is the call of this number that a case led to.
+    /// The call at this index among the sends of a client's transition.
     Sent(ClientCase, usize),
-    /// It is another one without its cleanup.
+    /// This other call, with its cleanup removed.
     Bare(u32),
 }
 
-/// What follows from a stimulus to a client.
+/// The result of a client's transition.
 #[derive(Debug)]
 pub struct Taken {
     pub client: u32,
@@ -51,7 +51,7 @@ pub struct Taken {
     pub violation: Option<Violation>,
 }
 
-/// All clients, nodes and calls that there are, and what became of them.
+/// The interned states of clients, nodes and calls, and the cached transitions between them.
 #[derive(Debug)]
 pub struct Transitions {
     pub scope: Scope,
@@ -66,24 +66,24 @@ pub struct Transitions {
     pub client_origins: Vec<Option<ClientCase>>,
     pub calls: Parts<Call>,
     pub call_origins: Vec<CallOrigin>,
-    /// Calls that go without their cleanups.
+    /// Caches [`Transitions::without_cleanup`].
     bare: Map<u32, u32>,
-    /// The same for all calls of a wire.
+    /// Caches [`Transitions::bare_wire`].
     bare_wires: Map<u32, u32>,
     pub wires: Plain<Wire>,
-    /// Fencing tokens that were handed out.
+    /// The fencing tokens that were issued.
     pub tokens: Vec<u64>,
     pub replies: Parts<Reply>,
     pub reply_origins: Vec<Option<NodeCase>>,
     executed: Map<NodeCase, (u32, u32)>,
-    /// Cases in which a node did what no command may do.
+    /// The node transitions that violated an invariant.
     pub node_violations: Map<NodeCase, Violation>,
-    /// Cases in which a node gave its vote to a waiter, and woke it. Whether a dead one stood before it.
+    /// The node transitions that woke a waiter: its owner, and whether a dead waiter was skipped for it.
     pub wake_ups: Map<NodeCase, (Owner, bool)>,
     passed: Map<(u32, u8), u32>,
     taken: Map<ClientCase, u32>,
     outcomes: Vec<Taken>,
-    /// What happens is told here, if there is a list.
+    /// The trace, if one is being recorded.
     pub story: Option<Vec<String>>,
 }
 
@@ -124,7 +124,7 @@ impl Transitions {
         self.holdings[node as usize]
     }
 
-    /// Who waits at a node.
+    /// The owners in a node's queue.
     pub fn queue(&self, node: u32) -> &[Owner] {
         &self.queues[node as usize]
     }
@@ -140,7 +140,7 @@ impl Transitions {
         self.keep_client(Client::new(client, &self.scope), None)
     }
 
-    /// A node that is restarted in this step.
+    /// The node's state after a restart in this step.
     pub fn restart(&mut self, node: u32, step: u8, remembers: bool) -> u32 {
         let before = self.nodes.get(node).clone();
         let present = before.present.restarted(step, remembers);
@@ -148,7 +148,7 @@ impl Transitions {
         self.keep_node(after, NodeOrigin::Restarted(node, step, remembers), step)
     }
 
-    /// A node at the beginning.
+    /// A node in its initial state.
     pub fn new_node(&mut self) -> u32 {
         let mut node = Node::default();
         if self.scope.queue {
@@ -158,7 +158,7 @@ impl Transitions {
         self.keep_node(node, NodeOrigin::Empty, 0)
     }
 
-    /// A node when a client's connection to it has ended in this step, over which that was woken.
+    /// The node's state after a client's wake-up subscription has ended in this step.
     pub fn unsubscribe(&mut self, node: u32, client: u8, step: u8) -> u32 {
         let mut changed = self.nodes.get(node).clone();
         changed.store.unsubscribe(Scope::client_id(client));
@@ -166,7 +166,7 @@ impl Transitions {
         self.keep_node(changed, NodeOrigin::Left(node, client, step), step)
     }
 
-    /// What a client is told of a call whose connection has ended.
+    /// The reply that a client gets for a call whose connection has ended.
     pub fn unknown(&mut self) -> u32 {
         self.keep_reply(Reply::Unknown(Unknown::ConnectionLost("reset".into())), None)
     }
@@ -201,18 +201,18 @@ impl Transitions {
         number
     }
 
-    /// All cases of clients that were worked out so far, and what the client became.
+    /// All client transitions computed so far, each with the resulting state.
     pub fn client_cases(&self) -> Vec<(ClientCase, u32)> {
         let cases = self.taken.iter();
         cases.map(|(case, number)| (*case, self.outcomes[*number as usize].client)).collect()
     }
 
-    /// The same for nodes: the node after it, and its reply.
+    /// All node transitions computed so far, each with the resulting state and the reply.
     pub fn node_cases(&self) -> Vec<(NodeCase, (u32, u32))> {
         self.executed.iter().map(|(case, after)| (*case, *after)).collect()
     }
 
-    /// What a client makes of something.
+    /// Applies a stimulus to a client.
     pub fn take(&mut self, case: ClientCase) -> &Taken {
         let known = self.taken.get(&case).copied().filter(|_| self.story.is_none());
         let number = known.unwrap_or_else(|| self.work_out(case));
@@ -246,7 +246,7 @@ impl Transitions {
         number
     }
 
-    /// What a node makes of a call: the node after it, and its reply.
+    /// Executes a call on a node. Returns the node's new state and its reply.
     pub fn execute(&mut self, case: NodeCase) -> (u32, u32) {
         if let (Some(known), None) = (self.executed.get(&case), &self.story) {
             return *known;
@@ -272,7 +272,7 @@ impl Transitions {
         worked_out
     }
 
-    /// What a node is when time has gone on to this step.
+    /// The node's state after time has advanced to this step.
     pub fn pass(&mut self, node: u32, step: u8) -> u32 {
         if let Some(after) = self.passed.get(&(node, step)) {
             return *after;
@@ -284,7 +284,7 @@ impl Transitions {
         after
     }
 
-    /// The same call without its cleanup, if nothing depends on that as long as the connection lasts.
+    /// The same call without its cleanup, if any reply on its connection would settle that.
     pub fn without_cleanup(&mut self, call: u32) -> u32 {
         if let Some(known) = self.bare.get(&call) {
             return *known;
@@ -303,7 +303,7 @@ impl Transitions {
         bare
     }
 
-    /// A wire with such calls.
+    /// The same wire with [`Transitions::without_cleanup`] applied to each call.
     pub fn bare_wire(&mut self, number: u32) -> u32 {
         if let Some(known) = self.bare_wires.get(&number) {
             return *known;
@@ -316,7 +316,7 @@ impl Transitions {
         bare
     }
 
-    /// Whether an answer to a call would change anything for its client, which is this one.
+    /// Whether the reply to a call can still affect `client`, which sent it.
     pub fn is_heard(&self, client: u32, call: u32) -> bool {
         let (call, summary) = (self.calls.get(call), self.summary(client));
         !summary.dead && (call.cleanup.is_some() || call.settles() || summary.owner == call.owner())

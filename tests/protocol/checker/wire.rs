@@ -1,68 +1,68 @@
-//! What is on its way between one client and one node.
+//! The messages in flight between one client and one node.
 
 use redquorum::protocol::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::message::{CallId, ConnectionId, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
 
-/// One operation on its way. Its answer belongs to the client that made it.
+/// One operation in flight. Its reply goes to the client that sent it.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub connection: ConnectionId,
     pub purpose: Purpose,
     pub operation: Operation,
-    /// What is owed if its answer does not settle it.
+    /// The cleanup to queue if the reply does not settle it.
     pub cleanup: Option<Cleanup>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     Lease(CallId),
-    /// Of a waiter, at the queue.
+    /// A waiter's queue poll.
     Poll(CallId),
-    /// An undo or release: only its cleanup waits for the answer.
+    /// An undo or release: only its cleanup waits for the reply.
     Release,
     Settlement(CleanupId),
 }
 
 impl Call {
-    /// Whose key it is about. Every call of a client has an owner.
+    /// The owner that the call is for. Every call in the model checker has one.
     pub fn owner(&self) -> Option<Owner> {
         self.operation.owner()
     }
 
-    /// The same without its cleanup, if the answer settles that whatever it is.
+    /// The same call without its cleanup, if any reply on its connection would settle that.
     pub fn without_cleanup(&self) -> Option<Self> {
         let cleanup = self.cleanup.clone()?;
         if matches!(self.operation, Operation::Release { asks: true, .. }) {
-            // "A client waits" settles nothing.
+            // The reply `Awaited` does not settle it: a hand-over must follow.
             return None;
         }
         let settled = cleanup.after(self.connection, &Reply::NotOurs, Instant::default()).is_none();
         settled.then(|| Self { cleanup: None, ..self.clone() })
     }
 
-    /// Whether it is the repetition of a release that was not settled.
+    /// Whether it is the retry of a pending cleanup.
     pub fn settles(&self) -> bool {
         matches!(self.purpose, Purpose::Settlement(_))
     }
 }
 
-/// What is on its way, by number. One connection keeps its order, both ways.
+/// The IDs of the messages in flight. A connection preserves their order in both directions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Wire {
-    /// Requests on the connection that there is.
+    /// Requests on the current connection.
     pub requests: Vec<u32>,
     /// Calls that were executed, with their replies.
     pub replies: Vec<(u32, u32)>,
-    /// Requests of connections that are gone, and in which step those ended. Each may still be executed at any time, or
-    /// never.
+    /// Requests from connections that were cut, each with the step of the cut. Each may still be executed at any time,
+    /// or never.
     pub strays: Vec<(u32, u8)>,
-    /// Owners to which the node has given its vote, and says so. Each may come at any time, or never.
+    /// Wake-ups in flight, by owner. Each may arrive at any time, or never.
     pub wake_ups: Vec<Owner>,
 }
 
 impl Wire {
-    /// The connection ends: requests go astray, replies are lost. Returns all calls that are unanswered.
+    /// Cuts the connection: its requests become strays, and its replies are lost. Returns all unanswered calls.
     pub fn cut(&mut self, step: u8) -> Vec<u32> {
         let requests = std::mem::take(&mut self.requests);
         let replies = std::mem::take(&mut self.replies);
@@ -72,7 +72,7 @@ impl Wire {
         unanswered
     }
 
-    /// The node is gone, and everything that was on its way there with it. Returns all calls that are unanswered.
+    /// The node's process exits, so all requests in flight are lost too. Returns all unanswered calls.
     pub fn vanish(&mut self, step: u8) -> Vec<u32> {
         let unanswered = self.cut(step);
         self.strays.clear();

@@ -1,4 +1,4 @@
-//! What really happened to a client's lease, and the invariants that are checked by it. The invariants are those of the simulation.
+//! An independent record of what happened to a client's lease, and the simulation's invariants checked against it.
 
 use redquorum::protocol::lease::{Event, Failure, Lease, NotExtended};
 use redquorum::protocol::message::{CallId, Operation, Owner};
@@ -12,26 +12,27 @@ use super::scope::{Scope, name, number_of};
 use super::trace;
 use crate::simulation::invariants::{self, Invariant, require};
 
-/// What really happened to a client's lease, beside its own books.
+/// What happened to a client's lease, recorded apart from the lease's own state.
 #[derive(Clone, Debug, Default)]
 pub struct Witness {
-    /// Until when its holder acts.
+    /// Until when its holder relies on the lock.
     pub acts_until: Option<Instant>,
-    /// Which nodes granted a claim of the acquire, and counted.
+    /// The nodes whose grant of a set or claim counted.
     pub granted: NodeSet,
-    /// The present round, who was asked in it, who has answered or could not be asked, and who confirmed the owner.
+    /// The current round. The next three fields are the nodes that it was sent to, that have replied or were
+    /// unreachable, and that confirmed the owner.
     pub round: Option<CallId>,
     pub asked: NodeSet,
     pub answered: NodeSet,
     pub confirmed: NodeSet,
-    /// The owners, by number, for which a release was sent.
+    /// A bit for each of the client's owners for which a release was sent.
     pub released: u16,
-    /// It lost a split vote before.
+    /// Whether the client has lost a split vote.
     pub split: bool,
 }
 
 impl Client {
-    /// The invariants of what a lease sends.
+    /// Checks the invariants on a command that a lease sends.
     #[allow(clippy::too_many_arguments, reason = "all of them belong to the send")]
     pub(super) fn see_send(
         &mut self,
@@ -88,8 +89,7 @@ impl Client {
         witness.asked.insert(node);
     }
 
-    /// After an answer to this call: a round is decided as soon as the answers that are still to come cannot change what
-    /// comes of it.
+    /// Checks after a reply that the round is decided as soon as the outstanding replies cannot change its result.
     pub(super) fn see_decision(
         &self,
         scope: &Scope,
@@ -104,7 +104,7 @@ impl Client {
         let raises = matches!(operation, Operation::Raise { .. });
         let witness = &self.witness;
         let granted = if operation.creates() { witness.granted } else { witness.confirmed };
-        // A waiter with a vote asks those who refuse again.
+        // A waiter's claim retries the nodes that refuse it.
         let asks_again = self.requester.waiter().is_some();
         let open = if asks_again { scope.quorum().all() } else { scope.quorum().all() - witness.answered };
         let certain = scope.quorum().is_reached_by(granted) || !scope.quorum().is_reached_by(granted | open);
@@ -116,7 +116,7 @@ impl Client {
         );
     }
 
-    /// Follows what the lease says of its validity.
+    /// Records the validity that the lease reports, and checks each change.
     pub(super) fn see_validity(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         let told = self.lease.as_ref().and_then(Lease::validity).map(|validity| validity.until());
         let (old, new) = (self.witness.acts_until, self.falsify_validity(scope, told, now));
@@ -185,7 +185,8 @@ impl Client {
         let Some(lease) = &mut self.lease else { return Seen::Unavailable };
         let split = lease.round().majority_holder().is_none();
         if scope.clients[usize::from(self.number)].resumes {
-            // One that could not be confirmed is as it was before. What is left of any other is released.
+            // An unconfirmed resume leaves the lock as it was. After any other failure, its remaining keys are
+            // released.
             match failure {
                 Failure::Unavailable => {
                     lease.hand_on();

@@ -1,4 +1,4 @@
-//! The whole world of a scope: what can happen next in a state, and what comes of it.
+//! The state space of a scope: the events that are possible in a state, and the states that they lead to.
 
 use std::collections::HashSet;
 
@@ -37,7 +37,7 @@ impl World {
         self.scope().clients.len()
     }
 
-    /// The beginning.
+    /// The initial state.
     pub fn first(&mut self) -> State {
         let mut first = State::default();
         let (node, idle) = (self.works.new_node(), self.works.wires.number(Wire::default()));
@@ -61,7 +61,7 @@ impl World {
         self.works.wires.get(state.wire(client, node))
     }
 
-    /// The one of all states with other names that stands for them, and the turn that leads to it.
+    /// The canonical representative of a state's symmetry class, and the turn that maps the state to it.
     pub fn fold(&mut self, state: &State) -> (State, usize) {
         if self.scope().plain {
             return (*state, 0);
@@ -93,12 +93,12 @@ impl World {
         image
     }
 
-    /// Compares each client and node that was worked out so far under each other name. Returns how many that were.
+    /// Runs [`Images::check`], and returns the number of comparisons.
     pub fn check_names(&mut self) -> usize {
         self.images.check(&mut self.works)
     }
 
-    /// An event of a state that was turned, as it was called before.
+    /// Maps an event of a turned state back to the names that it had before the turn.
     pub fn turn_back(&mut self, event: Event, turn: usize) -> Event {
         let back = self.images.back[turn];
         let turn = self.images.turns[back].clone();
@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    /// All that can happen next.
+    /// Fills `events` with all events that are possible in `state`.
     pub fn events(&self, state: &State, events: &mut Vec<Event>) {
         events.clear();
         let rest = state.rest();
@@ -174,7 +174,7 @@ impl World {
             }
         }
         if !begun {
-            // As long as nothing has happened, it makes no difference when it begins.
+            // Until the first acquire, advancing time or restarting a node leads to nothing new.
             return;
         }
         if rest.crashes & 15 > 0 {
@@ -188,7 +188,7 @@ impl World {
         }
     }
 
-    /// What comes of an event.
+    /// The state after an event, or the invariant that it violates.
     pub fn happen(&mut self, before: &State, event: Event) -> Result<State, Violation> {
         let next = self.go_on(before, event)?;
         if self.scope().queue {
@@ -235,7 +235,7 @@ impl World {
                 self.stimulate(&mut next, client, Stimulus::Die)?;
                 for node in 0..NODES as u8 {
                     let mut wire = self.wire(&next, client.into(), node.into()).clone();
-                    // What it has sent may still be executed, in order.
+                    // Requests that it has already sent may still be executed, in order.
                     wire.replies.clear();
                     wire.wake_ups.clear();
                     self.set_wire(&mut next, client, node, wire);
@@ -297,7 +297,7 @@ impl World {
         Ok(next)
     }
 
-    /// Time goes on to this step.
+    /// Advances time to this step.
     fn pass(&mut self, next: &mut State, step: u8) -> Result<(), Violation> {
         self.works.tell(|| format!("a step later ({step})"));
         for node in 0..NODES {
@@ -315,7 +315,7 @@ impl World {
         Ok(())
     }
 
-    /// A client takes something in, and its calls go out.
+    /// Applies a stimulus to a client, and puts the resulting calls on its wires.
     fn stimulate(&mut self, next: &mut State, client: u8, stimulus: Stimulus) -> Result<(), Violation> {
         let place = usize::from(client);
         let case = (next.client(place), stimulus, next.rest().step);
@@ -342,7 +342,7 @@ impl World {
         token.map_or(Ok(()), |token| self.hand_out(next, token))
     }
 
-    /// Tokens rise from holder to holder.
+    /// Records an issued fencing token, and checks that it exceeds the previous one.
     fn hand_out(&mut self, next: &mut State, token: u64) -> Result<(), Violation> {
         let mut rest = next.rest();
         let tokens = &mut self.works.tokens;
@@ -399,7 +399,7 @@ impl World {
         Ok(())
     }
 
-    /// A connection ends, and its client learns that nothing which it has not heard of is certain.
+    /// Ends a connection. Its client gets an unknown outcome for every unanswered call.
     fn disconnect(
         &mut self,
         next: &mut State,
