@@ -2,7 +2,7 @@
 //!
 //! Trying all cases is cheaper than random ones: four outcomes and the timeout make 4⁵ × 6! = 737 280 rounds of five nodes.
 //! The expected verdict is not computed by counting votes, as the round does. Instead the test tries all possible results of
-//! the missing answers.
+//! the missing replies.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ fn verdict_by_definition(known: &[Known], lists: &[&[usize]]) -> Verdict {
     }
 }
 
-/// All verdicts by the definition, by the state of each node in base 3: looked up, since they are needed often.
+/// The verdict by definition for every combination of votes, indexed by the nodes' states as base-3 digits.
 fn verdicts(nodes: usize, lists: &[&[usize]]) -> Vec<Verdict> {
     let states = [Known::Yes, Known::NotYes, Known::Open];
     (0..3_usize.pow(nodes as u32))
@@ -82,7 +82,7 @@ fn for_each_order(count: usize, mut visit: impl FnMut(&[usize])) {
     exchange(count, &mut order, &mut visit);
 }
 
-/// The effect of an arrival. The number `nodes` is the timeout, after which a silent node is not a yes. A node answers once.
+/// The effect of an arrival. The number `nodes` is the timeout, after which a silent node is not a yes. A node replies once.
 fn learn(known: &mut [Known], votes: &[usize], arrival: usize) {
     match known.get_mut(arrival) {
         Some(open @ Known::Open) => *open = if votes[arrival] == 0 { Known::Yes } else { Known::NotYes },
@@ -93,7 +93,7 @@ fn learn(known: &mut [Known], votes: &[usize], arrival: usize) {
     }
 }
 
-/// Plays one round: the answers, and the timeout, in this order.
+/// Plays one round: the replies, and the timeout, in this order.
 fn play(quorum: Quorum, verdicts: &[Verdict], votes: &[usize], order: &[usize]) {
     let nodes = votes.len();
     let mut round = Round::new(quorum, Instant::default());
@@ -138,7 +138,7 @@ fn play_all(nodes: usize, quorum: Quorum, lists: &[&[usize]]) -> usize {
     played
 }
 
-/// Rules 5 and 6: a round is decided as soon as no missing answer can change the result, never later, and never twice.
+/// Rules 5 and 6: a round is decided as soon as no missing reply can change the result, never later, and never twice.
 /// Unknown is never a yes.
 #[test]
 fn every_round_is_decided_at_the_earliest_moment() {
@@ -150,7 +150,7 @@ fn every_round_is_decided_at_the_earliest_moment() {
     assert_eq!(played, [8, 96, 1_536, 30_720, 737_280]);
 }
 
-/// The same of every pair of lists that have up to four nodes between them: a majority of each decides, and a node in both is
+/// The same for every pair of lists with up to four nodes in total: a majority of each decides, and a node in both is
 /// asked once and counts in each.
 #[test]
 fn every_round_of_two_lists_is_decided_at_the_earliest_moment() {

@@ -43,29 +43,30 @@ pub struct Acquiring {
     inbox: VecDeque<(usize, Option<LeaseEvent>)>,
     /// The slots of a probe that is under way.
     pub probed: Vec<Key>,
-    /// The highest plausible token for the next lease.
+    /// The highest plausible fencing counter for the next lease.
     pub expected: Option<u64>,
     timer: Option<TrueTime>,
     /// The caller drops the future at the next opportunity.
     pub walks_away: bool,
-    /// Whether it waits, and until when on its client's clock. This is noted apart from the request's own data.
+    /// Whether the request may wait, and until when on its client's clock. This is recorded apart from the request's
+    /// own data.
     pub waits: bool,
     pub deadline: Instant,
-    /// The attempts and claims of each lease, how many of them were no immediate retries, and how many of those began after
-    /// the deadline.
+    /// The attempts and claims of each lease, how many of them were not immediate retries, and how many of those began
+    /// after the deadline.
     pub rounds: [Rounds; 3],
     /// The number of rounds of any kind that began after the deadline.
     pub overtime: u32,
     pub has_queued: bool,
-    /// A queue was refused to it.
+    /// Whether a queue has refused it.
     pub refused: bool,
-    /// A quorum of nodes said that no token is left.
+    /// Whether a quorum reported exhausted fencing counters.
     pub spent: bool,
-    /// A quorum of nodes refused its last attempt, so that it has to wait in the queue next.
+    /// Whether a quorum refused its last attempt, so that it must wait in the queue next.
     pub must_queue: bool,
-    /// Its first attempt lacked only connections that are back, so that it has to try again at once.
+    /// Whether its first attempt failed only on connections that have recovered, so that it must retry immediately.
     must_retry: bool,
-    /// One of its claims needed a second round for its token.
+    /// Whether one of its claims needed a second round for its token.
     pub raises: bool,
 }
 
@@ -76,12 +77,12 @@ pub struct Rounds {
     pub fresh: u32,
     pub late: u32,
     pub late_retries: u32,
-    /// The last one lacked connections.
+    /// Whether the last round failed on broken connections.
     pub was_cut_off: bool,
 }
 
 impl World {
-    /// A task asks for a lock.
+    /// A task starts to acquire a lock.
     pub fn set_out(&mut self, task: usize) {
         let client = self.tasks[task].client;
         let queues = self.clients[client].in_queue;
@@ -295,7 +296,7 @@ impl World {
         }
     }
 
-    /// A waiter may be dropped just when it is given the vote.
+    /// A waiter may be dropped just when the key is reserved for it.
     pub fn strike_at_hand_over(&mut self, owner: usize) {
         let Some(waiter) = self.owners[owner].waiter.map(|waiter| &self.waiters[waiter]) else { return };
         let (task, over) = (waiter.task, waiter.over);
@@ -330,7 +331,7 @@ impl World {
         self.think(task);
     }
 
-    /// All nodes are about to be asked for lease `index`: by an attempt that bypasses a queue, or by a claim.
+    /// Records a round for lease `index`: a direct attempt that bypasses a queue, or a claim.
     pub fn see_attempt(&mut self, task: usize, index: usize, bypassed: Option<&Key>) {
         let client = self.tasks[task].client;
         let now = self.client_now(client);
@@ -415,7 +416,7 @@ impl World {
             && now < acquiring.deadline;
     }
 
-    /// A wait ends, with the lock or without.
+    /// Checks that a wait, successful or not, ended in time.
     fn see_wait_end(&mut self, task: usize) {
         let Task { client, polled_from, ref acquiring, .. } = self.tasks[task];
         let deadline = acquiring.deadline;
@@ -426,12 +427,12 @@ impl World {
         // early keys follows. Each may wait for suspect nodes.
         let rounds = (1 + acquiring.overtime) * if acquiring.raises { 2 } else { 1 } + 1;
         let rounds = rounds + u32::from(acquiring.target.as_ref().is_some_and(|target| target.leases() > 1));
-        // Timers end late. After the last fault the latency is a quarter of that when they were set.
+        // Timers fire late. After the last fault, the latency is a quarter of what it was when they were set.
         let timers = u64::from(if self.healed { 16 } else { 4 } * rounds);
         let slack =
             rounds * self.plan.timeouts().longest() + Duration::from_nanos(timers * self.plan.latency);
         let ended = self.client_when(client, deadline);
-        // A clock that is put forward may go beyond the end.
+        // A clock that is advanced after a pause may jump past the deadline.
         let resumed = self.clients[client].paused_until.max(polled_from);
         let excused = resumed + slack.as_nanos() as u64 >= ended
             || self.clients[client].client_clock.paused().is_some();

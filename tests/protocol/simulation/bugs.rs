@@ -1,7 +1,7 @@
-//! Broken on purpose: one assumption or rule at a time, at the boundary between the protocol and its world.
+//! The injected bugs. Each breaks one assumption or rule, at the boundary between the protocol and its environment.
 //!
-//! A checker that cannot fail proves nothing. Each injected bug falsifies what the protocol is told, or leaves undone what
-//! it asks for; nothing inside the protocol knows of injected bugs. Each names the invariant whose checker must notice.
+//! A checker that cannot fail proves nothing. Each bug gives the protocol false input, or does not carry out its
+//! commands; the protocol itself knows nothing of them. Each names the invariant that must catch it.
 
 use super::invariants::Invariant;
 use super::primitives::Primitive;
@@ -33,37 +33,37 @@ bugs! {
     DriftBeyondBound => MutualExclusion,
     /// Node clocks jump ahead.
     ServerClockSteps => MutualExclusion,
-    /// A node without memory votes at once.
+    /// A node that lost its data votes at once.
     MemoryLossUnguarded => MutualExclusion,
     /// The restart delay is for a shorter TTL than the longest in use.
     RestartDelayTooShort => MutualExclusion,
-    /// A durable node with an older state is taken for the one it was.
+    /// A durable node that was rolled back is treated as intact.
     OlderStateUnnoticed => MutualExclusion,
-    /// Another server in a node's place is taken for a restart.
+    /// A different server at a node's address is treated as a restart.
     ReplicaIsRestart => MutualExclusion,
     /// New clients take a promoted replica for a server that they have used before.
     CopyUnnoticed => MutualExclusion,
-    /// Clients do not hear that the nodes forgot.
+    /// Clients ignore the invalidation that a flush sends.
     FlushUnheard => MutualExclusion,
-    /// What a probe showed holds for ever.
+    /// The result of a probe never expires.
     EligibilityNeverExpires => MutualExclusion,
-    /// Clients that stood still, and their clock with them, do not notice.
+    /// Clients do not notice that they were paused together with their clock.
     StandstillUnnoticed => MutualExclusion,
     /// Clients read the wall clock, which steps back.
     WallClock => MutualExclusion,
-    /// Clients read a clock that stands still while they do.
+    /// Clients read a clock that stops while they are paused.
     ClockSleeps => MutualExclusion,
     /// Validity counts from after the replies.
     ValidityFromReplies => ValidityIsCovered,
-    /// The holder acts on until the release is answered.
+    /// The holder keeps working until the reply to its release.
     ValidAfterRelease => SilentBeforeRelease,
     /// Validity is not checked again after the last reply.
     ValidityUnchecked => MinimumValidity,
     /// The next attempt uses the owner that was undone.
     OwnerReused => OwnerIsRetired,
-    /// A straggling "absent" is healed after the release.
+    /// A late "absent" reply is healed after the release.
     HealsAfterRelease => OwnerIsRetired,
-    /// Undo and release go only to nodes that said yes.
+    /// Undo and release go only to nodes that granted.
     UndoOnlyGrants => ReleaseReachesEveryWrite,
     /// A release that could not be sent is forgotten.
     CleanupForgottenAtDoor => ReleaseReachesEveryWrite,
@@ -79,17 +79,17 @@ bugs! {
     AbsentCounts => StillHeldByQuorum,
     /// An extension sets missing keys and counts them.
     HealedCounts => StillHeldByQuorum,
-    /// An extension counts a node that forgot the lock and got it back, whatever else the node forgot.
+    /// An extension counts a healed node during its restart delay.
     HealedVotes => ForgottenVotesEnd,
     /// An extension revives an expired lease.
     ExpiredRevived => ExpiredIsNotExtended,
-    /// A straggling "absent" is healed after the end of validity.
+    /// A late "absent" reply is healed after the validity has ended.
     HealsExpired => HealsOnlyWhileValid,
     /// An extension may end earlier than before.
     ExtensionShortens => ExtensionNeverShortens,
-    /// Nodes set the life that is asked for, though more may be left.
+    /// Nodes set the requested TTL, even if more is left.
     LivesAreSet => LivesOnlyGrow,
-    /// An extension asks for less than what is left, of nodes that set what is asked for.
+    /// An extension requests less than the remaining validity, from nodes that overwrite the TTL.
     AsksForLess => MutualExclusion,
     /// An extension heals before a quorum has confirmed it.
     HealsUnconfirmed => HealsAfterQuorum,
@@ -101,95 +101,95 @@ bugs! {
     AsksTwice => AskedOnce,
     /// An acquire waits for all nodes.
     WaitsForAll => DecidedAtOnce,
-    /// Cleanups are kept for ever.
+    /// Cleanups are kept forever.
     CleanupsNeverEnd => CleanupsAreBounded,
     /// Cleanups end before the key must be gone.
     CleanupsEndEarly => CleanupsOutlastTheirKey,
-    /// A cleanup for an unanswered set counts from the release, not from the node's answer.
+    /// A cleanup for an unanswered set counts from the release, not from the node's reply.
     CleanupsEndInSilence => CleanupsOutlastTheirKey,
-    /// A node is taken to have forgotten a connection as soon as there is another one.
+    /// A node is assumed to have closed a connection as soon as a newer one exists.
     ForgottenTooSoon => SettledStaysClear,
     /// Nodes keep keys beyond their TTL.
     KeysOutliveTtl => NoLeftovers,
     /// A node that was suspect once is never used again.
     SuspectForEver => Progress,
-    /// A full node turns releases away, and their cleanups wait as if it were down.
+    /// A node with a full backlog rejects releases, and their cleanups wait as if it were down.
     FullNodeWaits => Progress,
     /// A woken waiter holds the lock without a claim of all nodes.
     WakeUpIsGrant => MutualExclusion,
-    /// The vote of the queue's node counts as its grant.
+    /// The queue node's reservation counts as its grant.
     VoteIsGrant => OnlyGrantsCount,
     /// After a failed claim the undone owner waits in the queue again.
     HeadKeepsItsOwner => OwnerIsRetired,
-    /// A waiter leaves the queue without a word.
+    /// A waiter leaves the queue without sending a release.
     LeavesWithoutRelease => ReleaseReachesEveryWrite,
     /// A node hands over to an owner released before.
     HandsOverToReleased => HandedOnlyToTheQueue,
-    /// Releases delete, whoever waits.
+    /// Releases only delete the key, even if there are waiters.
     ReleasesWithoutHandOver => ReleaseHandsOver,
-    /// The undo of a failed attempt deletes, whoever waits.
+    /// The undo of a failed attempt only deletes the key, even if there are waiters.
     UndoWithoutHandOver => ReleaseHandsOver,
-    /// A release asks whether a client waits, and then deletes the key.
+    /// A release checks for waiters before it deletes the key, instead of after.
     AsksBeforeDeleting => ReleaseHandsOver,
-    /// Nothing follows on a release that found a waiter.
+    /// No hand-over follows a release that found a waiter.
     HandOverForgotten => ReleaseHandsOver,
     /// A release does not hand over in the queue that its lock came from.
     OwnQueueForgotten => OwnQueueIsServed,
     /// A wake-up for an unknown owner is ignored.
     StaleWakeUpIgnored => StaleWakeUpIsAnswered,
-    /// A waiter that stands aside still hears wake-ups of the owner it released.
+    /// A waiter that backs off still listens for wake-ups of the owner that it released.
     ListensAfterRelease => StaleWakeUpIsAnswered,
     /// Clients do not listen for wake-ups.
     WakeUpsUnheard => VotesAreUsed,
     /// Nobody is woken, and nobody polls.
     NeverWokenNorPolling => Progress,
-    /// A head gives its vote back after each failed claim.
+    /// The first waiter gives up its reservation after each failed claim.
     HeadGivesUpItsVote => FirstComeFirstServed,
-    /// Two heads keep the votes of two nodes for ever.
+    /// The first waiters of two nodes keep their reservations forever.
     HeadsNeverGiveWay => Progress,
     /// The queue is ordered by the clients' clocks.
     ClientsClockOrders => FirstComeFirstServed,
-    /// Waiters do not give their place back to a node that lost it.
+    /// Waiters do not restore their position on a node that dropped their entry.
     PlaceNotGivenBack => PlaceIsKept,
     /// Every waiter of a client polls for itself.
     EverybodyPolls => OnePollsForAll,
-    /// A waiter that left a node for its silence does not try it again.
+    /// A waiter that left an unresponsive node never tries it again.
     NeverReturns => StandsAtTheBestNode,
-    /// A node keeps those in the queue who leave.
+    /// A node keeps the queue entries of waiters that leave.
     QueuesAreNotLeft => NoLeftoversInQueue,
     /// A waiter does not leave at the end of its wait.
     WaitsOn => WaitEndsInTime,
-    /// Of a client's waiters the one that polls for all never polls.
+    /// The leader of a client's waiters never polls.
     LeadersNeverPoll => Progress,
-    /// Nobody polls in place of a leader that is not polled.
+    /// Nobody replaces a leader whose future is not polled.
     OverdueLeadersStay => Progress,
-    /// Waiters are not told that a better node takes work again.
+    /// Waiters are not told that a better node accepts calls again.
     NobodyIsMoved => StandsAtTheBestNode,
     /// A waiter does not learn that other nodes rank best now.
     RanksAreKept => StandsAtTheBestNode,
-    /// A waiter that waits for its turn to enter a queue is not told of it.
+    /// A waiter that the pacer delayed is never told to enter the queue.
     TurnsAreKept => TurnComes,
     /// A queue that could not be reached once is never tried again.
     UnreachedIsRefused => ContentionQueues,
-    /// An acquire asks again although no token is left.
+    /// An acquire retries although the fencing counters are exhausted.
     GoesOnAfterTheEnd => AsksNoMore,
-    /// Tokens are handed out without a quorum that stands at them.
+    /// Tokens are issued before a quorum of counters has reached them.
     NoRaise => TokensRise,
-    /// A fenced set takes its candidate for a number, although the counter is higher.
+    /// A fenced set returns its candidate as the token, although the counter is higher.
     CandidateAlwaysTaken => TokensRise,
-    /// Nodes grant a fenced claim and stand at a token wherever the lock is.
+    /// Nodes grant a fenced acquire and confirm its token, whoever holds the key.
     TokenOfAllNodes => TokenStandsAtQuorum,
-    /// A client's clock advances counters as far as it likes.
+    /// A client's clock may advance counters without limit.
     CandidateUncapped => TokensAreBounded,
-    /// One node's number is taken, whatever it is.
+    /// One node's counter is accepted, however implausible.
     AnyNumberCounts => TokensAreBounded,
-    /// Each node holds a client's clock back by its own, which may be an hour behind.
+    /// Each node caps the candidate by its own clock, which may be an hour behind.
     CappedByEachNode => TokensRise,
-    /// Nodes lose counters and vote on.
+    /// Nodes lose their counters and keep voting.
     CountersLost => TokensRise,
-    /// Clients' clocks differ by more than the guard when counters are lost.
+    /// Clients' clocks differ by more than the restart delay when counters are lost.
     ClocksApart => TokensRise,
-    /// Extending and healing leave the counter behind.
+    /// Extending and healing do not raise the counter.
     CounterLeftBehind => TokenStandsAtQuorum,
     /// An attempt that lost its connections is not repeated.
     NoImmediateRetry => LostConnectionIsRetried,
@@ -209,7 +209,7 @@ bugs! {
     ReaderShortensKey => OthersAreUntouched,
     /// A reader that leaves deletes the shared key.
     ReaderDeletesSharedKey => OthersAreUntouched,
-    /// A reader extends the shared key although it is no member.
+    /// A reader extends the shared key although it is not among its readers.
     ReaderExtendsWithoutMembership => StillHeldByQuorum,
     /// A reader counts a node in its restart delay.
     ReaderCountsRestartedNode => OnlyGrantsCount,
@@ -241,12 +241,12 @@ impl Bug {
         }
     }
 
-    /// Whether it shows only where waiters stand at worse nodes for some time.
+    /// Whether it shows only if waiters stay on lower-ranked nodes for some time.
     pub fn is_about_moving(self) -> bool {
         self.invariant() == Invariant::StandsAtTheBestNode
     }
 
-    /// Whether it shows only under the faults that looks notice.
+    /// Whether it shows only under the faults that probes detect.
     pub fn is_about_probes(self) -> bool {
         matches!(
             self,

@@ -12,14 +12,14 @@ use super::trace::note;
 use super::witness::CleanupWitness;
 use super::world::{Event, World};
 
-/// How the cleanup queue calls the cleanup that is the client's so many-th.
+/// The ID that the cleanup queue gives to a client's cleanup with this index.
 pub fn id(number: usize) -> CleanupId {
     CleanupId(number as u64)
 }
 
 impl World {
-    /// The answer to a release, which either settles the cleanup that travelled along, or leaves it to the hand-over that follows
-    /// or to the cleanup queue.
+    /// Processes the reply to a release. It either settles the cleanup that was sent with it, or leaves that to the
+    /// following hand-over or to the cleanup queue.
     pub fn release_answered(&mut self, client: usize, call: usize, cleanup: Cleanup, reply: &Reply) {
         let (owner, connection) = (self.calls[call].owner, connection_id(self.calls[call].connection));
         let (node, left) = (cleanup.node.index(), cleanup.after(connection, reply, self.cleanup_now(client)));
@@ -38,7 +38,7 @@ impl World {
         self.push(client, owner, cleanup);
     }
 
-    /// The answer to a repeated release.
+    /// Processes the reply to a cleanup's retry.
     pub fn settlement_answered(
         &mut self,
         client: usize,
@@ -82,7 +82,7 @@ impl World {
         self.settle(owner, node);
     }
 
-    /// The protocol believes that a node has no key of an owner.
+    /// Records that the protocol considers an owner gone from a node, and checks that it is.
     pub fn settle(&mut self, owner: usize, node: usize) {
         let record = &mut self.owners[owner];
         record.nodes[node].settled = true;
@@ -94,12 +94,12 @@ impl World {
         }
     }
 
-    /// A cleanup goes to the cleanup queue.
+    /// Adds a cleanup to the client's cleanup queue.
     pub fn push(&mut self, client: usize, owner: usize, cleanup: Cleanup) {
         self.take_on(client, owner, cleanup, false);
     }
 
-    /// The same. `named` if a wake-up told of it.
+    /// Like `push`. `named` means that the cleanup comes from a wake-up for an owner that has left.
     pub fn take_on(&mut self, client: usize, owner: usize, cleanup: Cleanup, named: bool) {
         let node = cleanup.node.index();
         let (record, now) = (&self.owners[owner], self.cleanup_now(client));
@@ -122,7 +122,7 @@ impl World {
         self.drive_cleanup_queue(client);
     }
 
-    /// A node takes requests again.
+    /// A node accepts calls again.
     pub fn node_is_usable(&mut self, client: usize, node: usize) {
         let now = self.cleanup_now(client);
         self.clients[client].cleanup_queue.handle_usable(NodeId::new(node), now);
@@ -132,7 +132,7 @@ impl World {
         self.drive_cleanup_queue(client);
     }
 
-    /// Takes all outputs of a cleanup queue, and waits for its next moment.
+    /// Drains a client's cleanup queue, and sets its timer.
     pub fn drive_cleanup_queue(&mut self, client: usize) {
         let now = self.cleanup_now(client);
         while let Some(settlement) = self.clients[client].cleanup_queue.poll_send(now) {
@@ -171,7 +171,7 @@ impl World {
                     NodeId::new(cleanup.node)
                 );
                 self.owners[cleanup.owner].nodes[cleanup.node].left_to_ttl = true;
-                // If a clock is put forward, cleanups and leases that began before end that much earlier.
+                // If the clock is advanced after a pause, earlier cleanups and leases end that much sooner.
                 if self.clients[client].client_clock.paused().is_none() {
                     let finding = invariants::cleanup_outlasts_its_key(self, &cleanup);
                     self.demand(Invariant::CleanupsOutlastTheirKey, finding);

@@ -29,25 +29,24 @@ use super::witness::{CleanupWitness, RoundKind, RoundWitness};
 use super::world::{Event, World};
 use super::{queue_invariants, request_invariants};
 
-/// One client.
 #[derive(Debug)]
 pub struct Client {
-    /// The clock that goes on while the client stands still.
+    /// The monotonic clock, which keeps running while the client is paused.
     pub clock: Clock,
-    /// How far its wall clock is from that clock. This matters only if an injected bug makes it matter.
+    /// The offset of its wall clock from that clock. Only an injected bug uses it.
     pub wall_shift: i64,
-    /// How long it has stood still in all.
+    /// The total time for which it has been paused.
     pub slept: u64,
     pub paused_until: TrueTime,
-    /// The time until which its clock stood still, and the nodes that it has looked at since.
+    /// While a pause of its clock is undetected: when that ended, and the nodes that it has probed since.
     pub stood: Option<(TrueTime, NodeSet)>,
-    /// The evidence for it.
+    /// Its evidence of such pauses.
     pub client_clock: ClientClock,
     /// Whether its waiters wait in the queue.
     pub in_queue: bool,
-    /// No node wakes it, so it polls.
+    /// Whether it gets no wake-ups, and has to poll.
     pub deaf: bool,
-    /// When a node got another name last, so that others may rank best.
+    /// When a node's name last changed, which may have changed the ranking.
     pub ranked: Instant,
     /// Its process was killed.
     pub dead: bool,
@@ -55,7 +54,6 @@ pub struct Client {
     pub id: ClientId,
     /// Its waiters, and their keys.
     pub groups: Groups,
-    /// Its contended keys.
     pub contended_keys: ContendedKeys,
     /// The longest recent round trip.
     pub pace: Duration,
@@ -63,9 +61,9 @@ pub struct Client {
     /// The time for which the cleanup queue's timer is set.
     pub cleanup_timer: TrueTime,
     pub groups_timer: TrueTime,
-    /// Every cleanup ever owed, by its number in the cleanup queue.
+    /// Every cleanup that it ever queued, by its ID in the cleanup queue.
     pub cleanups: Vec<CleanupWitness>,
-    /// The cleanups that neither an answer nor their end has closed.
+    /// The cleanups that have neither been settled nor expired.
     pub pending_cleanups: Vec<usize>,
 }
 
@@ -73,7 +71,7 @@ impl Client {
     pub fn new(clock: Clock, number: usize, in_queue: bool, deaf: bool, quorum: Quorum) -> Self {
         let id = client_id(number);
         let mut groups = Groups::new(id);
-        // Crowds are small here.
+        // A simulated client has few waiters, so lower the burst to exercise the pacer.
         groups.set_burst(number as u32 % 3);
         Self {
             clock,
@@ -104,7 +102,7 @@ impl Client {
 pub struct Tenure {
     pub lease: Lease,
     pub client: usize,
-    /// The task that listens. `None` once the lease was abandoned.
+    /// The task that gets its events. `None` once the lease was abandoned.
     pub task: Option<usize>,
     pub owner: usize,
     /// The waiter whose claim it is, if it began in the queue.
@@ -118,7 +116,7 @@ pub struct Tenure {
     pub min_hold: Option<Instant>,
     /// The client's waiters have been told of its release.
     announced: bool,
-    /// Asks nodes that refuse again.
+    /// Whether it retries refusing nodes.
     pub patient: bool,
     pub ttl_millis: u64,
     /// When its acquire began.
@@ -130,12 +128,12 @@ pub struct Tenure {
     pub valid_until: Option<Instant>,
     /// It gets no more input: its driver was dropped.
     pub dropped: bool,
-    /// Its client was stopped with sends not yet made.
+    /// Whether its client was paused in the middle of its sends.
     pub interrupted: bool,
-    /// It goes on with sends that it decided before its client stood still.
+    /// Whether it is finishing sends that it decided on before its client was paused.
     pub resuming: bool,
     timer: TrueTime,
-    /// Answers that an injected bug keeps from it.
+    /// Replies that an injected bug holds back.
     pub withheld: Vec<Answer>,
 }
 
@@ -203,7 +201,7 @@ impl World {
         self.set_lease_timer(tenure);
     }
 
-    /// A fault may come between two sends. Returns whether the client stands still now.
+    /// Injects a fault between two sends, at random. Returns whether the client is now paused.
     fn interrupt(&mut self, tenure: usize) -> bool {
         let holder = &self.tenures[tenure];
         let client = holder.client;
@@ -253,7 +251,7 @@ impl World {
         }
     }
 
-    /// Before a release: a node may have got another name, so that waiters are elsewhere.
+    /// Updates the queue nodes before a release: a node's name may have changed, and with it the ranking.
     pub fn note_queues(&mut self, tenure: usize) {
         let Tenure { client, owner, ref lease, .. } = self.tenures[tenure];
         let key = self.owners[owner].key;
@@ -275,9 +273,8 @@ impl World {
         if self.owners[holder.owner].retired {
             let record = &self.owners[holder.owner];
             let gave_back = record.nodes.iter().any(|node| node.given_back);
-            // If a vote was given back, the waiter still has to leave the queue. That request follows when the waiter is
-            // gone.
-            // After a failed claim the waiter decides about its node. It is checked when it leaves.
+            // A waiter that gave up its reservation still has to leave the queue. It sends that request when it ends.
+            // After a failed claim, the waiter is responsible for its queue node. That is checked when it leaves.
             let is_the_waiters = holder.waiter.is_some_and(|waiter| !self.waiters[waiter].over);
             if !gave_back && !is_the_waiters {
                 self.demand(
@@ -372,8 +369,8 @@ impl World {
         }
     }
 
-    /// A release that was sent carries its cleanup with it. If a release was not sent, the cleanup queue gets the cleanup (rule 3: "a
-    /// cleanup, never NotSent"). A release without a cleanup had nothing to clear.
+    /// A release that was sent carries its cleanup with it. If it could not be sent, the cleanup goes to the cleanup
+    /// queue (rule 3). A release without a cleanup had nothing to delete.
     pub fn release_went(
         &mut self,
         client: usize,
@@ -494,7 +491,7 @@ impl World {
         self.demand(Invariant::MutualExclusion, invariants::mutual_exclusion(self, tenure));
     }
 
-    /// Compares the verdict of a round with the nodes' real answers.
+    /// Compares the verdict of a round with the nodes' real replies.
     fn happened(&mut self, tenure: usize, event: LeaseEvent) {
         self.tenures[tenure].round.decided = true;
         let holder = &self.tenures[tenure];

@@ -14,7 +14,7 @@ const MILLION: u64 = 1_000_000;
 /// within the one per cent that the protocol allows between a client and a node (rule 1).
 pub const RATE_BOUND: u64 = 5_000;
 
-/// A clock of a constant, slightly wrong rate. Its reading may be shifted, which models a step, or standing still.
+/// A clock with a constant, slightly wrong rate. Its reading can be shifted, which models a step or a pause.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     /// The reading at the beginning of the history. It is large enough that no step makes a reading negative.

@@ -1,12 +1,12 @@
-//! The interesting things: a run of many seeds must have seen all of them, or its success proves nothing.
+//! Coverage counters. A run of many seeds must see each of these events, or its success proves nothing.
 
 macro_rules! counters {
     ($($(#[doc = $what:literal])+ $name:ident,)+) => {
-        /// One kind of interesting thing.
+        /// One kind of event that must be covered.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Seen { $($(#[doc = $what])+ $name,)+ }
 
-        /// All of them, with what they are.
+        /// All of them, with their descriptions.
         const ALL: &[(Seen, &str)] = &[$((Seen::$name, concat!($($what),+)),)+];
     };
 }
@@ -22,11 +22,11 @@ counters! {
     Contended,
     /// No contender had a quorum, and none was seen to have one.
     SplitVote,
-    /// Too few nodes answered.
+    /// Too few nodes replied.
     Unavailable,
     /// Enough grants came, but less than the minimum validity was left.
     Exhausted,
-    /// A lease was held while a node had not answered.
+    /// A lease was held while a node had not replied.
     HeldWithSilentNode,
     /// A grant came after the verdict.
     StragglingGrant,
@@ -42,9 +42,9 @@ counters! {
     AbandonedMidRound,
     /// An acquire or extension was abandoned with some nodes not yet asked.
     AbandonedMidFanOut,
-    /// A client stood still with some nodes not yet asked.
+    /// A client was paused with some nodes not yet asked.
     PausedMidFanOut,
-    /// A client stood still while its lease ran out.
+    /// A client was paused while its lease expired.
     PausedBeyondValidity,
     /// A release was not answered yet when its caller went away.
     ReleaseAbandoned,
@@ -52,7 +52,7 @@ counters! {
     HealedByExtension,
     /// An extension's quorum came after the old deadline.
     ExtensionTooLate,
-    /// An extension was not confirmed and the old validity stood.
+    /// An extension was not confirmed, and the old validity remained.
     ExtensionUnconfirmed,
     /// An extension found the quorum gone, since keys had been deleted.
     ExtensionLost,
@@ -60,9 +60,9 @@ counters! {
     AskedForWhatIsLeft,
     /// An extension was replaced before its verdict.
     ExtensionReplaced,
-    /// A node's answer to a release settled its cleanup at once.
+    /// A node's reply to a release settled its cleanup at once.
     CleanupSettledByRelease,
-    /// A cleanup was settled by the answer to a repeated release.
+    /// A cleanup was settled by the reply to a repeated release.
     CleanupSettledByRepetition,
     /// A cleanup was settled on another connection than that of its set.
     CleanupSettledElsewhere,
@@ -84,7 +84,7 @@ counters! {
     ReleaseGone,
     /// A release found another holder on a quorum.
     ReleaseTakenOver,
-    /// Too few nodes answered a release.
+    /// Too few nodes replied to a release.
     ReleaseUnconfirmed,
     /// A server refused before executing.
     ServerRefused,
@@ -104,11 +104,11 @@ counters! {
     FailedByRestartDelay,
     /// A frozen node came back and read the waiting requests.
     ThawedWithBacklog,
-    /// A node told that it had forgotten a client's earlier connections.
+    /// A node reported that it had closed a client's earlier connections.
     EarlierForgotten,
     /// Nobody listened at a node's address.
     NobodyListened,
-    /// A connection ended with answers outstanding.
+    /// A connection ended with replies outstanding.
     ConnectionLost,
     /// A silent connection was closed by the client.
     ConnectionClosed,
@@ -116,13 +116,13 @@ counters! {
     WallClockStepped,
     /// A client's process was killed.
     Killed,
-    /// A node's memory was emptied while it ran.
+    /// A node was flushed while it ran.
     Flushed,
-    /// All nodes forgot at the same moment.
+    /// All nodes were flushed at the same moment.
     FlushedTogether,
-    /// A client heard from a node that it may have forgotten.
+    /// A client received an invalidation of a node's marker.
     ToldOfLoss,
-    /// A look was sent before a command, since the last one was out of date.
+    /// A probe was sent before a command, since the last one was out of date.
     ProbedFirst,
     /// A node came back with an older state of itself.
     Restored,
@@ -130,7 +130,7 @@ counters! {
     Replaced,
     /// Clients knew different lists of nodes, one step of a change apart.
     NodesChanged,
-    /// A client found that its clock had stood still.
+    /// A client detected a pause of its clock.
     ClockPaused,
     /// An acquire waited in the queue.
     WaitedInQueue,
@@ -142,13 +142,13 @@ counters! {
     WaitedForTurn,
     /// A key was handed over.
     HandedOver,
-    /// A release that asked found a waiter.
+    /// A release that checked for waiters found one.
     ReleaseAwaited,
-    /// A look found the key free, and it went to somebody who stands before.
+    /// A poll found the key free, and reserved it for an earlier waiter.
     HandedOverByPoll,
     /// A waiter's claim was granted.
     HandOverClaimed,
-    /// A node that had refused granted, asked again within the round.
+    /// A node that had refused a claim granted its retry within the round.
     GrantedAfterAll,
     /// The undo of a failed attempt handed over.
     UndoHandedOver,
@@ -160,37 +160,37 @@ counters! {
     Unpolled,
     /// A waiter was never polled again.
     Leaked,
-    /// A vote ran out unclaimed.
+    /// A reservation expired unclaimed.
     VoteRanOut,
     /// A wake-up was lost.
     WakeUpLost,
-    /// A look made up for a lost wake-up.
+    /// A poll made up for a lost wake-up.
     LostWakeUpMadeUpFor,
     /// A wake-up came twice.
     WakeUpTwice,
     /// A waiter was told that it was woken, although it was not.
     WokenFalsely,
-    /// A wake-up came for an owner without a listener, and was answered by a release.
+    /// A wake-up came for an owner without a listener, and was passed on by a release.
     StaleWakeUpAnswered,
-    /// An owner that was already released entered the queue again, by a look that was executed late.
+    /// An owner that was already released entered the queue again, by a poll that was executed late.
     DeadOwnerInQueue,
-    /// The first waiter kept its vote after a failed claim.
+    /// The first waiter kept its reservation after a failed claim.
     VoteKept,
-    /// A new owner took over entry and vote, and no trace of the earlier one was left.
+    /// A new owner took over the entry and the reservation, and no trace of the earlier one was left.
     TakenOver,
     /// A new owner took over on another connection, so that the earlier one was released as well.
     TakenOverElsewhere,
-    /// The first waiter gave its vote back, since a better node's queue had answered.
+    /// The first waiter gave up its reservation, since a better-ranked node had replied.
     VoteGivenBack,
-    /// The first waiter gave up its vote after a failed claim.
+    /// The first waiter gave up its reservation after a failed claim.
     GaveWay,
     /// Two nodes kept a queue for one key at once.
     TwoQueues,
     /// A waiter moved to a better node.
     MovedToBetterNode,
-    /// A waiter was given its place back by a node that had dropped it.
+    /// A waiter restored its position on a node that had dropped its entry.
     PlaceGivenBack,
-    /// A newcomer got the lock while a vote was on its way to a waiter.
+    /// A newcomer got the lock while the key was reserved for a waiter.
     NewcomerWon,
     /// A wait ended.
     TimedOut,
@@ -198,13 +198,13 @@ counters! {
     GuardSleptOut,
     /// An acquire failed at once, since the restart delay outlasts its wait.
     GuardOutlastsWait,
-    /// An acquire without waiting asked once.
+    /// An acquire that may not wait made its one attempt and failed.
     AskedOnceInVain,
-    /// A wait ended while the vote was on its way.
+    /// A wait ended while its wake-up was in flight.
     WaitOverAtHandOver,
     /// A waiter was dropped.
     DroppedInQueue,
-    /// A waiter was dropped while the vote was on its way.
+    /// A waiter was dropped while its wake-up was in flight.
     DroppedAtHandOver,
     /// A waiter was dropped during its claim.
     DroppedWhileClaiming,
@@ -212,21 +212,21 @@ counters! {
     PollerHandedTo,
     /// A client of another kind held the key at the queue's node.
     ForeignWaitedFor,
-    /// A waiter looked.
+    /// A waiter polled its queue.
     Polled,
     /// Another of a client's waiters became its leader.
     LeadPassedOn,
-    /// A fencing token was handed out.
+    /// A fencing token was issued.
     TokenHandedOut,
-    /// Nodes gave different numbers, and had to be raised.
+    /// The nodes' counters differed, and had to be raised.
     RaiseNeeded,
     /// A raise failed, and the attempt was undone.
     RaiseFailed,
-    /// A client's clock was too far ahead of the nodes' clocks, and was held back.
+    /// A client's clock was too far ahead of the nodes' clocks, so its candidate was capped.
     CandidateCapped,
-    /// A node's counter was at an impossible number.
+    /// A node's counter had an impossible value.
     CounterForged,
-    /// A fenced set had its candidate for a number.
+    /// A fenced set returned its candidate as the node's counter.
     CandidateTaken,
     /// A fenced set found a counter as high as its candidate, and a claim followed.
     CandidateTooLow,
@@ -234,7 +234,7 @@ counters! {
     RaisedByRefused,
     /// A healed node was given the counter.
     CounterHealed,
-    /// An acquire learned that no token is left.
+    /// An acquire found the fencing counters exhausted.
     TokensExhausted,
     /// A token rose although a node had lost its counters.
     TokenAfterLoss,
@@ -260,7 +260,7 @@ counters! {
     SlotOffered,
     /// A request without a queue probed a semaphore's slots.
     SlotsProbed,
-    /// A waiter for a permit stood in a slot's own queue.
+    /// A waiter for a permit waited in a slot's own queue.
     WaitedInSlotQueue,
 }
 
@@ -289,12 +289,12 @@ impl Counters {
         }
     }
 
-    /// The things that were never seen.
+    /// The descriptions of the events that were never seen.
     pub fn missing(&self) -> Vec<&'static str> {
         ALL.iter().filter(|(seen, _)| self.get(*seen) == 0).map(|(_, what)| what.trim()).collect()
     }
 
-    /// One line for each.
+    /// One line for each event, with its count.
     pub fn table(&self) -> String {
         ALL.iter().map(|(seen, what)| format!("{:>12}  {}\n", self.get(*seen), what.trim())).collect()
     }

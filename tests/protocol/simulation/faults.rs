@@ -1,4 +1,4 @@
-//! The faults of nodes, connections and clients, and the healing after which all must work.
+//! The faults of nodes, connections and clients, and the end of all faults, after which every task must make progress.
 
 use std::time::Duration;
 
@@ -26,17 +26,17 @@ pub enum Fault {
     Detour,
     /// Replies on a connection are lost.
     Mute,
-    /// A node stops, and later goes on with all requests that have reached it.
+    /// A node is paused, and later executes all requests that have reached it.
     Freeze,
-    /// A node ends, and comes back as it was.
+    /// A node crashes, and restarts with its data.
     Crash,
-    /// A node ends, and comes back empty.
+    /// A node crashes, and restarts empty.
     Amnesia,
     /// A node refuses to write.
     Refuse,
     /// A node fails in the middle of commands.
     Fail,
-    /// A client stands still.
+    /// A client is paused.
     Pause,
     /// A client's process is killed: its connections end, and no process clears the keys that it leaves.
     Kill,
@@ -48,13 +48,14 @@ pub enum Fault {
     Revoke,
     /// A foreign client's value takes a free key, on one node or wherever it can.
     Foreign,
-    /// Another client deletes a key of a lock. No lock survives that, so it comes only in histories that say so.
+    /// Another client deletes a lock's key. No lock survives that, so it occurs only in plans with `evictions`.
     Evict,
-    /// A node's memory is emptied while it runs. No lock survives that either.
+    /// A node is flushed while it runs. No lock survives that either.
     Flush,
     /// A client's wall clock steps. Harmless, since the protocol never reads it.
     WallStep,
-    /// A node's clock jumps ahead. The protocol does not promise to survive that, so it comes only while its injected bug is on.
+    /// A node's clock jumps ahead. The protocol does not promise to survive that, so it occurs only with its injected
+    /// bug.
     ServerStep,
 }
 
@@ -88,7 +89,7 @@ impl Fault {
 }
 
 impl World {
-    /// Makes one fault, and draws the moment of the next.
+    /// Injects one fault, and schedules the next.
     pub fn strike(&mut self) {
         if self.healed || self.faults >= self.plan.most_faults {
             return;
@@ -222,7 +223,7 @@ impl World {
         if self.nodes[node].presence == Presence::Down {
             return;
         }
-        // A node without memory comes back soon, since only then it can do harm.
+        // A node that lost its data mostly restarts soon, since only then can it do harm.
         let down = if forgets && self.draw.chance(700) { duration.min(10 * MILLI) } else { duration };
         if forgets {
             self.forget(node);
@@ -260,7 +261,7 @@ impl World {
         }
     }
 
-    /// A client stands still: nothing reaches it, and its timers wait.
+    /// Pauses a client: it receives nothing, and its timers do not fire.
     pub fn pause(&mut self, client: usize, duration: u64) {
         let actor = &mut self.clients[client];
         if actor.paused_until < self.now + duration {
@@ -324,7 +325,7 @@ impl World {
         }
     }
 
-    /// Everything heals: nodes come back at once, the network is fast and loses nothing.
+    /// Ends all faults: nodes come back at once, and the network is fast and loses nothing.
     pub fn heal(&mut self) {
         note!(self, "everything heals");
         self.healed = true;

@@ -1,4 +1,4 @@
-//! Fencing tokens: the clients' wall clocks, which suggest them, and the tokens that were handed out.
+//! Fencing tokens: the clients' wall clocks, which supply the candidates, and the tokens that were issued.
 //!
 //! In *tame* histories, the clients' wall clocks are wrong by a small part of the restart delay. So is the clock of one node
 //! which all clients know. In all other histories they are wrong by hours, and one may be years ahead. Tokens rise all the
@@ -27,7 +27,7 @@ use super::plan::Plan;
 use super::witness::{MOST_NODES, RoundWitness, least_list};
 use super::world::World;
 
-/// The right wall time at the beginning of the history, in microseconds.
+/// The true wall-clock time at the beginning of the history, in microseconds.
 const NOON: u64 = 5_000_000_000;
 
 /// The error of clocks that are not synchronised, in microseconds: most of an hour.
@@ -50,17 +50,17 @@ pub struct Fencing {
     retention: Duration,
     /// The error of each client's wall clock, in microseconds.
     off: Vec<i64>,
-    /// The last token that was handed out for each key, and its owner.
+    /// The last token that was issued for each key, and its owner.
     last: Vec<Option<(FencingToken, usize)>>,
     /// Some node has lost its counters.
     lost: bool,
-    /// Counters come to their end.
+    /// Whether counters may become exhausted.
     spends: bool,
     /// The number of the next client or node whose clock is drawn.
     next_node: usize,
     /// All other nodes' clocks are behind.
     behind: bool,
-    /// The node whose counters may be at any number.
+    /// The node whose counters may be forged.
     liar: Option<usize>,
     /// Per mille of nodes whose clock a client does not know, except the first.
     unmet: u64,
@@ -77,7 +77,7 @@ impl Fencing {
             Some(Bug::CountersLost | Bug::ClocksApart | Bug::CappedByEachNode) => true,
             _ => tame,
         };
-        // Less than the restart delay, or than the retention, by a round.
+        // The clock error must stay below the restart delay and the retention by at least a round.
         let bound = draw.between(1, guard / 4);
         let unmet = draw.pick(&[0, 0, 300, 900]);
         let longest = plan.longest_ttl().duration();
@@ -148,7 +148,8 @@ impl Fencing {
 }
 
 impl World {
-    /// Whether a lease has a token, and what its client's clock and the known nodes' clocks say about the number.
+    /// Draws whether a lease is fenced. If so, derives its candidate from the client's clock and the known nodes'
+    /// clocks.
     pub fn draw_fence(&mut self, client: usize) -> Options {
         if !self.fencing.is_on() || !self.fencing.draw.chance(self.fencing.share) {
             return Options::default();
@@ -176,8 +177,8 @@ impl World {
         Options { fence, near, expected, ..Options::default() }
     }
 
-    /// At times a node's counter of a key is at any number: another client wrote there, or the node lies. It is always the
-    /// same node.
+    /// Sometimes sets a key's counter to an arbitrary value, as if another client wrote it or the node lied. It is
+    /// always the same node.
     pub fn forge_counter(&mut self) {
         let Some(liar) = self.fencing.liar.filter(|_| self.fencing.draw.chance(100)) else { return };
         let key = self.fencing.draw.below(self.keys.len() as u64) as usize;
@@ -188,7 +189,7 @@ impl World {
         self.counters.add(Seen::CounterForged);
     }
 
-    /// At times the counter of a key is at its end on many nodes, as after a client whose clock was centuries ahead.
+    /// Sometimes exhausts a key's counter on many nodes, as a client whose clock is centuries ahead would.
     pub fn spend_counters(&mut self) {
         if !self.fencing.spends || !self.fencing.draw.chance(100) {
             return;
@@ -202,7 +203,7 @@ impl World {
         }
     }
 
-    /// A node executed a command of a lease. Notes the number of its counter, and the reason for it.
+    /// Records the value of a node's counter, and how it got there, after the node executed a command of a lease.
     pub fn witness_counter(&mut self, node: usize, call: usize, reply: &Reply) {
         let Call { owner, ref operation, purpose, .. } = self.calls[call];
         let Purpose::Lease { tenure, call: number } = purpose else { return };
@@ -231,7 +232,7 @@ impl World {
         }
     }
 
-    /// A lease was handed out with a token.
+    /// Checks the token of a lease that was just acquired.
     pub fn judge_token(&mut self, tenure: usize) {
         let holder = &self.tenures[tenure];
         let (owner, began, round, client) = (holder.owner, holder.began, holder.round, holder.client);
@@ -243,10 +244,10 @@ impl World {
         self.demand(Invariant::TokenStandsAtQuorum, finding);
         self.demand(Invariant::TokensAreBounded, tokens_are_bounded(token, highest));
         let last = self.fencing.last[key].replace((token, owner));
-        // The wall clock stands still together with the steady one.
+        // A pause stops the wall clock together with the monotonic one.
         let actor = &self.clients[client];
         let stood = actor.client_clock.paused().is_some();
-        // A client whose clock stood still cannot know before its next look that its grant is long over.
+        // A client whose clock was paused cannot know before its next probe that its grant has long expired.
         if actor.stood.is_none() && self.clocks_may_tell(began, stood) {
             if self.fencing.lost {
                 self.counters.add(Seen::TokenAfterLoss);
@@ -255,7 +256,7 @@ impl World {
         }
     }
 
-    /// A lease was extended, and its token with it.
+    /// Checks the token of a lease that was just extended.
     pub fn judge_carried_token(&mut self, tenure: usize) {
         let holder = &self.tenures[tenure];
         let Some(token) = holder.lease.fencing_token() else { return };
@@ -263,9 +264,9 @@ impl World {
         self.demand(Invariant::TokenStandsAtQuorum, finding);
     }
 
-    /// Whether tokens must rise. Either no counter was lost. Or all clocks differ by less than the restart delay minus the
-    /// time of this acquire, and by less than the time for which counters are kept. A wall clock that `stood` still proves
-    /// nothing.
+    /// Whether tokens must increase. They must if no counter was lost. They also must if all clocks differ by less than
+    /// the restart delay minus the duration of this acquire, and by less than the counters' retention. `stood` means
+    /// that the wall clock was paused, in which case it proves nothing.
     fn clocks_may_tell(&self, began: TrueTime, stood: bool) -> bool {
         let expire = self.fencing.retention < Duration::from_secs(3_600);
         if !self.fencing.lost && !expire || self.broken == Some(Bug::ClocksApart) {
@@ -273,7 +274,7 @@ impl World {
         }
         let guard = self.plan.guard().min(self.fencing.retention.as_nanos() as u64) / 1_000;
         let took = (self.now - began) / 1_000;
-        // A rate that is wrong by half a per cent, over the restart delay and the round.
+        // Allow for clock rates that are off by half a per cent, over the restart delay and the round.
         let rates = (guard + took) / 100;
         !stood && self.fencing.tame.is_some_and(|bound| 2 * bound + took + rates + CLAIMS < guard)
     }
@@ -310,8 +311,8 @@ fn tokens_rise(last: Option<(FencingToken, usize)>, token: FencingToken) -> Find
     require(before < token, || format!("token {token} after {before} of o{owner}"))
 }
 
-/// A quorum of nodes have the token in their counter and its owner under the key. This is so in the round that brought it,
-/// and in each extension.
+/// A quorum of nodes has the token in its counter and the owner under the key, after the acquire and after each
+/// extension.
 fn token_stands_at_quorum(round: &RoundWitness, token: FencingToken, quorum: Quorum) -> Finding {
     let standing = |node: &NodeId| round.stands[node.index()] >= token.as_u64();
     let standing: NodeSet = quorum.all().filter(standing).collect();
@@ -324,7 +325,7 @@ fn tokens_are_bounded(token: FencingToken, highest: u64) -> Finding {
     require(token.as_u64() <= most, || format!("token {token} at {highest} by the foremost node's clock"))
 }
 
-/// What a node does to its counters instead while an injected bug is on. `None` if it does the usual.
+/// Updates a node's counters as an injected bug would. `None` if no bug affects the operation.
 pub fn count_falsely(
     bug: Option<Bug>,
     node: &mut Node,
@@ -336,7 +337,7 @@ pub fn count_falsely(
         node.store.execute(&raise, local)
     };
     match (bug?, operation) {
-        // As in an earlier version of the client: each node holds the candidate back by its own clock.
+        // Each node caps the candidate by its own clock.
         (
             Bug::CappedByEachNode,
             Operation::Claim { key, owner, ttl, fence: Some(Fence::Advance { candidate, retention }) },
@@ -377,7 +378,7 @@ pub fn count_falsely(
     }
 }
 
-/// The answer of a node to `TIME`.
+/// The node's reply to `TIME`.
 fn micros(local: Instant) -> u64 {
     local.as_nanos() / 1_000
 }

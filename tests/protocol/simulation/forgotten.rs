@@ -1,5 +1,5 @@
-//! What a client learns of earlier connections: that a node has forgotten them, or that nobody listens there any more. Either bounds
-//! what is owed for unanswered sets.
+//! What a client learns about its earlier connections: that the node has closed them, or that nothing listens at its
+//! address. Either one bounds the cleanups for unanswered sets.
 
 use redquorum::protocol::quorum::NodeId;
 
@@ -11,7 +11,7 @@ use super::trace::note;
 use super::world::{Event, World};
 
 impl World {
-    /// A new connection asks about those before it, if one of them left something without an answer.
+    /// On a new connection, asks whether the node has closed the earlier ones, if any of them left a call unanswered.
     pub fn ask_about_earlier(&mut self, connection: usize) {
         let (client, node) = (self.connections[connection].client, self.connections[connection].node);
         let link = self.link_of(client, node);
@@ -21,7 +21,7 @@ impl World {
         }
     }
 
-    /// The question reaches the node.
+    /// That query reaches the node.
     pub fn asked_of_earlier(&mut self, connection: usize, pause: u64) {
         let line = &self.connections[connection];
         let (client, node) = (line.client, line.node);
@@ -51,7 +51,7 @@ impl World {
         })
     }
 
-    /// Whether a node may still execute something that brings this owner's key into being.
+    /// Whether a node may still execute a command that creates this owner's key.
     pub fn may_still_be_set(&self, owner: usize, node: usize) -> bool {
         let calls = self.calls.iter().enumerate().filter(|(_, call)| call.owner == owner);
         let mut unexecuted = calls.filter(|(_, call)| call.operation.creates() && call.reply.is_none());
@@ -62,7 +62,7 @@ impl World {
         })
     }
 
-    /// The client hears that the node has forgotten all connections before this one.
+    /// The client learns that the node has closed all connections before this one.
     pub fn told_of_earlier(&mut self, connection: usize) {
         let line = &self.connections[connection];
         if line.closed {
@@ -82,7 +82,7 @@ impl World {
         self.drive_cleanup_queue(client);
     }
 
-    /// A client finds nobody at a node's address.
+    /// A client finds nothing listening at a node's address.
     pub fn nobody_listens(&mut self, client: usize, node: usize) {
         self.counters.add(Seen::NobodyListened);
         let now = self.cleanup_now(client);
@@ -90,7 +90,7 @@ impl World {
         self.see_cleanups_change(client, node);
     }
 
-    /// The cleanups to a node may end at other moments now.
+    /// Updates the recorded end times of a client's cleanups for one node.
     fn see_cleanups_change(&mut self, client: usize, node: usize) {
         let actor = &mut self.clients[client];
         for number in &actor.pending_cleanups {

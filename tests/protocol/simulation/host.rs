@@ -42,39 +42,40 @@ pub struct Queued {
     pub client: usize,
     pub task: usize,
     pub key: usize,
-    /// It waits for a turn at another key.
+    /// Whether it locks another key than the one it queues under, as readers and waiters for a permit do.
     pub takes_turns: bool,
-    /// The present owner, and all it ever had.
+    /// The current owner, and all it ever had.
     pub owner: Option<usize>,
     pub owners: Vec<usize>,
-    /// The mailbox that counts. There is one for each of its owners, so that messages for an earlier owner are lost.
+    /// Identifies its current mailbox. Each of its owners has a new one, so that messages for an earlier owner are
+    /// lost.
     pub generation: u32,
     pub signals: Signals,
-    /// Whether these signals give it a reason to poll before its time.
+    /// Whether these signals give it a reason to poll early.
     pub urges: bool,
-    /// It got such a reason.
+    /// Whether it has received such a reason since its last poll.
     pub urged: bool,
     /// The claim under way.
     pub claim: Option<usize>,
     /// It holds the lock, or has left.
     pub over: bool,
-    /// The node, score and position of its last place.
+    /// The node, score and position from its last poll.
     pub place: Option<(usize, u64, u32)>,
     /// Its number in the order of arrival, and how many later waiters have got a lock before it.
     pub arrival: Option<u64>,
     pub overtaken: usize,
     pub had_turn: bool,
     pub unpolled: Unpolled,
-    /// The node at which it stands, or is about to.
+    /// The node on which it queues, or is about to.
     pub node: usize,
-    /// The time since which it waits for its turn to enter.
+    /// Since when it has been waiting for the pacer.
     pub enters: Option<Instant>,
     /// The time since which it is in the queue of its node, or will be.
     pub since: Instant,
 }
 
 impl World {
-    /// The number of a key.
+    /// The index of a key.
     pub fn key_number(&self, key: &Key) -> usize {
         self.keys.iter().position(|known| known == key).expect("a key of this history")
     }
@@ -95,7 +96,7 @@ impl World {
         }
     }
 
-    /// What a lease of this client has to know of the queues for a key. Nothing if it does not wait in one.
+    /// The queue nodes that a lease of this client needs for its release. `None` if the client uses no queues.
     pub fn queues(&self, client: usize, key: usize) -> Option<QueueNodes> {
         let (id, quorum) = (self.clients[client].id, self.plan.quorums[client]);
         self.clients[client].in_queue.then(|| self.ranks(client, &self.keys[key]).queues(id, quorum))
@@ -106,17 +107,17 @@ impl World {
         self.clients[client].groups.forget(self.owners[owner].owner, now);
     }
 
-    /// The number of a client's undecided attempts beside a queue.
+    /// The number of a client's undecided direct attempts for this queue's key.
     pub fn attempts_in_flight(&self, client: usize, queue: &Key) -> u32 {
         let tasks = self.tasks.iter().filter(|task| task.client == client);
         let leases =
             tasks.flat_map(|task| task.acquiring.leases.iter().flatten()).map(|lease| &self.tenures[*lease]);
         let attempts = leases.filter(|lease| !lease.round.decided && lease.bypasses.as_ref() == Some(queue));
-        // Two tasks make a crowd here.
+        // Scaled so that two attempts reach the limit.
         attempts.count() as u32 * MAX_DIRECT_ATTEMPTS.div_ceil(2)
     }
 
-    /// Whether its node has given the waiter its vote by now.
+    /// Whether the waiter's node has reserved the key for it by now.
     pub fn has_vote(&mut self, number: usize) -> bool {
         let Queued { key, node, owner, .. } = self.waiters[number];
         let Some(owner) = owner.map(|owner| self.owners[owner].owner) else { return false };

@@ -1,6 +1,6 @@
-//! The effects of the injected bugs of `bugs.rs`: on the clocks, on what the protocol is told, and on what is left undone.
+//! The effects of the injected bugs of `bugs.rs`: on the clocks, on the protocol's input, and on its commands.
 //!
-//! All of them are at the boundary of the protocol. Without an injected bug, every function here returns its input.
+//! All of them act at the boundary of the protocol. Without an injected bug, every function here returns its input.
 
 use std::time::Duration;
 
@@ -22,11 +22,11 @@ use super::node::Node;
 use super::witness::RoundKind;
 use super::world::World;
 
-/// How much slower time goes for the cleanup queue while cleanups never end.
+/// The factor by which the cleanup queue's clock is slowed under `CleanupsNeverEnd`.
 const SLOWLY: u64 = 1_000;
 
 impl World {
-    /// The present time, as the client sees it.
+    /// The current time, as the client sees it.
     pub fn client_now(&self, client: usize) -> Instant {
         let client = &self.clients[client];
         let now = client.clock.at(self.now);
@@ -47,7 +47,7 @@ impl World {
         }
     }
 
-    /// What a client believes a node to have said of itself.
+    /// The result of a probe, as the client sees it.
     pub fn falsify_reading(&self, reading: Reading) -> Reading {
         match self.broken {
             Some(Bug::OlderStateUnnoticed) => {
@@ -62,7 +62,7 @@ impl World {
         }
     }
 
-    /// The moment that a lease gets as the present time.
+    /// The time that a lease is given.
     pub fn lease_now(&self, tenure: usize) -> Instant {
         let holder = &self.tenures[tenure];
         let now = self.client_now(holder.client);
@@ -77,7 +77,7 @@ impl World {
         }
     }
 
-    /// The moment that a cleanup queue gets as the present time.
+    /// The time that a cleanup queue is given.
     pub fn cleanup_now(&self, client: usize) -> Instant {
         let now = self.client_now(client);
         match self.broken {
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// The answer that a lease gets, with the weight of its grant. `None` if it gets none.
+    /// The reply that a lease gets, with the weight of its grant. `None` if it gets none.
     pub fn falsify_answer(
         &mut self,
         tenure: usize,
@@ -158,7 +158,7 @@ impl World {
         }
     }
 
-    /// The cleanup that the cleanup queue gets. It is unchanged, unless an injected bug treats silence as an answer.
+    /// The cleanup that the cleanup queue gets. It is unchanged, unless an injected bug treats silence as a reply.
     pub fn falsify_cleanup(&self, mut cleanup: Cleanup, now: Instant) -> Cleanup {
         cleanup.is_reader &= self.broken != Some(Bug::ReaderCleanupIsExclusive);
         if self.broken != Some(Bug::CleanupsEndInSilence) {
@@ -167,7 +167,7 @@ impl World {
         cleanup.clone().after(ConnectionId(u64::MAX), &Reply::Absent, now).unwrap_or(cleanup)
     }
 
-    /// Whether an answer counts as one that settles a cleanup.
+    /// Whether a reply counts as one that settles a cleanup.
     pub fn settles_falsely(&self, reply: &Reply) -> bool {
         match self.broken {
             Some(Bug::DenialSettles) => reply.denies_ownership(),
@@ -176,7 +176,7 @@ impl World {
         }
     }
 
-    /// Why a cleanup queue is told that its settlement was not sent.
+    /// The reason that a cleanup queue is given when its retry was not sent.
     pub fn falsify_refusal(&self, refusal: NotSent) -> NotSent {
         match (self.broken, refusal) {
             (Some(Bug::FullNodeWaits), NotSent::Backlog) => NotSent::Suspect,
@@ -190,7 +190,7 @@ impl World {
         self.broken == Some(Bug::UndoOnlyGrants) && !said_yes
     }
 
-    /// Before a timeout: silent nodes count as grants.
+    /// Called before a timeout. The injected bug counts nodes that have not replied as grants.
     pub fn falsify_timeout(&mut self, tenure: usize) {
         if self.broken == Some(Bug::UnknownCounts) {
             let Tenure { round, client, .. } = self.tenures[tenure];
@@ -200,7 +200,7 @@ impl World {
         }
     }
 
-    /// After a reply: one grant too few counts as enough.
+    /// Called after a reply. The injected bug treats one grant too few as a quorum.
     pub fn falsify_round(&mut self, tenure: usize) {
         let Tenure { round, client, .. } = self.tenures[tenure];
         let (granted, quorum) = (round.granted, self.plan.quorums[client]);
@@ -251,7 +251,7 @@ impl World {
         }
     }
 
-    /// After a release was handed to a node: an extension that follows it.
+    /// Called after a release was handed to a node. The injected bug follows it with an extension.
     pub fn falsify_release(&mut self, tenure: usize, node: NodeId, call: CallId) {
         let Tenure { client, owner, ref lease, .. } = self.tenures[tenure];
         if self.broken == Some(Bug::ExtendsAfterRelease) && lease.end() == Some(End::Released) {
@@ -261,7 +261,7 @@ impl World {
         }
     }
 
-    /// Holds the answers of an acquire back until all nodes have answered.
+    /// Holds back the replies to an acquire until all nodes have replied.
     fn withhold(&mut self, tenure: usize, answer: Answer) -> Option<Answer> {
         let holder = &mut self.tenures[tenure];
         if holder.round.kind != RoundKind::Acquire {
@@ -277,7 +277,7 @@ impl World {
     }
 }
 
-/// What a node does instead while an injected bug is on. `None` if it does the usual.
+/// Executes an operation as an injected bug would. `None` if no bug affects it.
 pub fn execute_falsely(
     bug: Option<Bug>,
     node: &mut Node,
@@ -304,8 +304,8 @@ pub fn execute_falsely(
     }
 }
 
-/// What a node does instead of lengthening a life while an injected bug is on. It sets the life that is asked for, whatever is
-/// left. If more than a TTL is left, an extension asks for more. The injected bug may take that away from it.
+/// Executes a write as an injected bug would: it sets the requested TTL, however much is left. An extension
+/// requests more than its TTL if more is left, and one of the bugs removes that excess.
 pub fn give_life_falsely(
     bug: Option<Bug>,
     ttls: &[Ttl; 3],
@@ -332,7 +332,7 @@ pub fn give_life_falsely(
     Some(reply)
 }
 
-/// What a node does to readers and revocations instead while an injected bug is on. `None` if it does the usual.
+/// Executes an operation on readers or a revocation as an injected bug would. `None` if no bug affects it.
 pub fn share_falsely(
     bug: Option<Bug>,
     store: &mut Store,

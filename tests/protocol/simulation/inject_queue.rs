@@ -1,5 +1,5 @@
-//! What the injected bugs of `bugs.rs` do to waiting in the queue. Without an injected bug, every function here hands on what it was
-//! given.
+//! The effects of the injected bugs of `bugs.rs` on the wait queue. Without an injected bug, every function here
+//! returns its input.
 
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::lease::End;
@@ -15,7 +15,7 @@ use super::node::Node;
 use super::world::World;
 
 impl World {
-    /// What a waiter is made to send.
+    /// Alters a waiter's poll.
     pub fn falsify_poll(&self, client: usize, operation: &mut Operation) {
         let Operation::Queue { score, .. } = operation else { return };
         match self.broken {
@@ -46,7 +46,7 @@ impl World {
         let has_entered = task.acquiring.waiter.is_some_and(|waiter| self.waiters[waiter].claim.is_none());
         match self.broken {
             Some(Bug::RanksAreKept) if has_entered => None,
-            // Another node that replied seems to keep the queue that counts.
+            // With the ranking reversed, a node that replied seems to rank better than the waiter's own.
             Some(Bug::HeadGivesUpItsVote) if task.handles_failed_claim => Some(
                 ranks.as_slice().iter().rev().fold(Ranks::default(), |reversed, node| reversed.and(*node)),
             ),
@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// Whether nobody hears that a leader is overdue.
+    /// Whether the signal that replaces an overdue leader is dropped.
     pub fn keeps_leader(&self, signal: Signal) -> bool {
         self.broken == Some(Bug::OverdueLeadersStay)
             && matches!(signal, Signal::Leads(Some(_)) | Signal::Nudged)
@@ -96,7 +96,7 @@ impl World {
         }
     }
 
-    /// The request that an injected bug makes of a release, if its lock was handed over in a queue.
+    /// Alters the release of a lock that was acquired through a queue.
     pub fn falsify_release_in_queue(&self, tenure: usize, operation: &mut Operation) {
         if let (Some(Bug::OwnQueueForgotten), Some(_), Operation::HandOver { key, owner, .. }) =
             (self.broken, self.tenures[tenure].waiter, &*operation)
@@ -105,7 +105,7 @@ impl World {
         }
     }
 
-    /// The request that an injected bug makes of an undo.
+    /// Alters an undo.
     pub fn falsify_undo(&self, tenure: usize, operation: &mut Operation) {
         let undo = self.tenures[tenure].lease.end() == Some(End::NotAcquired);
         if let (Some(Bug::UndoWithoutHandOver), true, Operation::HandOver { key, owner, .. }) =
@@ -122,7 +122,7 @@ impl World {
         earlier.filter(|record| record.key == key && record.retired).map(|record| record.owner).next()
     }
 
-    /// A claim has been sent: an injected bug may count some of it already.
+    /// Called after a claim was sent. An injected bug may count grants before their replies arrive.
     pub fn falsify_claim(&mut self, tenure: usize) {
         let Some(waiter) = self.tenures[tenure].waiter else { return };
         let over = |world: &Self| world.waiters[waiter].claim != Some(tenure);
@@ -145,7 +145,7 @@ impl World {
     }
 }
 
-/// What a node does to its queue instead while an injected bug is on. `None` if it does the usual.
+/// Executes a queue operation as an injected bug would. `None` if no bug affects it.
 pub fn keep_queue_falsely(
     bug: Option<Bug>,
     node: &mut Node,

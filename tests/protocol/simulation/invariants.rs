@@ -1,5 +1,5 @@
-//! The invariants, each with a checker. A checker looks at what really happened, never at what the protocol believes. It names its
-//! rule of the design (`docs/design.md`, section 2).
+//! The invariants, each with a checker. A checker examines what really happened, never what the protocol believes. It
+//! names its rule of the design (`docs/design.md`, section 2).
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use super::queue_witness::Change;
 use super::witness::{CleanupWitness, OwnerWitness, RoundKind, RoundWitness};
 use super::world::World;
 
-/// The result of a checker: nothing, or what is wrong.
+/// The result of a checker: `Ok`, or a description of the violation.
 pub type Finding = Result<(), String>;
 
 /// One invariant. The order is that of the rules.
@@ -91,7 +91,7 @@ pub fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Finding {
 pub fn mutual_exclusion(world: &World, tenure: usize) -> Finding {
     let holds = |tenure: usize| {
         let holder = &world.tenures[tenure];
-        // A client whose clock stood still cannot know it before it has asked a quorum for the time.
+        // A client whose clock was paused cannot know that before it has probed a quorum.
         !world.is_excused(holder.client)
             && holder.valid_until.is_some_and(|until| world.client_now(holder.client) < until)
     };
@@ -146,8 +146,7 @@ pub fn minimum_validity(now: Instant, until: Instant, ttl_millis: u64) -> Findin
     })
 }
 
-/// Rules 1 and 5: a lease is held by Q nodes that answered "granted" to a set of this same round. An unknown result is not a
-/// grant.
+/// Rules 1 and 5: a lease is held only if Q nodes granted a set of this same round. An unknown result is not a grant.
 pub fn only_grants_count(round: &RoundWitness, quorum: Quorum) -> Finding {
     // A fenced lease may have had a second round, which counts only nodes that still had the owner.
     let claimed = if round.kind == RoundKind::Raise { round.claimed } else { round.granted };
@@ -163,16 +162,16 @@ pub fn owner_is_retired(record: &OwnerWitness, operation: &Operation) -> Finding
     })
 }
 
-/// Rule 3: undo and release go to every node that may have got a set or claim, also to silent ones. They are sent, or are a
-/// cleanup, or another owner takes over the place in the queue there.
+/// Rule 3: an undo or release goes to every node that may have received a set or claim, including silent ones. It is
+/// sent, or becomes a cleanup, or another owner takes over the queue entry there.
 pub fn release_reaches_every_write(record: &OwnerWitness) -> Finding {
     let missed = record.nodes.iter().position(|node| node.written && !node.released && !node.taken_over);
     missed.map_or(Ok(()), |node| Err(format!("{} was never told", NodeId::new(node))))
 }
 
-/// Rule 3: an owner never changes another owner's key. A command changes nothing, sets its owner on a free key, or deletes a
-/// key that had its owner. A hand-over gives the owner's key, or a free one, to another owner. A look gives only a free key.
-/// A take-over takes the key of the earlier owner.
+/// Rule 3: an owner never changes another owner's key. A command changes nothing, sets its owner on a free key, or
+/// deletes a key that had its owner. A hand-over gives the owner's key, or a free one, to another owner. A poll
+/// reserves only a free key. A rename takes over the key of the earlier owner.
 pub fn others_are_untouched(subject: Owner, operation: &Operation, change: &Change) -> Finding {
     let Change { before, after } = change;
     let own = |value: &Option<HolderValue>| *value == Some(HolderValue::Owner(subject));
@@ -193,14 +192,14 @@ pub fn others_are_untouched(subject: Owner, operation: &Operation, change: &Chan
     require(allowed, || format!("a command of {subject} made {after:?} of {before:?}"))
 }
 
-/// Rule 4: once an answer has settled an undo, or no undo was needed, the owner never appears again. "Not yours" on another
-/// connection is no such answer: the old set may still be on its way.
+/// Rule 4: once a reply has settled an undo, or no undo was needed, the owner never appears again. "Not yours" on
+/// another connection settles nothing: the old set may still be in flight.
 pub fn settled_stays_clear(record: &OwnerWitness, node: usize) -> Finding {
     require(!record.nodes[node].settled, || format!("{} carries it after it was settled", NodeId::new(node)))
 }
 
-/// Rule 4: a cleanup ends at the last send, or the last grant that was read, + TTL + allowance + margin, and travels with nothing else. For an owner that stood
-/// in the queue, or that a wake-up named, the life of a queue takes the place of the TTL.
+/// Rule 4: a cleanup ends no later than TTL + drift allowance + margin after the last send, or after the last grant
+/// that was read. For an owner that was queued, or that a wake-up named, the queue's TTL replaces the lock's.
 pub fn cleanup_is_bounded(record: &OwnerWitness, cleanup: &Cleanup) -> Finding {
     let on_node = &record.nodes[cleanup.node.index()];
     let mut longest = Duration::from_millis(record.longest_ttl);
@@ -214,8 +213,8 @@ pub fn cleanup_is_bounded(record: &OwnerWitness, cleanup: &Cleanup) -> Finding {
     require(cleanup.ends() <= bound, || format!("owed until {:?}, bound {bound:?}", cleanup.ends()))
 }
 
-/// Rule 4: once a node has answered a release, a cleanup there ends one life later, or when what the node was sent last must be
-/// gone.
+/// Rule 4: once a node has replied to a release, a cleanup there ends within one key lifetime, or when the last write
+/// that the node was sent must have expired.
 pub fn answer_bounds_cleanup(record: &OwnerWitness, node: usize, ends: Instant, now: Instant) -> Finding {
     let on_node = &record.nodes[node];
     let mut longest = Duration::from_millis(record.longest_ttl);
@@ -227,7 +226,7 @@ pub fn answer_bounds_cleanup(record: &OwnerWitness, node: usize, ends: Instant, 
     require(ends <= bound, || format!("owed until {ends:?} after an answer, bound {bound:?}"))
 }
 
-/// Rule 4: while a node says nothing, no cleanup for an unanswered set ends that the node may still execute.
+/// Rule 4: while a node is silent, a cleanup does not end if the node may still execute its unanswered set.
 pub fn silence_ends_no_cleanup(cleanup: &CleanupWitness, executes: bool) -> Finding {
     require(cleanup.heard || !cleanup.unanswered || !executes, || {
         format!("{} has not answered since", NodeId::new(cleanup.node))
@@ -240,8 +239,8 @@ pub fn cleanups_are_bounded(client: &Client) -> Finding {
     require(kept <= alive, || format!("{kept} debts are kept, {alive} have not ended"))
 }
 
-/// Rule 4: a cleanup is not given up while its key may be there. There are two exceptions: a command that was on its way for
-/// longer than the margin, and a look that was executed after its connection had ended.
+/// Rule 4: a cleanup is not given up while its key may exist. There are two exceptions: a command that was in flight
+/// for longer than the margin, and a poll that was executed after its connection had ended.
 pub fn cleanup_outlasts_its_key(world: &mut World, cleanup: &CleanupWitness) -> Finding {
     let record = &world.owners[cleanup.owner];
     let late = record.nodes[cleanup.node].effective_late;
@@ -258,7 +257,7 @@ pub fn asked_once(asked: NodeSet, node: NodeId, operation: &Operation) -> Findin
 pub fn decided_at_once(round: &RoundWitness, quorum: Quorum) -> Finding {
     let (mut granted, mut open) = (round.granted, quorum.all() - round.answered);
     if let Some(lone) = round.lone_number(quorum).filter(|lone| round.granted.contains(*lone)) {
-        // No vote, unless one of those that are still to answer confirms it.
+        // A lone implausible counter is no vote, unless a node that has yet to reply corroborates it.
         granted.remove(lone);
         if !open.is_empty() {
             open.insert(lone);
@@ -277,8 +276,8 @@ pub fn still_held_by_quorum(round: &RoundWitness, quorum: Quorum) -> Finding {
     require(holds, || format!("extended where only {:?} still held it", round.granted))
 }
 
-/// Rule 7: a node that forgot this lock and got it back may have forgotten another client's vote, too. An extension does not
-/// count it before all that it forgot has ended.
+/// Rule 7: a node that lost this lock and was healed may have lost another client's key too. An extension does not
+/// count it until all keys that it lost have expired.
 pub fn forgotten_votes_end(world: &World, round: &RoundWitness, quorum: Quorum) -> Finding {
     // Clocks may be wrong by a hundredth of that.
     let forgotten = world.plan.longest_ttl().duration().as_nanos() as u64 * 98 / 100;
@@ -313,7 +312,7 @@ pub fn extension_covers_validity(
     })
 }
 
-/// Rule 7: no command of an owner shortens the life of its own key. `None` is a life without end.
+/// Rule 7: no command of an owner shortens the TTL of its own key. `None` means that the key has no expiry.
 pub fn lives_only_grow(operation: &Operation, before: Option<Duration>, after: Option<Duration>) -> Finding {
     let ends_sooner = before.zip(after).is_some_and(|(before, after)| after < before);
     require(!ends_sooner, || format!("{} left {after:?} of {before:?}", operation.name()))
@@ -330,7 +329,7 @@ pub fn heals_after_quorum(round: &RoundWitness, quorum: Quorum) -> Finding {
     require(confirmed, || format!("healed where only {:?} were known to carry it", round.granted))
 }
 
-/// Rule 2: nothing that would lengthen a key's life is sent for an owner whose release has begun.
+/// Rule 2: nothing that would extend a key is sent for an owner whose release has begun.
 pub fn nothing_follows_release(record: &OwnerWitness, node: NodeId) -> Finding {
     require(!record.retired, || format!("extended on {node} after its release"))
 }
@@ -340,8 +339,8 @@ pub fn silent_before_release(now: Instant, valid_until: Option<Instant>) -> Find
     require(valid_until.is_none_or(|until| until <= now), || "released while its holder may act".into())
 }
 
-/// Section 4: an acquire sends no more requests after a quorum of nodes said that no token is left. Without waiting, it
-/// makes only one attempt, with its immediate retries.
+/// Section 4: an acquire sends no more requests after a quorum has reported exhausted fencing counters. Without
+/// waiting, it makes only one attempt, with its immediate retries.
 pub fn asks_no_more(acquiring: &Acquiring, index: usize) -> Finding {
     require(!acquiring.spent, || "asks again although no token is left".into())?;
     // A semaphore's attempt goes on with the slots that its probe found free.
@@ -352,8 +351,8 @@ pub fn asks_no_more(acquiring: &Acquiring, index: usize) -> Finding {
     })
 }
 
-/// Section 4: if a quorum of nodes refused an acquire, since another owner holds the key there, the acquire waits in the
-/// queue next. This is so if it waits at all, and no queue has refused it.
+/// Section 4: if a quorum refused an acquire because another owner holds the key, the acquire waits in the queue next,
+/// provided that it may wait and no queue has refused it.
 pub fn contention_queues(acquiring: &Acquiring) -> Finding {
     require(!acquiring.must_queue, || "asks again beside the queue".into())
 }

@@ -30,7 +30,7 @@ struct Node {
     started: Instant,
     marker: Option<Marker>,
     has_canary: bool,
-    /// A lock that it has forgotten may be held until then.
+    /// A lock that the node has lost may be held until this time.
     unsafe_until: Instant,
 }
 
@@ -79,7 +79,8 @@ impl World {
         client.views[index].1.handle_reading(&reading, true, false);
     }
 
-    /// Probes a node and keeps its marker, as the node's task does. Returns whether it votes; `None` if it must not.
+    /// Probes a node and maintains its marker, as the node's task does. Returns whether it votes; `None` if it votes
+    /// but must not.
     fn probe(&mut self, client: usize, index: usize, can_wait: bool) -> Option<bool> {
         self.read(client, index);
         let (node, Client { first_use, views }) = (&mut self.nodes[index], &mut self.clients[client]);

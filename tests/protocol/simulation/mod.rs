@@ -1,4 +1,4 @@
-//! Simulation of the protocol: the real leases and cleanups over the real stores, in a world that one seed draws.
+//! Simulation of the protocol: the real leases and cleanups over the real stores, in a world generated from one seed.
 //!
 //! There is no real clock, socket or task, only a queue of events in true time, which no client or node can read. Each
 //! history begins with faults, and the invariants of `invariants.rs` are checked at every step. Then all faults end, and every task must
@@ -12,7 +12,7 @@
 //! - A resumed node executes buffered commands before those still in flight on the same connection.
 //! - A cleanup's deadline is judged by the send that took effect, not by the last one.
 //! - An owner is not settled while one of its queue polls is in flight.
-//! - A node that reserves its key for the same waiter twice has given one vote.
+//! A node that reserves its key for the same waiter twice has made one reservation.
 //! - A node between the two commands of a fenced set has not closed that connection.
 //! - No client can notice a foreign delete between those two commands.
 
@@ -56,7 +56,8 @@ use world::World;
 /// Seeds of the ordinary run.
 const SEEDS: u64 = 20_000;
 
-/// Every invariant is true in every history, under all faults that the protocol must survive. All interesting things happen.
+/// Every invariant holds in every history, under all faults that the protocol must survive, and all coverage events
+/// occur.
 #[test]
 fn every_invariant_holds_under_every_seed() {
     if let Some(seed) = env_number("REDQUORUM_SEED") {
@@ -74,7 +75,7 @@ fn every_invariant_holds_under_every_seed() {
     assert!(count < 1_000 || missing.is_empty(), "never seen in {count} histories: {missing:#?}");
 }
 
-/// Each assumption and rule, broken on purpose, is noticed by the checker of its invariant.
+/// Each injected bug is caught by the checker of its invariant.
 #[test]
 fn every_broken_rule_is_found() {
     const MOST_SEEDS: u64 = 2_000;

@@ -25,7 +25,7 @@ pub struct Link {
     pub connection: Option<usize>,
     /// The node was silent for some time, and gets no new requests.
     pub suspect: bool,
-    /// The time since which it takes requests, on the client's clock.
+    /// Since when the node has accepted calls, on the client's clock.
     pub usable_since: Instant,
     /// The node's name, once it was connected.
     pub name: Option<NodeName>,
@@ -33,11 +33,11 @@ pub struct Link {
     pub other_marker: bool,
     /// Per mille of the mean latency.
     pub speed: u64,
-    /// What is known of the node's memory.
+    /// The client's evidence of data loss on the node.
     pub memory: Memory,
-    /// What the client's looks at the node showed.
+    /// What the client's probes of the node showed.
     pub probed: Probed,
-    /// An earlier connection ended with something unanswered, and the node has not said that it forgot it.
+    /// Whether an earlier connection ended with an unanswered call, and the node has not confirmed that it closed it.
     pub left: bool,
 }
 
@@ -48,7 +48,7 @@ pub struct Connection {
     pub node: usize,
     /// The client has given it up.
     pub closed: bool,
-    /// It has ended on the way: no more replies come, and the client will learn of it.
+    /// Whether the network has cut it: no more replies arrive, and the client will notice.
     pub broken: bool,
     /// Requests are stuck on the way.
     pub stalled: bool,
@@ -65,16 +65,17 @@ pub struct Connection {
     pub arrived: u32,
     pub last_arrival: TrueTime,
     pub last_reply: TrueTime,
-    /// Calls without an answer, in the order of sending.
+    /// Calls without a reply, in the order of sending.
     pub outstanding: VecDeque<usize>,
     stuck: Vec<usize>,
-    /// The first of two commands of one write has been executed; what arrived since then waits for the second.
+    /// Whether the first of a request's two commands has been executed. Requests that arrive meanwhile wait in
+    /// `behind`.
     pub divided: bool,
     pub behind: Vec<usize>,
     watched: bool,
 }
 
-/// The purpose of a call, and the receiver of its answer.
+/// The purpose of a call, and the receiver of its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     Lease {
@@ -89,11 +90,11 @@ pub enum Purpose {
         call: CallId,
         generation: u32,
     },
-    /// A hand-over that follows on a release.
+    /// A hand-over that follows a release. No caller waits for its reply.
     Nobody,
 }
 
-/// One operation on its way, and back.
+/// One operation in flight, with its reply.
 #[derive(Debug)]
 pub struct Call {
     pub connection: usize,
@@ -104,9 +105,9 @@ pub struct Call {
     pub operation: Operation,
     pub purpose: Purpose,
     pub cleanup: Option<Cleanup>,
-    /// The node's answer, once executed.
+    /// The node's reply, once executed.
     pub reply: Option<Reply>,
-    /// The node really gave its vote: it set the key, or lengthened a key that was there.
+    /// Whether the node really granted: it set the key, or extended an existing one.
     pub truly_granted: bool,
 }
 
@@ -116,12 +117,12 @@ impl Connection {
         self.arrived < self.sent.min(self.last_executable)
     }
 
-    /// The process at its end is gone: nobody reads what is still on its way.
+    /// The node's process is gone, so requests that are still in flight will never be executed.
     pub fn loses_what_is_under_way(&mut self) {
         self.last_executable = self.last_executable.min(self.arrived);
     }
 
-    /// Whether this request is one of them.
+    /// Whether this request is in flight and will be executed.
     pub fn brings(&self, call: &Call) -> bool {
         call.place > self.arrived && call.place <= self.last_executable
     }
@@ -187,8 +188,8 @@ impl World {
         Ok(connection_id(connection))
     }
 
-    /// Whether a request may be sent. Requests that clear keys have twice the room of those that set them, so that undoing
-    /// is never slower than doing.
+    /// Whether a request may be sent. Requests that delete keys have twice the backlog limit of those that set them, so
+    /// that undos always keep up.
     fn admit(&mut self, client: usize, node: usize, creates: bool) -> Result<usize, NotSent> {
         let narrow = creates || self.broken == Some(Bug::FullNodeWaits);
         let most = if narrow { self.plan.backlog } else { 2 * self.plan.backlog };
@@ -252,7 +253,7 @@ impl World {
         self.read_request(call);
     }
 
-    /// A node answers. The answer travels back, unless the connection has ended or loses it.
+    /// A node replies. The reply travels back, unless the connection has ended or loses it.
     pub fn respond(&mut self, call: usize) {
         let connection = self.calls[call].connection;
         let line = &self.connections[connection];
@@ -271,7 +272,7 @@ impl World {
         *last
     }
 
-    /// An answer reaches its client.
+    /// A reply reaches its client.
     pub fn answer(&mut self, call: usize) {
         let connection = self.calls[call].connection;
         let line = &mut self.connections[connection];
@@ -287,7 +288,7 @@ impl World {
         self.deliver(client, node, call, reply);
     }
 
-    /// Any answer clears suspicion.
+    /// Any reply clears suspicion.
     fn becomes_usable(&mut self, client: usize, node: usize) {
         let link = self.link_of(client, node);
         if self.links[link].suspect && self.broken != Some(Bug::SuspectForEver) {
@@ -297,7 +298,8 @@ impl World {
         }
     }
 
-    /// The connection ends on the way. Of the requests that have not arrived, the first few still may.
+    /// The network cuts the connection. With `executes_more`, the first few requests that are still in flight may yet
+    /// arrive.
     pub fn break_connection(&mut self, connection: usize, executes_more: bool) {
         let line = &mut self.connections[connection];
         if line.broken || line.closed {
@@ -343,7 +345,7 @@ impl World {
         }
     }
 
-    /// Lets requests go that were stuck: at once if the connection works again, late if it has ended.
+    /// Delivers the requests that were stuck: at once if the connection works again, late if it has ended.
     pub fn release_stuck(&mut self, connection: usize, late: bool) {
         self.connections[connection].stalled = false;
         let stuck = std::mem::take(&mut self.connections[connection].stuck);
@@ -401,8 +403,8 @@ impl World {
         self.ask_about_earlier(connection);
     }
 
-    /// On a new connection, the node first tells its facts. At times the client does not know the earlier facts, like a
-    /// client that was just started.
+    /// Probes the node on a new connection. Sometimes the client first forgets its earlier evidence, like a client that
+    /// was just started.
     fn read_node(&mut self, link: usize) {
         let (client, node) = (link / self.nodes.len(), link % self.nodes.len());
         if self.draw.chance(100) {
@@ -419,7 +421,7 @@ impl World {
         self.links[link].probed.settle(read);
     }
 
-    /// What a node's grants are worth to a client.
+    /// A node's vote eligibility, as a client sees it.
     pub fn eligibility(&self, client: usize, node: usize) -> Eligibility {
         match self.broken {
             Some(Bug::MemoryLossUnguarded) => Eligibility::COUNTS,
@@ -451,8 +453,8 @@ impl World {
         }
     }
 
-    /// Checks a connection that owes an answer. A node that was silent for some time is suspect, and after a longer time its
-    /// connection is given up.
+    /// Checks a connection with an outstanding reply. A node that has been silent for some time becomes suspect, and
+    /// after a longer time its connection is closed.
     pub fn look_at(&mut self, connection: usize) {
         let line = &mut self.connections[connection];
         line.watched = false;

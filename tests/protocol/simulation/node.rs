@@ -42,7 +42,6 @@ pub enum Mood {
     Failing,
 }
 
-/// One node.
 #[derive(Debug)]
 pub struct Node {
     pub store: Store,
@@ -51,20 +50,20 @@ pub struct Node {
     pub mood: Mood,
     /// Requests that reached a frozen node.
     pub unread: Vec<usize>,
-    /// How often its marker was made anew, and the time since which it says that its memory is whole, on its own clock.
-    /// `None` until a client sets a marker.
+    /// How often its marker was recreated, and the marker's date on the node's clock. The date is `None` until a client
+    /// sets a marker.
     marker: u64,
     marked: Option<u64>,
     /// When it was last started, on its own clock. `None` if that is long ago.
     started: Option<Instant>,
     /// How often it was started.
     run: u64,
-    /// How often looks were counted, by run.
+    /// The probe counter of each run.
     probe_counters: BTreeMap<u64, u64>,
-    /// It writes every change to disk before it answers, and says so.
+    /// Whether it fsyncs every write before replying, and reports so.
     durable: bool,
     number: usize,
-    /// It has a compare-and-delete of its own: a release that asks is two commands there.
+    /// Whether it has a native compare-and-delete. A release that checks for waiters is then two commands.
     deletes_natively: bool,
     /// Nobody may publish on it.
     pub forbids_wake_ups: bool,
@@ -72,7 +71,7 @@ pub struct Node {
     pub lost_memory: Option<TrueTime>,
     /// When it comes back.
     pub down_until: TrueTime,
-    /// Another server took its place. All keys that it may lack have ended by this time.
+    /// If another server has replaced it: the time by which all keys that it may lack have expired.
     pub is_replaced_until: TrueTime,
 }
 
@@ -80,7 +79,8 @@ impl Node {
     pub fn new(clock: Clock, number: usize, forbids_wake_ups: bool, durable: bool) -> Self {
         let mut store = Store::default();
         store.set_may_publish(!forbids_wake_ups);
-        // Few enough that some looks have to continue: one on the first node, three on the third.
+        // Low enough that some polls hit the limit for skipping dead entries: one on the first node, three on the
+        // third.
         store.set_most_passed(1 + number as u64 % 3);
         Self {
             store,
@@ -125,16 +125,16 @@ impl Node {
     /// It is started again, with its data.
     pub fn start(&mut self, now: TrueTime) {
         self.started = Some(self.clock.at(now));
-        // If another server restarts before any client has looked at it, clients take it for the old one. The design assumes
-        // that this does not happen.
+        // If a replacement server restarts before any client has probed it, clients mistake it for the old one. The
+        // design assumes that this does not happen.
         self.durable &= self.is_replaced_until <= now;
         self.run += 1;
     }
 
-    /// The facts that it tells on a new connection. The client reads them at once, and sets a marker if there is none.
-    /// Clients here know that these nodes have been used before.
+    /// The result of a probe, before and after the client has set a missing marker. Clients here know that these nodes
+    /// have been used before.
     ///
-    /// `known` is the run that the client knew before. The client asks for its count.
+    /// `known` is the run that the client saw last, whose probe counter it reads.
     pub fn reading(&mut self, now: TrueTime, read: Instant, known: Option<u64>) -> [Reading; 2] {
         let time = self.clock.at(now).as_nanos() / 1_000;
         // Whole seconds, as the difference of two rounded times.
@@ -146,7 +146,7 @@ impl Node {
         let found = |since| MarkerSeen::Found(Marker { id: id(self.marker), since });
         let marker = self.marked.map_or(MarkerSeen::Absent, found);
         let kept = known.map(|run| self.probe_counters.get(&run).copied().unwrap_or_default());
-        // Until then new clients find the marker of clients that this server has not served, and give it another one.
+        // Until then the server looks like a promoted replica to new clients: it has a marker, but no canary script.
         let is_copy = now < self.is_replaced_until;
         let first = Reading {
             time: Some(time),
@@ -167,14 +167,14 @@ impl Node {
         self.run
     }
 
-    /// A client raises the count of looks in this run.
+    /// Increments the probe counter of the current run.
     pub fn raise_probe_counter(&mut self) -> u64 {
         let count = self.probe_counters.entry(self.run).or_default();
         *count += 1;
         *count
     }
 
-    /// Its state is older than the state that each client remembers, by run and count.
+    /// Rolls the probe counters back below the values that the clients remember, given as (run, count).
     pub fn lower_probe_counters(&mut self, probed: &[(u64, u64)]) {
         for (run, remembered) in probed {
             let count = self.probe_counters.entry(*run).or_default();
@@ -212,7 +212,7 @@ impl Node {
             return None;
         }
         let remaining = holder.remaining?.as_nanos() as u64;
-        // A key is kept through the millisecond in which its life ends.
+        // A key is kept through the millisecond in which it expires.
         let last = local.as_nanos() / MILLI * MILLI + remaining + MILLI;
         Some(self.clock.when(Instant::from_nanos(last)))
     }
@@ -269,7 +269,7 @@ impl World {
         self.respond(call);
     }
 
-    /// Whether a request is two commands, and others' may come between them.
+    /// Whether a request is two commands, between which other clients' commands may run.
     fn is_divided(&self, node: usize, call: usize) -> bool {
         match self.calls[call].operation {
             Operation::SetFenced { .. } => self.broken != Some(Bug::TokenOfAllNodes),
@@ -278,8 +278,8 @@ impl World {
         }
     }
 
-    /// Deletes the key, and asks a moment later whether a client waits; an injected bug turns that around. Or sets the key, and raises
-    /// its fencing counter a moment later.
+    /// Executes the first of a request's two commands, and schedules the second. A release deletes the key and then
+    /// checks for waiters; an injected bug reverses that. A fenced set sets the key and then raises its counter.
     fn first_command(&mut self, node: usize, call: usize) {
         let reply = match self.calls[call].operation.clone() {
             Operation::SetFenced { key, owner, ttl, .. } => {
@@ -294,7 +294,8 @@ impl World {
         self.schedule(self.now + pause, Event::SecondCommand(call));
     }
 
-    /// The other of the two. Then comes what was sent later on the same connection.
+    /// Executes the second of a request's two commands, and then the requests that arrived meanwhile on the same
+    /// connection.
     pub fn second_command(&mut self, call: usize) {
         let connection = self.calls[call].connection;
         let node = self.connections[connection].node;
@@ -356,7 +357,7 @@ impl World {
         }
     }
 
-    /// Executes this as one part of what the client sent.
+    /// Executes `part` as one of the commands of a call.
     fn execute_instead(&mut self, node: usize, call: usize, part: Operation) -> Reply {
         let whole = std::mem::replace(&mut self.calls[call].operation, part);
         let reply = self.execute(node, call);
@@ -364,7 +365,7 @@ impl World {
         reply
     }
 
-    /// Whether a client waits for the key of a release, as the answer of one that deleted it.
+    /// Checks for waiters. Returns the reply of a release that has deleted the key.
     fn ask(&mut self, node: usize, call: usize) -> Reply {
         let place = &mut self.nodes[node];
         let local = place.clock.at(self.now);

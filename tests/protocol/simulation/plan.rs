@@ -20,7 +20,7 @@ use super::steps;
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub nodes: usize,
-    /// Which of the nodes each client knows, and which of these decide for it.
+    /// The node lists and quorum of each client.
     pub quorums: Vec<Quorum>,
     pub clients: usize,
     /// Tasks of each client.
@@ -30,7 +30,7 @@ pub struct Plan {
     /// The TTLs that tasks ask for, the longest last.
     pub ttls: [Ttl; 3],
     pub reply_timeout: Duration,
-    /// Mean time of a message on its way, in nanoseconds.
+    /// The mean one-way latency of a message, in nanoseconds.
     pub latency: u64,
     /// Per mille of messages that take much longer.
     pub slow: u64,
@@ -44,7 +44,7 @@ pub struct Plan {
     pub backoff: Duration,
     /// The faults of this history. Each history has its own choice, since faults may hide each other.
     pub faults: Vec<Fault>,
-    /// There are no faults, and all waiters wait in the queue. Then the order of the queue is checked.
+    /// Whether there are no faults and all waiters use the queue. Only then is the order of the queue checked.
     pub calm: bool,
     /// Per mille of clients that use the queue, and of their acquires that wait at all.
     pub in_queue: u64,
@@ -61,7 +61,7 @@ pub struct Plan {
     pub other_markers: u64,
     /// Per mille of hand-overs at which the waiter is dropped, or its wait ends.
     pub bad_timing: u64,
-    /// Per mille of nodes that write every change to disk before they answer: they count at once after a crash.
+    /// Per mille of nodes that fsync every write, and so vote at once after a crash.
     pub durable: u64,
     /// Another client deletes keys of locks. Invariants that cannot be true then are not checked.
     pub evictions: bool,
@@ -138,7 +138,7 @@ impl Plan {
         self
     }
 
-    /// Whether somebody knows other nodes than all do.
+    /// Whether the nodes are being changed, so that some client has two lists, or not all nodes.
     pub fn changes_nodes(&self) -> bool {
         self.quorums.iter().any(|quorum| quorum.is_joint() || quorum.all().len() < self.nodes)
     }
@@ -167,15 +167,15 @@ impl Plan {
         self.ttls[2]
     }
 
-    /// What a client that was just started knows of a node's memory. With one injected bug it believes that the shortest TTL is
-    /// the longest.
+    /// The state of a client that has not probed a node yet. With one injected bug, its restart delay covers only the
+    /// shortest TTL.
     pub fn new_memory(&self, broken: Option<Bug>) -> Memory {
         let longest =
             if broken == Some(Bug::RestartDelayTooShort) { self.ttls[0] } else { self.longest_ttl() };
         Memory::new(Some(RestartDelay::new(longest, Drift::default())))
     }
 
-    /// How long a node without memory does not vote: the longest TTL × (1 + drift) + 2 ms.
+    /// The restart delay, in nanoseconds: the longest TTL × (1 + drift) + 2 ms.
     pub fn guard(&self) -> u64 {
         let longest = self.longest_ttl();
         (longest.duration() + Drift::default().allowance(longest)).as_nanos() as u64
@@ -186,7 +186,7 @@ impl Plan {
         3 * self.reply_timeout.as_nanos() as u64
     }
 
-    /// A connection that has owed an answer for this long is closed.
+    /// A connection whose reply has been outstanding for this long is closed.
     pub fn close_after(&self) -> u64 {
         self.timeouts().close_after().as_nanos() as u64
     }

@@ -51,7 +51,7 @@ impl Primitive {
     }
 }
 
-/// A reader's operation as the exclusive one with the same place in a lease's rounds.
+/// The exclusive operation that corresponds to a reader's operation.
 pub fn exclusive_form(operation: &Operation) -> Cow<'_, Operation> {
     let Operation::Reader { key, owner, action } = operation else { return Cow::Borrowed(operation) };
     let (key, owner) = (key.clone(), *owner);
@@ -63,7 +63,7 @@ pub fn exclusive_form(operation: &Operation) -> Cow<'_, Operation> {
 }
 
 impl World {
-    /// What a task asks for next. Plain locks take no part in a primitive's order, so calm histories have none beside it.
+    /// What a task requests next. Plain locks bypass a primitive's ordering, so calm histories do not mix them in.
     pub fn draw_target(&mut self) -> Target {
         let is_plain = !self.plan.calm && !self.healed && self.draw.chance(150);
         let key = |number: usize| self.keys[number].clone();
@@ -100,7 +100,7 @@ impl World {
         holders
     }
 
-    /// Neither a reader nor a revocation takes a node's protection from another lease.
+    /// Checks that neither a reader nor a revocation removed a key that another valid lease relies on.
     pub fn see_still_protected(&mut self, node: usize, subject: Option<usize>, before: &[usize]) {
         let after = self.protected_by(node, subject);
         let finding = require(before.iter().all(|tenure| after.contains(tenure)), || {

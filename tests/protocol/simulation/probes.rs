@@ -1,5 +1,5 @@
-//! What clients learn of their nodes' memories after they connected: by looks, by a node's message that it may have
-//! forgotten, and by clocks that stood still. Also the faults that only these show.
+//! How clients detect data loss after they have connected: by probes, by a node's invalidation of its marker, and by
+//! noticing pauses of their own clock. Also the faults that only these detect.
 //!
 //! It has random numbers of its own, so that histories without these faults stay the same.
 
@@ -23,62 +23,64 @@ use super::world::{Event, World};
 #[derive(Debug)]
 pub struct Probes {
     draw: Draw,
-    /// A node tells its connected clients when it forgets. Otherwise only regular looks show it.
+    /// Whether a node sends its connected clients an invalidation when it loses data. Otherwise only regular probes
+    /// show it.
     pub told: bool,
-    /// The time between two looks, on the client's clock.
+    /// The time between two probes, on the client's clock.
     every: u64,
-    /// Per mille of faults that come together with one of these.
+    /// Per mille of ordinary faults that are accompanied by one of this file's faults.
     share: u64,
     probes: Vec<Probe>,
 }
 
-/// One look at a node, on its way there and back.
+/// One probe in flight, with its reply.
 #[derive(Debug)]
 struct Probe {
     connection: usize,
     doubts: u64,
     began: Instant,
     sent: TrueTime,
-    /// What the node told, and the count that it raised.
+    /// The node's readings, and the new value of its probe counter.
     told: Option<([Reading; 2], u64)>,
 }
 
-/// What a client knows of a node from its looks.
+/// What a client knows of a node from its probes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Probed {
-    /// When the last answered look began, and the last look of all.
+    /// When the last answered probe was sent. `began` is the same for the last probe, answered or not.
     pub at: Instant,
     began: Instant,
-    /// How often the node said that it may have forgotten, and how many of these messages a look has settled.
+    /// How many invalidations the node has sent, and how many of them a later probe has checked.
     doubts: u64,
     settled: u64,
-    /// The client looks again for as long as one of them is not settled.
+    /// Whether another probe is scheduled, because an invalidation is unchecked.
     again: bool,
-    /// The time since which the client has remembered what the node told.
+    /// Since when the client has kept its evidence about the node.
     pub known_since: TrueTime,
-    /// The known run of the node, and the count that was raised in it.
+    /// The node's last known run, and the value of its probe counter.
     pub probe_counter: Option<(u64, u64)>,
 }
 
 impl Probed {
-    /// The look was made on a new connection, with all questions.
+    /// Records the full probe on a new connection, which checks all earlier invalidations.
     pub fn settle(&mut self, read: Instant) {
         (self.at, self.began, self.settled) = (read, read, self.doubts);
     }
 }
 
-/// A fault that only looks show.
+/// A fault that only probes detect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
-    /// All nodes forget at the same moment.
+    /// All nodes are flushed at the same moment.
     FlushAll,
     /// A node comes back with an older state of itself.
     Restore,
     /// Another server takes a node's place: its replica, which has everything except the latest keys.
     Replace,
-    /// All clients are stopped for so long that their looks are too old, and the nodes forget just before the clients go on.
+    /// All clients are paused until their probes have expired, and the nodes are flushed just before the clients
+    /// resume.
     StopAndFlush,
-    /// A client stands still, and its clock with it.
+    /// A client is paused together with its clock.
     StandStill,
 }
 
@@ -96,7 +98,7 @@ impl Probes {
         Self { draw, told, every, share, probes: Vec::new() }
     }
 
-    /// The connection of a look.
+    /// The connection of a probe.
     pub fn connection(&self, probe: usize) -> usize {
         self.probes[probe].connection
     }
@@ -107,7 +109,7 @@ impl Probes {
 }
 
 impl World {
-    /// At the beginning: plans the first regular look of each client at each node.
+    /// Schedules each client's first regular probe of each node.
     pub fn begin_probes(&mut self) {
         if !self.probes.told && self.probes.share > 0 {
             for link in 0..self.links.len() {
@@ -117,7 +119,7 @@ impl World {
         }
     }
 
-    /// A regular look, and the moment of the next, for as long as a task may want a lock.
+    /// Sends a regular probe, and schedules the next one while any task may still want a lock.
     pub fn probe_regularly(&mut self, link: usize) {
         self.probe(link);
         if !self.tasks.iter().all(super::task::Task::is_done) {
@@ -125,7 +127,7 @@ impl World {
         }
     }
 
-    /// A client looks at a node, on its connection and in order.
+    /// Sends a probe, in order with the other requests on its connection.
     fn probe(&mut self, link: usize) {
         let client = link / self.nodes.len();
         let Some(connection) = self.links[link].connection else { return };
@@ -148,7 +150,7 @@ impl World {
         self.schedule(at, Event::ProbeArrives(probe));
     }
 
-    /// A look may have got lost.
+    /// Probes again if an invalidation is still unchecked, since the last probe may have been lost.
     pub fn probe_again(&mut self, link: usize) {
         let probed = &mut self.links[link].probed;
         probed.again = false;
@@ -161,7 +163,7 @@ impl World {
         self.plan.latency * self.links[link].speed / 1_000 * self.probes.draw.between(500, 1_500) / 1_000
     }
 
-    /// A look reaches its node, which answers.
+    /// A probe reaches its node, which replies.
     pub fn probe_arrives(&mut self, probe: usize) {
         let connection = self.probes.probes[probe].connection;
         let line = &self.connections[connection];
@@ -181,7 +183,7 @@ impl World {
         self.schedule(at, Event::ProbeAnswered(probe));
     }
 
-    /// The answer to a look reaches its client.
+    /// The reply to a probe reaches its client.
     pub fn probe_answered(&mut self, probe: usize) {
         let Probe { connection, doubts, began, sent, ref mut told } = self.probes.probes[probe];
         let Some((readings, raised)) = told.take() else { return };
@@ -203,7 +205,7 @@ impl World {
         }
     }
 
-    /// The first facts about a node reach the client, with a new marker if the node had none.
+    /// Applies the first reading of a probe, and the second if the client had to set a marker.
     pub fn take_readings(&mut self, link: usize, [first, second]: [Reading; 2], sent: TrueTime) {
         self.take_reading(link, &first);
         self.see_clock(link / self.nodes.len(), link % self.nodes.len(), sent);
@@ -226,7 +228,7 @@ impl World {
         }
     }
 
-    /// A client raised a node's count of looks.
+    /// Applies the result of incrementing a node's probe counter.
     pub fn take_probe_counter(&mut self, link: usize, raised: u64, now: Instant) {
         let run = self.nodes[link % self.nodes.len()].run();
         if self.links[link].memory.handle_count(raised, now).is_some() {
@@ -235,7 +237,7 @@ impl World {
         self.links[link].probed.probe_counter = Some((run, raised));
     }
 
-    /// A node tells all connected clients that it may have forgotten.
+    /// A node sends an invalidation to all connected clients.
     fn tell_of_loss(&mut self, node: usize) {
         for connection in 0..self.connections.len() {
             let line = &self.connections[connection];
@@ -248,7 +250,7 @@ impl World {
         }
     }
 
-    /// A node's message that it may have forgotten reaches a client.
+    /// A node's invalidation reaches a client.
     pub fn hear_of_loss(&mut self, connection: usize) {
         let line = &self.connections[connection];
         if line.closed || self.broken == Some(Bug::FlushUnheard) {
@@ -260,7 +262,8 @@ impl World {
         self.probe(link);
     }
 
-    /// Whether a look still counts: the node has sent no message since, and the look is not too old.
+    /// Suspends the node's vote unless the last probe is still valid: it is recent, and no invalidation has followed
+    /// it.
     pub fn seen(&self, client: usize, node: usize, eligibility: Eligibility) -> Eligibility {
         let probed = &self.links[self.link_of(client, node)].probed;
         if probed.doubts != probed.settled {
@@ -273,7 +276,7 @@ impl World {
         eligibility.as_seen(probed.at, self.probes.lasts(), self.client_now(client))
     }
 
-    /// Before a command that creates a key: if the last look is out of date, a new look is sent first.
+    /// Called before a command that creates a key. If the last probe is out of date, sends a new one first.
     pub fn probe_first(&mut self, client: usize, node: usize) {
         let link = self.link_of(client, node);
         let now = self.client_now(client);
@@ -284,12 +287,12 @@ impl World {
         }
     }
 
-    /// Whether a client's clock stood still, and the client could not notice it yet.
+    /// Whether a client's clock was paused, and the client has had no chance to notice yet.
     pub fn is_excused(&self, client: usize) -> bool {
         self.clients[client].stood.is_some()
     }
 
-    /// A look at a node that was sent at `sent` may show a client that its clock stood still.
+    /// Checks whether a probe that was sent at `sent` reveals a pause of the client's clock.
     fn see_clock(&mut self, client: usize, node: usize, sent: TrueTime) {
         let id = NodeId::new(node);
         let jump = self.links[self.link_of(client, node)].memory.jump();
@@ -308,7 +311,7 @@ impl World {
             }
         }
         if jump.is_some() && goes_on {
-            // The client looks at all nodes, once for each node that shows it.
+            // Each jump of a node's clock triggers probes of all nodes.
             let links = (0..self.nodes.len()).map(|node| self.link_of(client, node)).collect::<Vec<_>>();
             links.into_iter().for_each(|link| self.probe(link));
         }
@@ -316,7 +319,7 @@ impl World {
         let Some((until, mut seen)) = self.clients[client].stood.filter(|(until, _)| *until <= sent) else {
             return;
         };
-        // A node without a remembered look shows nothing.
+        // Without a probe from before the pause, a node cannot reveal it.
         if self.links[self.link_of(client, node)].probed.known_since < until {
             seen.insert(id);
         }
@@ -329,7 +332,7 @@ impl World {
         }
     }
 
-    /// Checks timers that were set before the clock was put forward.
+    /// Fires the timers that were set before the clock was advanced, so that they are checked again.
     fn wake_all(&mut self, client: usize) {
         for tenure in 0..self.tenures.len() {
             if self.tenures[tenure].client == client && !self.tenures[tenure].dropped {
@@ -344,7 +347,7 @@ impl World {
         self.schedule(self.now, Event::CleanupTimer(client));
     }
 
-    /// Beside an ordinary fault: one of these.
+    /// Sometimes injects one of this file's faults, alongside an ordinary one.
     pub fn befall_memory(&mut self) {
         if !self.probes.draw.chance(self.probes.share) {
             return;
@@ -377,7 +380,7 @@ impl World {
         }
     }
 
-    /// Every running node forgets, and says so.
+    /// Flushes every running node, which then sends invalidations if the history has them.
     pub fn flush_all(&mut self) {
         self.counters.add(Seen::FlushedTogether);
         for node in 0..self.nodes.len() {
@@ -390,7 +393,7 @@ impl World {
         }
     }
 
-    /// The node's keys are gone, but not its marker and its counts of looks.
+    /// Deletes the node's keys, but not its marker or its probe counters.
     fn lose_keys(&mut self, node: usize) {
         self.nodes[node].store.wipe();
         self.fencing.counters_lost();
@@ -398,7 +401,7 @@ impl World {
         self.nodes[node].lost_memory = Some(self.now);
     }
 
-    /// The node is started with a state that is older than the last look of each client.
+    /// Restarts the node with data that is older than each client's last probe.
     fn restore(&mut self, node: usize) {
         if self.nodes[node].presence == Presence::Down {
             return;
@@ -412,7 +415,7 @@ impl World {
         self.crash(node, down, false);
     }
 
-    /// Another server takes the node's place at once. It has been running, and has the marker and the counts.
+    /// Replaces the node with another server, which has been running and has copies of its marker and probe counters.
     fn replace(&mut self, node: usize) {
         if self.nodes[node].presence != Presence::Up {
             return;
@@ -443,7 +446,7 @@ impl World {
         if actor.dead || actor.stood.is_some() || actor.paused_until > self.now {
             return;
         }
-        // Less than a second is no jump.
+        // A pause of less than a second would not be detected as a jump.
         let still = self.probes.draw.between(1_200, 4_000) * MILLI;
         let resumes = self.now + still;
         self.pause(client, still);

@@ -1,7 +1,7 @@
-//! The invariants of waiting in the queue, each with a checker. Like those of `invariants.rs` they look at what really happened. The
-//! queue is only advice, so mutual exclusion does not depend on these invariants. `docs/guide.md` has the promises.
+//! The invariants of the wait queue, each with a checker. Like those of `invariants.rs`, they examine what really
+//! happened. The queue is only advisory, so mutual exclusion does not depend on them. `docs/guide.md` has the promises.
 //!
-//! Some are checked only in *calm* histories: no message is lost, no client stands still, none polls.
+//! Some are checked only in *calm* histories: no message is lost, no client is paused, and all get their wake-ups.
 
 use std::time::Duration;
 
@@ -15,19 +15,19 @@ use super::invariants::{Finding, require};
 use super::witness::OwnerWitness;
 use super::world::World;
 
-/// First come, first served: a node gives its vote to the first in its queue. Calm histories.
+/// First come, first served: a node reserves the key for the first waiter in its queue. Calm histories.
 pub fn first_come_first_served(waiting: &[usize], given: usize) -> Finding {
     let first = waiting.first().copied().unwrap_or(given);
     require(first == given, || format!("w{given} has the vote, and w{first} came before"))
 }
 
-/// First come, first served: the lock goes in the order of the votes. Calm histories.
+/// First come, first served: waiters get the lock in the order of their reservations. Calm histories.
 pub fn grants_follow_votes(voted: &[usize], granted: usize) -> Finding {
     let first = voted.first().copied().unwrap_or(granted);
     require(first == granted, || format!("w{granted} holds the lock, and w{first} had the vote before"))
 }
 
-/// A node gives its vote only to an owner in its queue. So it never gives it to one that was released there, or whose place
+/// A node reserves the key only for an owner in its queue: never for one that was released there, or whose entry
 /// another owner took over.
 pub fn handed_only_to_the_queue(record: &OwnerWitness, node: usize, owner: usize) -> Finding {
     require(record.nodes[node].in_queue, || {
@@ -40,13 +40,13 @@ pub fn not_held_when_released(record: &OwnerWitness, owner: usize) -> Finding {
     require(!record.retired, || format!("o{owner} is held, and was released before"))
 }
 
-/// A wake-up for an owner that was released is passed on by a release. Otherwise the queue would stand still for a
-/// hand-over.
+/// A wake-up for an owner that was released is passed on by a release. Otherwise the queue would stall until the
+/// reservation expires.
 pub fn stale_wake_up_is_answered(owner: usize, retired: bool, answered: bool) -> Finding {
     require(!retired || answered, || format!("the wake-up of o{owner}, released before, is left unanswered"))
 }
 
-/// Every vote is used: in calm histories none runs out without a claim.
+/// Every reservation is used: in calm histories none expires without a claim.
 pub fn votes_are_used(owner: Option<usize>, node: usize) -> Finding {
     owner.map_or(Ok(()), |owner| Err(format!("the vote of {} for o{owner} ran out", NodeId::new(node))))
 }
@@ -56,18 +56,18 @@ pub fn release_hands_over(waiting: &[usize], node: usize) -> Finding {
     require(waiting.is_empty(), || format!("{} leaves the key free, and {waiting:?} wait", NodeId::new(node)))
 }
 
-/// A lock that was handed over in a queue is handed on in that queue. A node can get another name meanwhile, so the client may
-/// rank other nodes better by then.
+/// A lock that was acquired through a node's queue is handed over in that queue, even if a changed node name has since
+/// changed the ranking.
 pub fn own_queue_is_served(operation: &Operation, node: NodeId) -> Finding {
     let serves = matches!(operation, Operation::HandOver { .. });
     require(serves, || format!("{} {node}, and others may wait behind it there", operation.name()))
 }
 
-/// So many mean ways of a message are enough for an answer and the command that follows on it.
+/// A reply and the command that follows it take at most this many times the mean latency.
 pub const ANSWER_AND_COMMAND: u64 = 8;
 
-/// A hand-over follows on a release that found a waiter. So the key has an owner again after one answer and one command, and not
-/// when the waiter looks by itself. Calm histories.
+/// A hand-over follows a release that found a waiter. So the key has an owner again after one reply and one command,
+/// without waiting for the waiter's next poll. Calm histories.
 pub fn hand_over_follows(now: TrueTime, until: TrueTime, node: usize) -> Finding {
     require(now <= until, || {
         format!("{} kept a key free for which a client was known to wait", NodeId::new(node))
@@ -80,16 +80,16 @@ pub fn place_is_kept(before: Option<(usize, u64, u32)>, node: usize, score: u64)
     require(kept, || format!("place {:?} became {score}", before.map(|(_, old, _)| old)))
 }
 
-/// Idle waiters look at most once a second for each client, key and node, however many they are. First waiters, waiters that
-/// poll, and waiters with a reason to look are exceptions. Calm histories.
+/// Idle waiters poll at most once a second for each client, key and node, however many they are. Exempt are the first
+/// waiters, those without wake-ups, and those with a reason to poll early. Calm histories.
 pub fn one_polls_for_all(previous: Option<Instant>, now: Instant) -> Finding {
     let least = Duration::from_secs(1);
     let pause = previous.map_or(least, |previous| now.since(previous));
     require(pause >= least, || format!("the next look after {pause:?}"))
 }
 
-/// A wait ends at its deadline. A claim that is then under way may still bring the lock within its round, and no other one
-/// begins. A client that stood still is an exception.
+/// A wait ends at its deadline. A claim that is in flight then may still succeed, but no other one begins. A paused
+/// client is exempt.
 pub fn wait_ends_in_time(now: Instant, deadline: Instant, slack: Duration, excused: bool) -> Finding {
     let late = now.since(deadline);
     require(excused || late <= slack, || format!("{late:?} after the end of the wait"))
@@ -101,13 +101,13 @@ pub fn stands_at_the_best_node(waiter: usize, usable_for: Duration, node: NodeId
     require(usable_for <= most, || format!("w{waiter} does not stand at {node}, usable for {usable_for:?}"))
 }
 
-/// A waiter soon has its turn to enter a queue, since crowds are small here.
+/// The pacer soon lets a waiter enter a queue, since a simulated client has few waiters.
 pub fn turn_comes(waiter: usize, waited: Duration) -> Finding {
     require(waited <= Duration::from_secs(1), || format!("w{waiter} waits for its turn for {waited:?}"))
 }
 
-/// A waiter that has left a queue has no entry in it, unless a cleanup was left to the queue's life. When that life is over,
-/// there is none at all.
+/// A waiter that has left a queue has no entry in it, unless its cleanup was left to the queue's TTL. After that TTL,
+/// there is no entry at all.
 pub fn no_leftovers_in_queue(world: &mut World, life_is_over: bool) -> Finding {
     for node in 0..world.nodes.len() {
         let now = world.nodes[node].clock.at(world.now);
@@ -125,5 +125,5 @@ pub fn no_leftovers_in_queue(world: &mut World, life_is_over: bool) -> Finding {
     Ok(())
 }
 
-/// The life of a queue, with the allowance for different clocks, in nanoseconds.
+/// The TTL of a queue plus an allowance for clock drift, in nanoseconds.
 pub const LIFE: u64 = QUEUE_TTL.as_nanos() as u64 / 100 * 102;

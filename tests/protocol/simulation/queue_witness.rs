@@ -1,4 +1,4 @@
-//! What really happened in the queues: the waiters and their places, the votes and the looks.
+//! What really happened in the queues: the waiters and their positions, the reservations and the polls.
 //!
 //! It is written while commands are executed and owners are sent. The nodes' own data is compared with it.
 
@@ -20,13 +20,13 @@ use super::{queue_invariants, request_invariants};
 pub struct QueueWitness {
     /// The waiters in the order of their arrival.
     pub waiting: Vec<usize>,
-    /// The waiters that had the vote, in this order, and neither hold the lock nor have left.
+    /// The waiters that got a reservation, in that order, and neither hold the lock nor have left.
     pub voted: Vec<usize>,
-    /// The owner that has the vote and has not used it.
+    /// The owner that has the reservation and has not claimed yet.
     pub idle_vote: Option<usize>,
-    /// The last owner whose vote ran out.
+    /// The last owner whose reservation expired.
     lapsed: Option<usize>,
-    /// Until when a hand-over has to follow on a release that left the key free.
+    /// The deadline for the hand-over that must follow a release that left the key free.
     awaited: Option<TrueTime>,
 }
 
@@ -38,7 +38,7 @@ pub struct Change {
 }
 
 impl World {
-    /// The number of an owner, which follows its mark.
+    /// The index of an owner, which is encoded in the bytes after its `OwnerKind` mark.
     pub fn owner_number(&self, owner: Owner) -> Option<usize> {
         let number = u64::from_str_radix(std::str::from_utf8(&owner.to_hex()[8..16]).ok()?, 16).ok()?;
         let number = usize::try_from(number).ok()?;
@@ -69,7 +69,7 @@ impl World {
     ) {
         let key = self.key_number(operation.key());
         let holder = self.owner_of(change.after.as_ref());
-        // The waiters that were given a turn without the key.
+        // The waiters that were woken without a reservation: readers, and waiters for a permit.
         let woken = wake_ups.iter().filter_map(|wake_up| self.owner_number(wake_up.owner));
         let mut turns: Vec<_> = woken.filter(|owner| Some(*owner) != holder).collect();
         self.see_lapsed_vote(key, node, subject, operation, change);
@@ -153,7 +153,7 @@ impl World {
         self.owners[owner].nodes[node].in_queue = false;
     }
 
-    /// A release left the key free. If a client waits, the answer says so, and a hand-over follows.
+    /// A release left the key free. If a client waits, the reply says so, and a hand-over follows.
     pub fn witness_release_that_asked(&mut self, node: usize, subject: usize, reply: &Reply) {
         let key = self.owners[subject].key;
         let is_free = self.nodes[node].value(&self.keys[key], self.now).is_none();
@@ -189,7 +189,7 @@ impl World {
         self.queue_record(key, node).idle_vote = Some(next);
     }
 
-    /// A vote that was not used, and is gone.
+    /// Detects a reservation that expired unused.
     fn see_lapsed_vote(
         &mut self,
         key: usize,
@@ -227,7 +227,7 @@ impl World {
         let arrival = *self.waiters[waiter].arrival.get_or_insert(self.now);
         let waiting = &mut self.queue_records[key * self.nodes.len() + node].waiting;
         if !waiting.contains(&waiter) {
-            // After a failed claim, a waiter for a turn enters again at its position.
+            // After a failed claim, a reader or a waiter for a permit re-enters at its old position.
             let is_later = |other: &usize| {
                 self.waiters[waiter].takes_turns && self.waiters[*other].arrival > Some(arrival)
             };
@@ -242,7 +242,7 @@ impl World {
         }
     }
 
-    /// A node gives its vote to an owner: by a hand-over, or because it looked at the right moment.
+    /// A node reserves the key for an owner: by a hand-over, or because its poll found the key free.
     fn see_vote(&mut self, key: usize, node: usize, owner: usize, handed: bool) {
         if handed {
             let finding = queue_invariants::handed_only_to_the_queue(&self.owners[owner], node, owner);
@@ -268,7 +268,7 @@ impl World {
             );
         }
         self.waiters[waiter].had_turn = true;
-        // Turns are claimed side by side.
+        // Readers and waiters for a permit claim concurrently, so their order is not recorded.
         let left = self.waiters[waiter].over || self.waiters[waiter].takes_turns;
         let line = self.queue_record(key, node);
         line.waiting.retain(|other| *other != waiter);
@@ -322,7 +322,7 @@ impl World {
         }
     }
 
-    /// A lease that never waited in the queue is held, while a vote of this key is on its way to a waiter.
+    /// A lease that never queued was acquired. Counts it if the key was reserved for a waiter.
     pub fn grant_beside_the_queue(&mut self, key: usize) {
         let overtaken = (0..self.nodes.len()).any(|node| self.queue_record(key, node).idle_vote.is_some());
         if overtaken {
@@ -346,7 +346,7 @@ impl World {
         }
     }
 
-    /// A take-over is sent: the earlier owner is never sent again.
+    /// A rename is sent: the earlier owner is never sent again.
     pub fn witness_take_over(&mut self, node: usize, operation: &Operation) {
         let Operation::Queue { rename_from: Some(earlier), .. } = operation else { return };
         let Some(earlier) = self.owner_number(*earlier) else { return };
@@ -355,8 +355,8 @@ impl World {
         record.nodes[node].taken_over = true;
     }
 
-    /// A take-over was answered. If all requests of the earlier owner went over the same connection, no trace of it is left.
-    /// Otherwise it has been released as well.
+    /// A rename got its reply. If all requests of the earlier owner went over the same connection, no trace of it is
+    /// left. Otherwise it has been released as well.
     pub fn taken_over(&mut self, earlier: usize, node: usize, connection: ConnectionId) {
         if self.owners[earlier].nodes[node].released {
             self.counters.add(Seen::TakenOverElsewhere);
@@ -367,7 +367,7 @@ impl World {
         }
     }
 
-    /// A waiter stops waiting for its turn to enter: it enters, or gives up.
+    /// A waiter stops waiting for the pacer: it enters the queue, or gives up.
     pub fn witness_turn(&mut self, waiter: usize) {
         let Some(since) = self.waiters[waiter].enters.take() else { return };
         let client = self.waiters[waiter].client;
@@ -376,7 +376,7 @@ impl World {
         self.demand(Invariant::TurnComes, finding);
     }
 
-    /// A waiter looks.
+    /// A waiter polls its queue.
     pub fn witness_poll(&mut self, waiter: usize, node: usize, operation: &Operation) {
         let Operation::Queue { owner, rename_from, polls, .. } = operation else { return };
         let Queued { client, key, place, .. } = self.waiters[waiter];
@@ -398,7 +398,7 @@ impl World {
         }
     }
 
-    /// No waiter stays at a worse node than it has to.
+    /// Checks that no waiter stays on a lower-ranked node longer than it has to.
     pub fn see_where_it_stands(&mut self, waiter: usize) {
         let client = self.waiters[waiter].client;
         let now = self.client_now(client);

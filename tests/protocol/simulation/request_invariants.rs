@@ -8,12 +8,12 @@ use super::invariants::{Finding, require};
 use super::network::Purpose;
 use super::world::World;
 
-/// An attempt that lacked only connections is repeated at once if they are back.
+/// An attempt that failed only on broken connections is repeated at once if they have recovered.
 pub fn retries_at_once(is_still_due: bool) -> Finding {
     require(!is_still_due, || "no immediate retry, although the connections are back".into())
 }
 
-/// A request that may queue makes no first attempt while a crowd of its client's tasks is attempting the key.
+/// A request that may queue makes no direct attempt while many of its client's tasks are attempting the key.
 pub fn crowd_queues(acquiring: &Acquiring, is_crowded: bool) -> Finding {
     let is_exclusive = matches!(acquiring.target, Some(Target::Lock(_) | Target::Permit(_)));
     let is_first = acquiring.rounds[0].all == 1 && acquiring.waiter.is_none() && !acquiring.has_queued;
@@ -34,7 +34,7 @@ pub fn one_late_attempt(acquiring: &Acquiring, index: usize) -> Finding {
 pub fn failure_awaits_undo(world: &World, task: usize) -> Finding {
     let (acquiring, client) = (&world.tasks[task].acquiring, world.tasks[task].client);
     let is_own = |tenure| acquiring.leases.contains(&Some(tenure)) || acquiring.forgotten.contains(&tenure);
-    // A clock that is put forward ends the timeout early.
+    // A clock that is advanced after a pause ends the timeout early.
     let is_excused = world.clients[client].client_clock.paused().is_some();
     let timeout = world.plan.reply_timeout.as_nanos() as u64 * 9 / 10;
     let connections = world.connections.iter().filter(|connection| connection.client == client);

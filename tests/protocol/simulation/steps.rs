@@ -1,4 +1,4 @@
-//! Histories in the midst of a change of nodes: each client knows the old list, or both, or the new one.
+//! Histories during a change of nodes: each client knows the old list, both lists, or the new one.
 //!
 //! Neighbouring steps exclude each other: clients with the old list and with both, or with both and the new one. It draws from a
 //! stream of its own, so that a history without a change is what it would be without this file.
@@ -12,7 +12,7 @@ use super::draw::Draw;
 pub struct Steps([Quorum; 3]);
 
 impl Steps {
-    /// Two lists that have all `nodes` between them, each of one node at least.
+    /// Draws two non-empty lists that together cover all `nodes`.
     fn draw(draw: &mut Draw, nodes: usize) -> Self {
         let shared = draw.pick(&[0, 300, 700]);
         loop {
@@ -34,19 +34,19 @@ impl Steps {
         }
     }
 
-    /// What each client knows of the nodes while one step gives way to the next.
+    /// Each client's quorum while the fleet moves from one step to the next.
     fn neighbours(self, draw: &mut Draw, clients: usize) -> Vec<Quorum> {
         let first = draw.below(2) as usize;
         (0..clients).map(|_| self.0[first + draw.below(2) as usize]).collect()
     }
 
-    /// The same if the step between them is left out.
+    /// Each client's quorum if the middle step, with both lists, is skipped.
     fn skipped(self, clients: usize) -> Vec<Quorum> {
         (0..clients).map(|client| self.0[client % 2 * 2]).collect()
     }
 }
 
-/// What each client knows of the nodes: mostly all of them the same list.
+/// Draws each client's quorum. In most histories all clients have the same list.
 pub fn draw(draw: &Draw, nodes: usize, clients: usize) -> Vec<Quorum> {
     let mut draw = apart(draw);
     if draw.chance(300) && nodes > 1 {
@@ -55,7 +55,7 @@ pub fn draw(draw: &Draw, nodes: usize, clients: usize) -> Vec<Quorum> {
     vec![Quorum::of(nodes).expect("at least one node"); clients]
 }
 
-/// The same in a fleet that goes from the old list to the new one at once.
+/// Draws each client's quorum for a fleet that moves directly from the old list to the new one.
 pub fn draw_skipped(draw: &Draw, nodes: usize, clients: usize) -> Vec<Quorum> {
     Steps::draw(&mut apart(draw), nodes).skipped(clients)
 }

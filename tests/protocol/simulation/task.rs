@@ -29,7 +29,7 @@ pub enum State {
 pub struct Task {
     pub client: usize,
     pub state: State,
-    /// Its present or last request.
+    /// Its current or last request.
     pub acquiring: Acquiring,
     pub reads: bool,
     /// The leases that it holds beside the one that it extends.
@@ -39,9 +39,9 @@ pub struct Task {
     renewal: Option<Renewal>,
     /// Since when it is polled again.
     pub polled_from: TrueTime,
-    /// Each wake-up carries the number it was set with; an older one means nothing any more.
+    /// The generation of its timer. A timer event with an older one is ignored.
     alarm: u32,
-    /// It has acquired and released in the healed world.
+    /// Whether it has acquired and released a lock after the last fault.
     pub got_in: bool,
     /// For injected bugs: the owner of the last attempt, and whether the request is learning of a failed claim.
     pub last_owner: Option<usize>,
@@ -59,7 +59,7 @@ impl Task {
 }
 
 impl World {
-    /// Replaces the task's wake-up with one after this pause, or with none.
+    /// Replaces the task's timer with one after this pause, or cancels it.
     pub fn wake_after(&mut self, task: usize, pause: impl Into<Option<u64>>) {
         self.tasks[task].alarm += 1;
         if let Some(pause) = pause.into() {
@@ -227,7 +227,7 @@ impl World {
         self.drop_others(task);
     }
 
-    /// Gives a lock a minimum hold that outlasts its client's interest in it.
+    /// Gives a lock a minimum hold that outlasts its guard.
     fn hold_at_least(&mut self, tenure: usize) {
         self.counters.add(Seen::MinimumHold);
         let holder = &mut self.tenures[tenure];
@@ -278,7 +278,7 @@ impl World {
         self.forget_lease(task);
     }
 
-    /// Drops a lease without a word to its task.
+    /// Drops a lease without notifying its task.
     pub fn drop_tenure(&mut self, tenure: usize) {
         self.tenures[tenure].task = None;
         self.walk_away(tenure);

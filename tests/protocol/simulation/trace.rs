@@ -43,7 +43,7 @@ impl Trace {
     }
 }
 
-/// Notes a queue. It is formatted only if the trace is on.
+/// Adds a line to the trace. It is formatted only if the trace is on.
 macro_rules! note {
     ($world:expr, $($line:tt)*) => {
         if $world.trace.is_on() {

@@ -1,6 +1,6 @@
 //! Waiters whose future is kept and not polled: for some time, as in a `select!` whose other arm is busy, or never again.
 //!
-//! What is meant for them waits in their mailbox. The others of their client must get on.
+//! Their messages wait in their mailboxes. Their client's other waiters must still make progress.
 
 use redquorum::protocol::message::Reply;
 
@@ -23,7 +23,7 @@ impl World {
         self.waiters[number].unpolled.until > self.now
     }
 
-    /// Somebody does other things than to poll its waiter.
+    /// A task stops polling its waiter's future.
     pub fn stop_polling(&mut self) {
         let waits = |number: &usize| {
             let waiter = &self.waiters[*number];
@@ -53,7 +53,8 @@ impl World {
         self.schedule(self.now + pause, Event::RequestTimer(self.waiters[number].task));
     }
 
-    /// The future is never polled again, and not dropped either: its client goes on, and counts as somebody who waits.
+    /// The future is leaked: never polled again and never dropped. Its client keeps running, so the queue treats it as
+    /// live.
     fn leak(&mut self, number: usize) {
         note!(self, "w{number} is never polled again");
         self.counters.add(Seen::Leaked);
@@ -71,7 +72,7 @@ impl World {
         }
     }
 
-    /// Keeps an answer for a waiter that is not polled. Returns it otherwise.
+    /// Holds back a reply for a waiter whose future is not polled. Otherwise returns it.
     pub fn keep_answer(&mut self, number: usize, call: usize, reply: Reply) -> Option<Reply> {
         if !self.is_unpolled(number) {
             return Some(reply);
@@ -80,7 +81,7 @@ impl World {
         None
     }
 
-    /// A waiter is polled: first it finds what it has missed.
+    /// A waiter's future is polled again, and first processes the messages that it missed.
     pub fn catch_up(&mut self, number: usize) {
         let since = std::mem::take(&mut self.waiters[number].unpolled);
         if since.until == 0 {
@@ -97,7 +98,7 @@ impl World {
         }
     }
 
-    /// In a healed world everybody who is still there is polled.
+    /// After the last fault, all futures that were not leaked are polled again.
     pub fn poll_all(&mut self) {
         for number in 0..self.waiters.len() {
             if self.is_unpolled(number) {

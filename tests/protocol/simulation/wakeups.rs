@@ -1,4 +1,4 @@
-//! Wake-ups: the way of a node's publish, and the way of the real `Groups`' signals to the waiters of a client.
+//! Wake-ups: the delivery of a node's `PUBLISH` to its clients, and of the real `Groups`' signals to their waiters.
 
 use std::time::Duration;
 
@@ -140,7 +140,7 @@ impl World {
         let owed = groups.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
         let owed = owed.filter(|_| self.broken != Some(Bug::StaleWakeUpIgnored));
         self.deliver_signals(client, false);
-        // If a wake-up comes twice within a short time, only the first is answered: the release is still on its way, or
+        // If a wake-up arrives twice within a short time, only the first is passed on: that release is in flight or
         // done.
         let named = self.owners[owner].nodes[node].named;
         let just_answered = self.owners[owner].retired && now.since(named) < Duration::from_millis(100);
@@ -157,7 +157,7 @@ impl World {
         }
     }
 
-    /// What the answer to a release tells about waiters.
+    /// Updates the client's contended keys from the reply to a release.
     pub fn note_queue(&mut self, client: usize, node: usize, call: usize, reply: &Reply) {
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } =
             &self.calls[call].operation
@@ -170,9 +170,8 @@ impl World {
         }
     }
 
-    /// Puts signals into the waiters' mailboxes. Signals for an earlier owner of a waiter are lost. `urged` says whether the
-    /// last leader had a reason to look before its turn. The new leader takes that reason over, like the turn. Returns whether there
-    /// were any.
+    /// Puts signals into the waiters' mailboxes, and returns whether there were any. Signals for an earlier owner of a
+    /// waiter are lost. `urged` means that the last leader had a reason to poll early, which the new leader inherits.
     pub fn deliver_signals(&mut self, client: usize, urged: bool) -> bool {
         let mut any = false;
         while let Some((owner, signal)) = self.clients[client].groups.poll_signal() {
@@ -211,7 +210,7 @@ impl World {
         }
     }
 
-    /// Waits for the next moment of a client's groups.
+    /// Sets the timer of a client's groups.
     pub fn set_groups_timer(&mut self, client: usize) {
         let Some(due) = self.clients[client].groups.poll_timeout() else { return };
         let at = self.client_when(client, due).max(self.now + 1);
@@ -222,7 +221,7 @@ impl World {
         }
     }
 
-    /// A leader is late, or a waiter of a crowd has its turn.
+    /// The timer of a client's groups fires: a leader is overdue, or a paced request is due.
     pub fn groups_timer(&mut self, client: usize) {
         let now = self.client_now(client);
         self.clients[client].groups.handle_timeout(now);
@@ -234,7 +233,7 @@ impl World {
         self.set_groups_timer(client);
     }
 
-    /// A node takes requests again.
+    /// A node accepts calls again.
     pub fn tell_usable(&mut self, client: usize, node: usize) {
         self.clients[client].groups.handle_usable(NodeId::new(node));
         self.deliver_signals(client, false);

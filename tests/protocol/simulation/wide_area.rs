@@ -66,7 +66,7 @@ impl Network {
         Self { draw, terms, nodes: (0..nodes).map(node).collect(), now, replies: BTreeMap::new(), sent: 0 }
     }
 
-    /// The first nodes, a majority, get any round trip up to a tenth of the TTL. The others get anything.
+    /// Draws new round trips. The first nodes, a majority, get up to a tenth of the TTL; the others have no such bound.
     fn reroute(&mut self) {
         let (tenth, majority) = (self.terms.ttl.duration().as_nanos() as u64 / 10, self.nodes.len() / 2 + 1);
         for (index, node) in self.nodes.iter_mut().enumerate() {

@@ -19,7 +19,7 @@ use super::world::World;
 /// The round of a lease's acquire. Later ones are extensions and the release.
 const FIRST_CALL: CallId = CallId(0);
 
-/// Most nodes of a history.
+/// The most nodes of a history.
 pub const MOST_NODES: usize = 7;
 
 /// One owner, from its first command on.
@@ -31,7 +31,7 @@ pub struct OwnerWitness {
     pub is_reader: bool,
     /// The waiter whose owner it is or was.
     pub waiter: Option<usize>,
-    /// A wake-up of it never came.
+    /// Whether one of its wake-ups was lost.
     pub wake_lost: bool,
     /// Its lease was never held.
     pub undone: bool,
@@ -51,7 +51,7 @@ pub struct NodeWitness {
     pub written: bool,
     /// The connection of the latest of them.
     pub connection: ConnectionId,
-    /// A release was handed to a connection, or is owed, or was not needed.
+    /// Whether a release was handed to a connection, is a pending cleanup, or was not needed.
     pub released: bool,
     /// The protocol believes that the node will never have this owner again.
     pub settled: bool,
@@ -61,7 +61,7 @@ pub struct NodeWitness {
     pub last_sent: Instant,
     /// When a grant was last read, on the client's clock.
     pub last_granted: Instant,
-    /// One of them took effect so late that no cleanup can be expected to wait for it.
+    /// Whether a write took effect so late that no cleanup can be expected to wait for it.
     pub effective_late: bool,
     /// A set was executed.
     pub executed: bool,
@@ -69,19 +69,19 @@ pub struct NodeWitness {
     pub heard_grant: bool,
     /// Whether a grant counted.
     pub claim_counted: bool,
-    /// It was sent to wait in the queue here.
+    /// Whether it has sent a queue poll to this node.
     pub queued: bool,
     /// It waits in the queue here.
     pub in_queue: bool,
-    /// Its vote was given back. It still has to leave the queue.
+    /// Whether it gave up its reservation, and still has to leave the queue.
     pub given_back: bool,
-    /// Another owner was sent to take its place here.
+    /// Whether a rename was sent, in which another owner takes over its entry.
     pub taken_over: bool,
     /// When a wake-up last named it, on the client's clock.
     pub named: Instant,
 }
 
-/// The present round of a lease, with its real replies.
+/// The current round of a lease, with its real replies.
 #[derive(Clone, Copy, Debug)]
 pub struct RoundWitness {
     pub call: CallId,
@@ -102,16 +102,16 @@ pub struct RoundWitness {
     pub still: NodeSet,
     /// The grants of the claims before a raise.
     pub claimed: NodeSet,
-    /// The nodes on which another owner held the key, those without a token left, and those whose grants did not count. In
-    /// this round or in earlier ones.
+    /// The nodes on which another owner held the key, those whose fencing counter was exhausted, and those whose grants
+    /// did not count, in this round or in earlier ones.
     pub held: NodeSet,
     pub spent: NodeSet,
     pub uncounted: NodeSet,
     /// The nodes that had no usable connection, or lost it. In this round or in earlier ones.
     pub cut_off: NodeSet,
-    /// The number of each node's fencing counter when the node last executed a command of this round and had the owner.
+    /// The value of each node's fencing counter when the node last executed a command of this round and had the owner.
     pub stands: [u64; MOST_NODES],
-    /// The numbers that nodes told in this round, and the highest number that clocks can explain.
+    /// The counters that the nodes returned in this round, and the highest plausible one.
     pub numbers: [u64; MOST_NODES],
     pub expected: u64,
     /// The lease has reported its verdict.
@@ -133,11 +133,11 @@ pub struct CleanupWitness {
     pub owner: usize,
     pub node: usize,
     pub ends: Instant,
-    /// A set of it was never answered.
+    /// Whether one of its sets never got a reply.
     pub unanswered: bool,
-    /// The node has answered a release of it.
+    /// Whether the node has replied to one of its releases.
     pub heard: bool,
-    /// A wake-up named it. That says nothing about earlier requests.
+    /// Whether it comes from a wake-up, in which case it says nothing about earlier requests.
     pub named: bool,
 }
 
@@ -161,14 +161,14 @@ impl OwnerWitness {
 }
 
 impl NodeWitness {
-    /// The last moment from which a key may live, as far as the client knows.
+    /// The latest time from which the key's TTL may count, as far as the client knows.
     pub fn last_effect(&self) -> Instant {
         self.last_sent.max(self.last_granted)
     }
 }
 
 impl RoundWitness {
-    /// A round before its first send. Its number is never used by a lease.
+    /// A round before its first send. No lease uses its call ID.
     pub fn unstarted() -> Self {
         Self {
             call: CallId(u64::MAX - 1),
@@ -193,7 +193,8 @@ impl RoundWitness {
         }
     }
 
-    /// The node of lists of three or more whose number neither a clock explains nor another node's, which is as high.
+    /// The node whose counter is implausibly high and matched by no other node. Always `None` if a list has fewer than
+    /// three nodes.
     pub fn lone_number(&self, quorum: Quorum) -> Option<NodeId> {
         let highest = *self.numbers.iter().max()?;
         let mut at = quorum.all().filter(|node| self.numbers[node.index()] == highest);
@@ -249,8 +250,8 @@ impl World {
         }
     }
 
-    /// A lease sends a request. A new number begins a new round. The claims by which an extension heals have the extension's
-    /// number.
+    /// A lease sends a request. A new call ID begins a new round. The claims with which an extension heals have the
+    /// extension's ID.
     pub fn witness_call(&mut self, tenure: usize, node: NodeId, call: CallId, operation: &Operation) {
         let (started, started_locally) = (self.now, self.client_now(self.tenures[tenure].client));
         let Tenure { owner, round, valid_until, resuming, .. } = &mut self.tenures[tenure];
@@ -290,7 +291,7 @@ impl World {
         };
         let once = invariants::asked_once(*asked, node, operation);
         asked.insert(node);
-        // A client that stood still between two sends could not look at its clock.
+        // A client that was paused between two sends had no chance to check its clock.
         let (until, resuming) = (*valid_until, *resuming);
         self.see_raise(tenure, operation);
         self.demand(Invariant::AskedOnce, once);
@@ -300,7 +301,7 @@ impl World {
         }
     }
 
-    /// A claim after the acquire heals.
+    /// Checks a claim that is sent after the acquire, which heals a missing key.
     pub fn witness_healing(&mut self, purpose: Purpose, operation: &Operation) {
         let Purpose::Lease { tenure, call } = purpose else { return };
         let holder = &self.tenures[tenure];
@@ -349,14 +350,14 @@ impl World {
         let queued = matches!(self.calls[call].operation, Operation::Queue { .. });
         on_node.effective_late |=
             (made || kept || queued) && self.now - sent > TRANSIT_MARGIN.as_nanos() as u64 / 10 * 9;
-        // If a look is executed late, its owner enters the queue once more, and may get the key at any time. For this case,
-        // rule 4 relies on the wake-up, and on the end of a hand-over.
+        // If a poll is executed late, its owner enters the queue again, and may get a reservation at any time. For this
+        // case, rule 4 relies on the wake-up, and on the reservation's TTL.
         on_node.effective_late |= queued && on_a_dead_connection;
     }
 
     /// A client learned the result of a call.
     ///
-    /// `told` is the number in it, also if its grant does not count.
+    /// `told` is the fencing counter in the reply, even if its grant does not count.
     pub fn witness_reply(&mut self, tenure: usize, node: usize, call: usize, reply: &Reply, told: u64) {
         let now = self.client_now(self.tenures[tenure].client);
         let answered = &self.calls[call];
@@ -390,7 +391,7 @@ impl World {
             }
         }
         if of_round && *patient && !round.decided && matches!(reply, Reply::Held(_)) {
-            // This answer is not final: the node may be asked again.
+            // This reply is not final: the node may be asked again.
             round.asked.remove(NodeId::new(node));
             round.refused.insert(NodeId::new(node));
             return;
@@ -411,7 +412,8 @@ impl World {
                 Reply::Uncounted(_) => round.uncounted.insert(NodeId::new(node)),
                 _ => {}
             }
-            // A raise says that the key has this owner. This may come from a vote in the queue, which ends soon.
+            // A raise shows only that the key has this owner. That may be a reservation of the queue, which expires
+            // soon.
             let full = round.kind != RoundKind::Raise || self.owners[*owner].nodes[node].claim_counted;
             if granted && counts && full {
                 round.granted.insert(NodeId::new(node));

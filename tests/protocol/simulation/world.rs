@@ -34,14 +34,14 @@ use super::witness::OwnerWitness;
 pub enum Event {
     /// A request reaches its node.
     Arrive(usize),
-    /// A node is asked about the connections before this one, and again after a pause.
+    /// A node is asked whether it has closed the connections before this one. The query is repeated after `pause`.
     AskedOfEarlier {
         connection: usize,
         pause: u64,
     },
     /// A stalled connection flows again.
     Flow(usize),
-    /// A connection ends on the way.
+    /// The network cuts a connection.
     Break(usize),
     Thaw(usize),
     Restart(usize),
@@ -50,28 +50,28 @@ pub enum Event {
     /// A node notices that no client listens on a connection.
     Deafen(usize),
     Fault,
-    /// All nodes forget.
+    /// All nodes are flushed.
     FlushAll,
     /// A node executes the second of two commands that were sent in one write.
     SecondCommand(usize),
-    /// A look reaches its node.
+    /// A probe reaches its node.
     ProbeArrives(usize),
     /// The time for progress is over.
     Deadline,
-    // The following events are for a client. They wait while the client stands still.
+    // The following events are for a client. They are delayed while the client is paused.
     /// A reply reaches its client.
     Answer(usize),
-    /// A client hears that a node has forgotten the connections before this one.
+    /// A client learns that a node has closed the connections before this one.
     ToldOfEarlier(usize),
     /// A client learns that its connection is gone.
     Lost(usize),
     Watch(usize),
     Connect(usize),
-    /// A client looks at a node again.
+    /// A client sends a regular probe.
     Probe(usize),
     ProbeAgain(usize),
     ProbeAnswered(usize),
-    /// A client hears that a node may have forgotten.
+    /// A client receives a node's invalidation.
     ToldOfLoss(usize),
     LeaseTimer(usize),
     CleanupTimer(usize),
@@ -79,9 +79,9 @@ pub enum Event {
     Drain(usize),
     /// A wake-up reaches its client.
     WakeUp(usize),
-    /// A leader is late, or a waiter of a crowd has its turn.
+    /// A leader is overdue, or a paced request is due.
     Groups(usize),
-    /// A waiter looks into its mailbox.
+    /// A waiter reads its mailbox.
     Signal(usize),
     RequestTimer(usize),
     SlotsProbed(usize),
@@ -99,16 +99,16 @@ const LONGEST_SAFETY_PHASE: TrueTime = 30_000 * MILLI;
 /// A history with more events than this is stuck in a loop.
 const MOST_EVENTS: u64 = 200_000;
 
-/// How long it may take after the last fault until every task had its lock. The limit is twice the restart delay and this
-/// time. One delay is for nodes that come back late, one for keys that no client can clear, and this time is for a crowd in
+/// After the last fault, every task must get its lock within twice the restart delay plus this time. One delay is for
+/// nodes that come back late, one for keys that no client can delete, and this time is for many tasks that retry in
 /// random order.
 const CROWD: TrueTime = 3_000 * MILLI;
 
-/// The same for a crowd in the queue. A waiter that hangs costs a hand-over and a look, and so does a wake-up that was lost
-/// before. If two first waiters use different nodes, one of them gives way after eight claims.
+/// Like `CROWD`, for tasks that wait in the queue. A hung waiter or a lost wake-up costs one reservation and one poll
+/// interval. If the first waiters of two nodes block each other, one of them gives way after eight claims.
 const LINE: TrueTime = 6_000 * MILLI;
 
-/// The texts in replies, made once.
+/// The error messages for replies, allocated once.
 #[derive(Debug)]
 pub struct Words {
     pub lost: Arc<str>,
@@ -138,7 +138,7 @@ pub struct World {
     pub publications: Vec<Publication>,
     /// What happened in the queues, by key and node.
     pub queue_records: Vec<QueueWitness>,
-    /// The last idle look for each client, key and node.
+    /// When an idle waiter last polled, for each client, key and node.
     pub idle_polls: BTreeMap<(usize, usize, usize), Instant>,
     /// Leases whose holder may act, or believes that it may.
     pub holders: Vec<usize>,
@@ -265,8 +265,8 @@ impl World {
         self.queue.push(Reverse((at, self.scheduled, event)));
     }
 
-    /// Records what a checker found, if its invariant counts. While an injected bug is on, only the invariant of this injected bug counts. If another
-    /// client deletes keys of locks, invariants that cannot be true then do not count.
+    /// Records a checker's violation, if its invariant applies. While a bug is injected, only that bug's invariant
+    /// applies. With `evictions`, the invariants that cannot hold then do not apply.
     pub fn demand(&mut self, invariant: Invariant, finding: Finding) {
         let Err(detail) = finding else { return };
         let excused = self.plan.evictions
@@ -404,7 +404,7 @@ impl World {
         note!(self, "the end");
     }
 
-    /// The part of the time after the last fault that a crowd in random order took.
+    /// How long after the last fault the last task got its lock, beyond twice the restart delay.
     pub fn recovery(&self) -> TrueTime {
         self.all_in_at.saturating_sub(self.healed_at + 2 * self.plan.guard())
     }
@@ -415,7 +415,7 @@ impl World {
     }
 }
 
-/// A node's clock within the bound, or beyond it while that is switched on.
+/// A node's clock, with a rate within the bound unless an injected bug exceeds it.
 fn node_clock(draw: &mut Draw, broken: Option<Bug>) -> Clock {
     let clock = draw_clock(draw);
     match broken {
