@@ -76,8 +76,8 @@ impl From<FencingToken> for u64 {
     }
 }
 
-/// How long a node keeps a counter, in milliseconds. The counter's value is read as a timestamp, and the retention starts
-/// then or at the node's current time, whichever is later.
+/// How long a node keeps a counter, in milliseconds. The counter's value is read as a timestamp, and the retention
+/// starts then or at the node's current time, whichever is later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention(u64);
 
@@ -150,9 +150,9 @@ impl Counter {
         (next < END).then_some(Self { number: next, expires })
     }
 
-    /// The counter after a fenced set, which raises it to the candidate whether or not the set is granted. The flag tells
-    /// whether it rose and has enough TTL left. If so, the candidate is this node's counter for the owner; otherwise a claim
-    /// must follow.
+    /// The counter after a fenced set, which raises it to the candidate whether or not the set is granted. The flag
+    /// tells whether it rose and has enough TTL left. If so, the candidate is this node's counter for the owner;
+    /// otherwise a claim must follow.
     pub fn after_fenced_set(
         stored: Option<Self>,
         candidate: u64,
@@ -186,9 +186,9 @@ pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
     candidate < END && lowest.is_some_and(|lowest| candidate <= lowest.saturating_add(near))
 }
 
-/// The highest plausible counter; `None` if no node clock is known. It is based on the second-highest of the client's and
-/// the nodes' clocks, capped at the highest node clock, because one node could forge both its counter and its time. With
-/// fewer than three nodes in a list none can be outvoted, so the highest node clock is used.
+/// The highest plausible counter; `None` if no node clock is known. It is based on the second-highest of the client's
+/// and the nodes' clocks, capped at the highest node clock, because one node could forge both its counter and its time.
+/// With fewer than three nodes in a list none can be outvoted, so the highest node clock is used.
 ///
 /// A higher counter may still be genuine, if other clients know clocks that are further ahead. Then a quorum has such
 /// counters, and every later quorum includes one of them.
@@ -434,8 +434,8 @@ mod tests {
         assert!(!is_near(END, [END]));
     }
 
-    /// A client's clock counts up to 10 s beyond the most advanced node clock that it knows. If it knows none, there is no
-    /// limit.
+    /// A client's clock counts up to 10 s beyond the most advanced node clock that it knows. If it knows none, there is
+    /// no limit.
     #[test]
     fn the_foremost_node_caps_the_candidate() {
         let decade = 10 * 365 * 86_400 * 1_000_000;

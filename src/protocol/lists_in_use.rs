@@ -291,8 +291,8 @@ impl Record {
         used.find(is_stranger).map(|entry| &entry.lists)
     }
 
-    /// Detects a reconfiguration that this client may have missed. Returns the two lists of the last client to start here,
-    /// if its next list conflicts with `mine` and no client takes locks on this node any more.
+    /// Detects a reconfiguration that this client may have missed. Returns the two lists of the last client to start
+    /// here, if its next list conflicts with `mine` and no client takes locks on this node any more.
     pub fn gone_on(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let is_recent = |entry: &Entry| {
             entry.kind == Kind::Use && self.time.abs_diff(entry.at) <= ENTRY_LIFETIME.as_micros() as u64

@@ -346,8 +346,8 @@ mod tests {
         );
     }
 
-    /// Over all pairs of lists of four nodes: two quorums overlap if their clients have a list in common. Clients that skip a
-    /// step can both win.
+    /// Over all pairs of lists of four nodes: two quorums overlap if their clients have a list in common. Clients that
+    /// skip a step can both win.
     #[test]
     fn neighbouring_steps_exclude_each_other() {
         let sets = || (0..16_u64).map(NodeSet);

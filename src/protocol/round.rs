@@ -45,8 +45,8 @@ enum VoteKind {
     Other,
 }
 
-/// The votes on one request to all nodes. Upholds rule 6: the round is decided as early as possible, and the verdict never
-/// changes. Later votes only affect the report.
+/// The votes on one request to all nodes. Upholds rule 6: the round is decided as early as possible, and the verdict
+/// never changes. Later votes only affect the report.
 #[derive(Clone, Debug)]
 pub struct Round {
     quorum: Quorum,
@@ -507,8 +507,8 @@ mod tests {
         }
     }
 
-    /// Contention needs another holder of the key. Grants, uncounted grants, refusals and open votes together must make a
-    /// quorum.
+    /// Contention needs another holder of the key. Grants, uncounted grants, refusals and open votes together must make
+    /// a quorum.
     #[test]
     fn contention_requires_another_holder() {
         let young = || Reply::Uncounted(Uncounted::TooYoung { until: Instant::FAR_FUTURE });

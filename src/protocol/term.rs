@@ -1,7 +1,7 @@
 //! The validity or loss of a lock as reported to its holder (rule 8).
 //!
-//! The holder learns of a loss slightly before the lease's deadline, so the lease may still be extended after that. The holder
-//! has stopped its work by then. A reported loss is therefore final, whatever the lease does later.
+//! The holder learns of a loss slightly before the lease's deadline, so the lease may still be extended after that. The
+//! holder has stopped its work by then. A reported loss is therefore final, whatever the lease does later.
 
 use std::fmt;
 
@@ -95,8 +95,8 @@ impl Term {
         }
     }
 
-    /// Ends the term if its validity does not reach beyond `deadline`, which may be slightly in the future. Returns the loss
-    /// that is to be reported.
+    /// Ends the term if its validity does not reach beyond `deadline`, which may be slightly in the future. Returns the
+    /// loss that is to be reported.
     pub fn expire_by(&mut self, deadline: Instant) -> Option<Lost> {
         if let Self::Until(validity, lost) = *self
             && validity.until() <= deadline
@@ -120,8 +120,8 @@ impl Term {
         }
     }
 
-    /// Whether the lease is still valid although its holder was told that it had run out. It must then be released, or the lock
-    /// would stay held without any work under it.
+    /// Whether the lease is still valid although its holder was told that it had run out. It must then be released, or
+    /// the lock would stay held without any work under it.
     pub fn is_outlived_by(self, lease: &Lease, now: Instant) -> bool {
         self.has_run_out() && lease.validity().is_some_and(|validity| validity.holds_at(now))
     }

@@ -41,8 +41,8 @@ impl RoundTrip {
         (self.smoothed > 0).then(|| Duration::from_micros(self.smoothed.into()))
     }
 
-    /// When a reply is overdue. At least two round trips: the variation of a steady link decays to nothing, and a request may
-    /// need a second command.
+    /// When a reply is overdue. At least two round trips: the variation of a steady link decays to nothing, and a
+    /// request may need a second command.
     pub fn timeout(self) -> Duration {
         let (smoothed, variation) = (u64::from(self.smoothed), u64::from(self.variation));
         Duration::from_micros(smoothed + smoothed.max(4 * variation))

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::protocol::time::Instant;
 
-/// The constant part of the drift allowance. Servers count expiry in whole milliseconds, so a key may end up to 1 ms early.
-/// The TTL's own rounding takes another one. Redlock's specification has the same 2 ms.
+/// The constant part of the drift allowance. Servers count expiry in whole milliseconds, so a key may end up to 1 ms
+/// early. The TTL's own rounding takes another one. Redlock's specification has the same 2 ms.
 const ROUNDING_ALLOWANCE: Duration = Duration::from_millis(2);
 
 const MILLION: u128 = 1_000_000;
@@ -39,8 +39,8 @@ impl Ttl {
         if ttl > maximum {
             return Err(TtlError::AboveMaximum { maximum });
         }
-        // Servers read the TTL as a signed 64-bit count, and add the wall clock to it. Half of that range is far beyond any
-        // useful maximum, and leaves room for the addition.
+        // Servers read the TTL as a signed 64-bit count, and add the wall clock to it. Half of that range is far beyond
+        // any useful maximum, and leaves room for the addition.
         let millis = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         if millis > (i64::MAX / 2) as u64 {
             return Err(TtlError::AboveMaximum { maximum: Duration::from_millis((i64::MAX / 2) as u64) });

@@ -58,8 +58,8 @@ impl ListsInUse {
         })
     }
 
-    /// The lists in the order in which their queues are preferred. A client with two lists waits where the clients with one
-    /// list do, because their releases hand over only there.
+    /// The lists in the order in which their queues are preferred. A client with two lists waits where the clients with
+    /// one list do, because their releases hand over only there.
     pub(crate) fn for_queues(&self) -> Quorum {
         if self.next_in_use.load(Ordering::Relaxed) { self.quorum.reversed() } else { self.quorum }
     }
@@ -109,8 +109,8 @@ impl ListsInUse {
         let mut seen = self.lock();
         let mine = self.mine(&seen, now);
         let place = seen.get_mut(node.index())?;
-        // A client with `allow_other_lists`, such as a health check of one node, is recorded only if it still runs at the
-        // probe after its first lock.
+        // A client with `allow_other_lists`, such as a health check of one node, is recorded only if it still runs at
+        // the probe after its first lock.
         if !self.announces && !place.reread {
             return None;
         }

@@ -26,8 +26,8 @@ pub(crate) fn acquire(
     let mut host = RequestHost::new(shared, metrics_kind);
     let mut running = Running { request: Request::start(spec, started, &mut host), host };
     async move {
-        // Without a connected node a request fails immediately. Yield, so that a retry loop cannot starve the tasks that
-        // reconnect.
+        // Without a connected node a request fails immediately. Yield, so that a retry loop cannot starve the tasks
+        // that reconnect.
         consume_budget().await;
         loop {
             let Running { request, host } = &mut running;

@@ -63,7 +63,8 @@ pub(super) struct RequestHost<'a> {
     stopped: Option<Box<NotAcquired>>,
 }
 
-/// A started lease. The field order matters: the driver must hand its releases to the nodes before the lease count falls.
+/// A started lease. The field order matters: the driver must hand its releases to the nodes before the lease count
+/// falls.
 struct Running<'a> {
     driver: Driver,
     counted: Counted,
@@ -118,7 +119,8 @@ impl<'a> RequestHost<'a> {
         self.leases.drain(..).flatten().map(|running| (running.driver, running.counted)).collect()
     }
 
-    /// Builds the error of a failed request. The caller may exit on it, so first let the node tasks write any unsent undos.
+    /// Builds the error of a failed request. The caller may exit on it, so first let the node tasks write any unsent
+    /// undos.
     pub(super) async fn error(&mut self, spec: &Spec, index: usize, end: End) -> NotAcquired {
         if self.leases.iter().flatten().any(|running| running.driver.lease().has_unwritten_undo()) {
             self.shared.clock.yield_to_io().await;

@@ -1,7 +1,7 @@
 //! A lease's [`Term`], shared between its driver, its guard and the futures that watch it.
 //!
-//! The driver publishes every change before it hands anything to a node. So watchers learn of a loss before the first byte of
-//! the release is sent (rule 8).
+//! The driver publishes every change before it hands anything to a node. So watchers learn of a loss before the first
+//! byte of the release is sent (rule 8).
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock, PoisonError};

@@ -215,8 +215,8 @@ impl Shared {
         tracing::info!(%remaining, "locks wait until enough nodes may vote: after a restart that takes one restart delay");
     }
 
-    /// Whether no lease, call or cleanup is open, and no cleanup was discarded. A lease can leave a call behind, and a call
-    /// a cleanup. Each is counted before its predecessor ends, so they must be checked in that order.
+    /// Whether no lease, call or cleanup is open, and no cleanup was discarded. A lease can leave a call behind, and a
+    /// call a cleanup. Each is counted before its predecessor ends, so they must be checked in that order.
     pub(crate) fn is_idle(&self) -> bool {
         self.only_cleanups_remain() && !self.cleanups.were_left() && self.balance.borrow().open == 0
     }

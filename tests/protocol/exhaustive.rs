@@ -1,8 +1,8 @@
 //! Every vote, in every order, with the timeout at every point: checks what a round decides, and when.
 //!
-//! Trying all cases is cheaper than random ones: four outcomes and the timeout make 4⁵ × 6! = 737 280 rounds of five nodes.
-//! The expected verdict is not computed by counting votes, as the round does. Instead the test tries all possible results of
-//! the missing replies.
+//! Trying all cases is cheaper than random ones: four outcomes and the timeout make 4⁵ × 6! = 737 280 rounds of five
+//! nodes. The expected verdict is not computed by counting votes, as the round does. Instead the test tries all
+//! possible results of the missing replies.
 
 use std::time::Duration;
 
@@ -31,8 +31,8 @@ enum Known {
     Open,
 }
 
-/// The definition: a round is reached when every way the open votes could turn out has a majority of yes in each list, out of
-/// reach when none has, and pending in between.
+/// The definition: a round is reached when every way the open votes could turn out has a majority of yes in each list,
+/// out of reach when none has, and pending in between.
 fn verdict_by_definition(known: &[Known], lists: &[&[usize]]) -> Verdict {
     let has_majority = |case: usize| {
         let yes = |node: &&usize| match known[**node] {
@@ -82,7 +82,8 @@ fn for_each_order(count: usize, mut visit: impl FnMut(&[usize])) {
     exchange(count, &mut order, &mut visit);
 }
 
-/// The effect of an arrival. The number `nodes` is the timeout, after which a silent node is not a yes. A node replies once.
+/// The effect of an arrival. The number `nodes` is the timeout, after which a silent node is not a yes. A node replies
+/// once.
 fn learn(known: &mut [Known], votes: &[usize], arrival: usize) {
     match known.get_mut(arrival) {
         Some(open @ Known::Open) => *open = if votes[arrival] == 0 { Known::Yes } else { Known::NotYes },

@@ -22,8 +22,8 @@ pub use availability::Availability;
 /// The shortest pause, which lets other tasks on the thread run.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 
-/// The interval between checks while the restart delay prevents a quorum. A node that returns or is promoted may change the
-/// availability before the delay ends.
+/// The interval between checks while the restart delay prevents a quorum. A node that returns or is promoted may change
+/// the availability before the delay ends.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// After a queue has refused a waiter permanently, it is tried again after this long: ACL permissions may change, and a

@@ -1,9 +1,9 @@
 //! A replicated group (a primary and its replicas) as one node.
 //!
-//! A failover can leave two primaries that both accept writes. A client therefore counts a primary's replies only while it
-//! holds a *confirmation*: proof that a majority of the group followed that primary within the last
-//! [`CONFIRMATION_VALIDITY`]. A successor's replies count only once its predecessors' confirmations, and the locks granted
-//! under them, have expired. That wait is measured from the start of the successor's [`Term`].
+//! A failover can leave two primaries that both accept writes. A client therefore counts a primary's replies only while
+//! it holds a *confirmation*: proof that a majority of the group followed that primary within the last
+//! [`CONFIRMATION_VALIDITY`]. A successor's replies count only once its predecessors' confirmations, and the locks
+//! granted under them, have expired. That wait is measured from the start of the successor's [`Term`].
 //!
 //! Implements rules G1 to G5 of `docs/design.md`, which has the safety argument. The node layer sends the commands.
 
@@ -18,8 +18,8 @@ use crate::protocol::restart::{Eligibility, Id, RestartDelay};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 
-/// How long a confirmation lasts, from when it was sent. Successors wait this out, so all client versions must use the same
-/// value.
+/// How long a confirmation lasts, from when it was sent. Successors wait this out, so all client versions must use the
+/// same value.
 pub const CONFIRMATION_VALIDITY: Duration = Duration::from_secs(3);
 
 /// How often a connection in use is confirmed. One failed confirmation then interrupts nothing.
@@ -28,19 +28,21 @@ pub const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 /// How long `WAIT` may block the connection.
 pub const ACK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The most round trips that one confirmation needs: read the term, verify it, record it, and one more if another client
-/// wrote the record in between.
+/// The most round trips that one confirmation needs: read the term, verify it, record it, and one more if another
+/// client wrote the record in between.
 pub const MAX_STEPS: usize = 4;
 
 /// A confirmation that takes longer is probably waiting for replicas that have left.
 const SLOW_CONFIRMATION: Duration = Duration::from_millis(100);
 
-/// A connection counts as in use for this long after a request, which spans the renewals of a lock with a TTL of up to 30 s.
+/// A connection counts as in use for this long after a request, which spans the renewals of a lock with a TTL of up to
+/// 30 s.
 const IN_USE_FOR: Duration = Duration::from_secs(10);
 
 /// The term record: a period in which a majority has followed one primary without interruption.
 ///
-/// Every record is true by itself, whoever wrote it and however late, so clients overwrite it without a compare-and-set.
+/// Every record is true by itself, whoever wrote it and however late, so clients overwrite it without a
+/// compare-and-set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Term {
     /// The primary's replication ID, which changes with each promotion and restart.
@@ -52,7 +54,8 @@ pub struct Term {
     pub since: u64,
 }
 
-/// The variable part of a confirmation's next round trip. Every round trip also has a write and the reads for a [`Reading`].
+/// The variable part of a confirmation's next round trip. Every round trip also has a write and the reads for a
+/// [`Reading`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Request {
     /// A record to store first.
@@ -136,7 +139,8 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
-    /// The group's eligibility for a reply that is read at `now`. `server` is the primary's eligibility by its own probes.
+    /// The group's eligibility for a reply that is read at `now`. `server` is the primary's eligibility by its own
+    /// probes.
     pub fn apply(self, server: Eligibility, now: Instant) -> Eligibility {
         match server {
             Eligibility::CountsFrom(_) if now >= self.until => Eligibility::Unconfirmed,
@@ -152,8 +156,8 @@ impl Confirmation {
 enum Step {
     #[default]
     Read,
-    /// Replicas have connected since the record was written. The term continues only if enough replicas acknowledge to prove
-    /// that the primary never lost its majority.
+    /// Replicas have connected since the record was written. The term continues only if enough replicas acknowledge to
+    /// prove that the primary never lost its majority.
     Verify {
         history: Id,
         links: u64,
@@ -176,14 +180,15 @@ pub struct Confirmer {
 }
 
 impl Confirmer {
-    /// `confirm` replicas must acknowledge. It comes from the address and never from the server, because an isolated primary
-    /// reports no replicas. Without a restart `delay`, which is meant for tests, a new term is not waited out either.
+    /// `confirm` replicas must acknowledge. It comes from the address and never from the server, because an isolated
+    /// primary reports no replicas. Without a restart `delay`, which is meant for tests, a new term is not waited out
+    /// either.
     pub fn new(confirm: u8, quorum: Quorum, delay: Option<RestartDelay>) -> Self {
         let handover = delay.map_or(Duration::ZERO, |delay| predecessor_wait(delay.drift()));
         let grant_wait = handover.saturating_add(delay.map_or(Duration::ZERO, RestartDelay::min_age));
-        // G5: with several nodes, a lock can stay valid on the others while the old primary expires its key and grants it to
-        // another client. The new primary's stale copy of the key must not confirm an extension until that grant has
-        // expired.
+        // G5: with several nodes, a lock can stay valid on the others while the old primary expires its key and grants
+        // it to another client. The new primary's stale copy of the key must not confirm an extension until that grant
+        // has expired.
         let extension_wait = if quorum.all().len() == 1 { handover } else { grant_wait };
         let drift = delay.map(RestartDelay::drift).unwrap_or_default();
         Self { confirm: confirm.into(), drift, grant_wait, extension_wait, step: Step::Read }
@@ -210,8 +215,8 @@ impl Confirmer {
         }
         let links = reading.syncs.saturating_sub(reading.syncing);
         let new_term = Term { history, links, since: time };
-        // Discard a record that is dated in the future (the clock was stepped) or has too many links (the statistics were
-        // reset).
+        // Discard a record that is dated in the future (the clock was stepped) or has too many links (the statistics
+        // were reset).
         let is_current =
             |term: &Term| term.history == history && term.since <= time && term.links <= reading.syncs;
         let Some(term) = reading.record.filter(is_current) else {
@@ -238,8 +243,8 @@ impl Confirmer {
 
     fn confirmation(&self, term: Term, reading: &Reading) -> Confirmation {
         let age = Duration::from_micros(reading.time - term.since);
-        // `wait` includes its own drift allowance. Any age beyond it was also measured on the server's clock, so allow for
-        // drift.
+        // `wait` includes its own drift allowance. Any age beyond it was also measured on the server's clock, so allow
+        // for drift.
         let end_of = |wait: Duration| {
             reading.received.after(wait).before(age - self.drift.share(age.saturating_sub(wait)).min(age))
         };
@@ -284,7 +289,8 @@ impl Schedule {
         self.failing_since = (!is_confirmed).then(|| self.failing_since.unwrap_or(now));
     }
 
-    /// Whether to send a confirmation now. It replaces one in flight that has already expired, as after a pause of the client.
+    /// Whether to send a confirmation now. It replaces one in flight that has already expired, as after a pause of the
+    /// client.
     pub fn poll_due(&mut self, now: Instant) -> bool {
         let is_in_use = self.last_request.is_some_and(|last| now.since(last) < IN_USE_FOR);
         let interval = match () {
@@ -313,15 +319,15 @@ impl Schedule {
         self.failing_since.is_some() || (self.is_in_flight && now.since(self.last_sent) > SLOW_CONFIRMATION)
     }
 
-    /// Whether confirmations have failed for so long that a new connection is worth trying. Behind a proxy or a DNS name,
-    /// only a new connection can reach the successor.
+    /// Whether confirmations have failed for so long that a new connection is worth trying. Behind a proxy or a DNS
+    /// name, only a new connection can reach the successor.
     pub fn should_reconnect(&self, now: Instant) -> bool {
         self.failing_since.is_some_and(|since| now.since(since) >= CONFIRMATION_VALIDITY - CONFIRM_INTERVAL)
     }
 }
 
-/// The pause between two queries for a group's primary, `elapsed` into the search. It grows so that a long outage does not
-/// keep the Sentinels busy.
+/// The pause between two queries for a group's primary, `elapsed` into the search. It grows so that a long outage does
+/// not keep the Sentinels busy.
 pub fn discovery_pause(elapsed: Duration) -> Duration {
     (elapsed / 64).clamp(Duration::from_millis(250), Duration::from_secs(5))
 }

@@ -79,8 +79,8 @@ impl Cleanup {
         self
     }
 
-    /// Records that by `now` the server had closed this client's connections older than `before`, so their writes are no
-    /// longer in flight. If no other write is, the next reply settles the cleanup.
+    /// Records that by `now` the server had closed this client's connections older than `before`, so their writes are
+    /// no longer in flight. If no other write is, the next reply settles the cleanup.
     pub fn handle_connections_closed(&mut self, before: ConnectionId, now: Instant) {
         let was_answered = self.doubt.is_answered();
         self.doubt.handle_connections_closed(before);

@@ -51,8 +51,8 @@ pub struct Settled {
 pub struct CleanupCounts {
     /// The number of pending cleanups.
     pub open: usize,
-    /// Until when `close` should wait. After that, each node with pending cleanups has been silent for longer than its keys
-    /// last.
+    /// Until when `close` should wait. After that, each node with pending cleanups has been silent for longer than its
+    /// keys last.
     pub worth_waiting: Instant,
     /// The finished cleanups.
     pub settled: Settled,

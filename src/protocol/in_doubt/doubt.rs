@@ -6,8 +6,8 @@ use crate::protocol::message::{ConnectionId, Reply};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-/// The writes of one owner to one node: which are unanswered, on which connection, and whether any succeeded. A *set* here
-/// is any command that can create the key, including claims and queue polls.
+/// The writes of one owner to one node: which are unanswered, on which connection, and whether any succeeded. A *set*
+/// here is any command that can create the key, including claims and queue polls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Doubt {
     /// The connection of the latest set.
@@ -174,7 +174,8 @@ impl Doubt {
         let unanswered = elsewhere.saturating_add(self.unanswered_here);
         let open = if connection == self.connection { elsewhere } else { unanswered };
         match reply {
-            // If several writes can have created the key, the deletion does not prove that the one in flight was executed.
+            // If several writes can have created the key, the deletion does not prove that the one in flight was
+            // executed.
             Reply::Granted | Reply::HandedOver => open == 0 || (unanswered == 1 && !self.granted),
             reply if reply.denies_ownership() => open == 0,
             _ => false,

@@ -37,8 +37,8 @@ impl Lease {
         }
     }
 
-    /// Whether the reply has no counter or an acceptable one. If its counter corroborates another node's implausible one,
-    /// that node's grant is counted now.
+    /// Whether the reply has no counter or an acceptable one. If its counter corroborates another node's implausible
+    /// one, that node's grant is counted now.
     pub(super) fn accepts_counter(&mut self, answer: &Answer, reply: &Reply, now: Instant) -> bool {
         let (true, Reply::Fenced(number)) = (self.collects_counters(answer.call), &answer.reply) else {
             return true;

@@ -51,8 +51,8 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Adapts the timeouts to the slowest node's round trip. They are capped where a grant would leave less than the minimum
-    /// validity.
+    /// Adapts the timeouts to the slowest node's round trip. They are capped where a grant would leave less than the
+    /// minimum validity.
     #[must_use]
     pub fn adapted(self, slowest: RoundTrip) -> Self {
         let Timeouts { reply, limit: Some(limit) } = self.timeouts.adapted(slowest) else { return self };
@@ -118,8 +118,8 @@ pub struct Resumed {
     pub owed: bool,
 }
 
-/// The call ID of an undo. An undo starts no round, so that the report keeps the votes of the failed one; its cleanups track
-/// the outcome.
+/// The call ID of an undo. An undo starts no round, so that the report keeps the votes of the failed one; its cleanups
+/// track the outcome.
 pub const UNDO: CallId = CallId(u64::MAX);
 
 /// The result of an acquire, extension or release.
@@ -127,8 +127,8 @@ pub const UNDO: CallId = CallId(u64::MAX);
 pub enum Event {
     /// The lock was acquired.
     Held(Validity),
-    /// The acquire or resume failed. After an acquire, the lease is over and its writes are being undone. After a resume,
-    /// the caller decides whether to release.
+    /// The acquire or resume failed. After an acquire, the lease is over and its writes are being undone. After a
+    /// resume, the caller decides whether to release.
     Failed(Failure),
     /// The lock was extended.
     Extended(Validity),
@@ -264,8 +264,8 @@ pub struct Lease {
     round_trip: Duration,
     /// The queue node that reserved the key for this claim.
     reserved_by: Option<NodeId>,
-    /// The waiter's polls that were unanswered when its claim began: their connection, and how many. Their replies never
-    /// reach the lease, but the first reply to a claim on that connection proves that they were executed.
+    /// The waiter's polls that were unanswered when its claim began: their connection, and how many. Their replies
+    /// never reach the lease, but the first reply to a claim on that connection proves that they were executed.
     unanswered_polls: (ConnectionId, u8),
     /// Whether the claim failed and the waiter has not yet taken back its reservation with [`Lease::surrender`].
     can_surrender: bool,
@@ -333,8 +333,8 @@ impl Lease {
         lease
     }
 
-    /// Makes the acquire retry refusing nodes within its round, as a claim after a wake-up does. Call it before the first
-    /// send.
+    /// Makes the acquire retry refusing nodes within its round, as a claim after a wake-up does. Call it before the
+    /// first send.
     pub fn retry_refusals(&mut self) {
         let started = self.round.started();
         let budget = RetryBudget::new(self.terms.quorum, started, started.after(self.terms.timeouts.reply));
@@ -396,15 +396,16 @@ impl Lease {
         !self.unsent.is_empty()
     }
 
-    /// Whether this is the first request to the node in a round that retries refusals. The previous holder has just released
-    /// there, so a plain set is likely to succeed, and is cheaper than a script. If it fails, the retry is a claim.
+    /// Whether this is the first request to the node in a round that retries refusals. The previous holder has just
+    /// released there, so a plain set is likely to succeed, and is cheaper than a script. If it fails, the retry is a
+    /// claim.
     fn is_expected_free(&self, node: NodeId) -> bool {
         self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
     }
 
     fn next_unsent(&mut self) -> Option<NodeId> {
-        // Releases and claims after a hand-over visit the nodes in the same order, so that a claim does not overtake the
-        // release that frees its key. For other requests the order does not matter.
+        // Releases and claims after a hand-over visit the nodes in the same order, so that a claim does not overtake
+        // the release that frees its key. For other requests the order does not matter.
         let ordered = self.reserved_by.is_some() || matches!(self.request, Purpose::Release | Purpose::Undo);
         let Some(queues) = self.queues.filter(|_| ordered) else { return self.unsent.pop() };
         let node = queues.next(self.unsent)?;
@@ -446,8 +447,8 @@ impl Lease {
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
-            // G5: without the old deadline, a key that a new primary got by replication does not prove that the lock never
-            // expired.
+            // G5: without the old deadline, a key that a new primary got by replication does not prove that the lock
+            // never expired.
             Purpose::Resume { before: Instant::FAR_FUTURE }
                 if matches!(eligibility, Eligibility::Confirmed { .. }) =>
             {
@@ -463,8 +464,8 @@ impl Lease {
     /// Processes a reply to a call of this or an earlier round.
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
         let reply = self.weighed(&answer);
-        // The mailbox may have held this grant without waking the driver. Record the time at which it was read, so that the
-        // report shows the node's real latency.
+        // The mailbox may have held this grant without waking the driver. Record the time at which it was read, so that
+        // the report shows the node's real latency.
         let may_have_waited =
             answer.reply.is_granted() && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let Answer { node, call, connection, creates, .. } = answer;

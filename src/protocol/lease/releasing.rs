@@ -30,8 +30,8 @@ impl Lease {
         self.start_release(now);
     }
 
-    /// Like [`Lease::release`], but without an event: for a dropped future or guard. Nothing is sent twice, so it may be
-    /// called in any state. During a minimum hold the keys are left to expire.
+    /// Like [`Lease::release`], but without an event: for a dropped future or guard. Nothing is sent twice, so it may
+    /// be called in any state. During a minimum hold the keys are left to expire.
     pub fn abandon(&mut self, now: Instant) {
         if self.release_postponed(now).is_some() {
             self.hand_on();
@@ -48,15 +48,15 @@ impl Lease {
         self.reader.iter().fold(release, |release, reader| self.for_reader(reader, release))
     }
 
-    /// Whether every node that is known to have set the key has replied to its release. Nodes that never replied to the acquire
-    /// are not waited for, so a hung one costs nothing.
+    /// Whether every node that is known to have set the key has replied to its release. Nodes that never replied to the
+    /// acquire are not waited for, so a hung one costs nothing.
     pub fn is_undone(&self) -> bool {
         let may_have_set = self.round.may_have_set() | self.voters;
         !{ self.releasing }.any(|node| may_have_set.contains(node) || self.doubts[node.index()].is_granted())
     }
 
-    /// Whether an unanswered release is for a node that has not replied in this round. It may still be in the client's send
-    /// queue.
+    /// Whether an unanswered release is for a node that has not replied in this round. It may still be in the client's
+    /// send queue.
     pub fn has_unwritten_undo(&self) -> bool {
         !(self.releasing & (self.round.pending() | self.round.timed_out())).is_empty()
     }
@@ -132,8 +132,9 @@ impl Lease {
         self.contended || self.end() != Some(End::Released)
     }
 
-    /// Whether the release checks this node for waiters. Waiters queue on the best-ranked node of their list while it is
-    /// healthy, so other nodes are checked only if that one did not grant. A waiter that is missed polls within a second.
+    /// Whether the release checks this node for waiters. Waiters queue on the best-ranked node of their list while it
+    /// is healthy, so other nodes are checked only if that one did not grant. A waiter that is missed polls within a
+    /// second.
     pub(super) fn asks(&self, node: NodeId, queues: QueueNodes) -> bool {
         let has_granted = |best: NodeId| self.doubts.get(best.index()).is_some_and(Doubt::is_granted);
         queues.asked.contains(node) || !{ queues.asked }.all(has_granted)

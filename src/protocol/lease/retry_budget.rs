@@ -18,7 +18,8 @@ const FIRST_PAUSE_DIVISOR: u32 = 8;
 /// About the time that a server needs for a command or two.
 const MIN_PAUSE: Duration = Duration::from_micros(50);
 
-/// How long refusals are retried, as a multiple of the time until a quorum first replied: the first request and two retries.
+/// How long refusals are retried, as a multiple of the time until a quorum first replied: the first request and two
+/// retries.
 const BUDGET_ROUND_TRIPS: u32 = 3;
 
 /// The smallest budget. On a busy machine, round trips vary by more than their own length.

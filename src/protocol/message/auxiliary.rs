@@ -1,4 +1,5 @@
-//! Auxiliary keys, and operations outside any lease. None of them can grant a lock, or free one that has not been revoked.
+//! Auxiliary keys, and operations outside any lease. None of them can grant a lock, or free one that has not been
+//! revoked.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,8 @@ macro_rules! helper_keys {
     ($($(#[$doc:meta])* $name:ident = $suffix:literal;)*) => {
         $($(#[$doc])* pub const $name: &[u8] = $suffix.as_bytes();)*
 
-        /// The suffixes of the client's own keys. A lock with such a name could be overwritten or deleted while it is held.
+        /// The suffixes of the client's own keys. A lock with such a name could be overwritten or deleted while it is
+        /// held.
         pub const RESERVED_SUFFIXES: &[&str] = &[$($suffix),*];
     };
 }

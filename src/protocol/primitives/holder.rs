@@ -59,7 +59,8 @@ pub struct HolderRecord {
     pub acquired: u64,
     /// The text that the holder attached to the lock.
     pub metadata: String,
-    /// Whether the holder still waits for another key. Stored as the version `waiting`, which older client versions ignore.
+    /// Whether the holder still waits for another key. Stored as the version `waiting`, which older client versions
+    /// ignore.
     pub is_waiting: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Revokes a lock without ever allowing two holders.
 //!
-//! Deleting the key would admit the next holder while the first guard is valid. Instead its value becomes a tombstone with
-//! the same expiry: the holder's extensions fail, but the key outlasts its validity.
+//! Deleting the key would admit the next holder while the first guard is valid. Instead its value becomes a tombstone
+//! with the same expiry: the holder's extensions fail, but the key outlasts its validity.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +65,8 @@ pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
         nodes_where(replies, |reply| remaining(reply).is_some()),
         nodes_where(replies, Reply::denies_ownership),
     );
-    // During a change of nodes the holder may know only one list. The other one never had its key, and cannot keep it alive.
+    // During a change of nodes the holder may know only one list. The other one never had its key, and cannot keep it
+    // alive.
     let used: Vec<_> = quorum.lists().filter(|list| (*list - denied).len() >= majority(*list)).collect();
     // Healing can restore a missing key, so only tombstones count against the holder.
     let is_stopped = |list: &NodeSet| (*list - revoked).len() < majority(*list);

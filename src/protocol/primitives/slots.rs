@@ -1,6 +1,7 @@
 //! The slots of a semaphore: their names, and the search for a free one. Each slot is an ordinary lock.
 //!
-//! Counting permits on each node would be unsafe: with two permits on nodes A, B and C, three clients can win AB, BC and AC.
+//! Counting permits on each node would be unsafe: with two permits on nodes A, B and C, three clients can win AB, BC
+//! and AC.
 
 use super::nodes_where;
 use super::owner::OwnerKind;
@@ -21,7 +22,8 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// The semaphore of this name, which includes the client's prefix. `None` unless there are 1 to [`MAX_PERMITS`] permits.
+    /// The semaphore of this name, which includes the client's prefix. `None` unless there are 1 to [`MAX_PERMITS`]
+    /// permits.
     pub fn new(name: &[u8], permits: usize) -> Option<Self> {
         Some(Self { queue: Self::queue_key(name), last_slot: permits.checked_sub(1)?.try_into().ok()? })
     }

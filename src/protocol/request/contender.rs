@@ -1,4 +1,5 @@
-//! Acquires one lease of a request: carries out the steps of its [`Acquisition`], by direct attempts or through the queue.
+//! Acquires one lease of a request: carries out the steps of its [`Acquisition`], by direct attempts or through the
+//! queue.
 
 use super::queued::Queued;
 use super::spec::{Role, Spec};
@@ -23,7 +24,8 @@ pub(super) struct Contender {
     retries: Retries,
     /// Boxed, because most requests never queue.
     queued: Option<Box<Queued>>,
-    /// The slots that a probe found free and that are still to be tried, the most promising last. `None` before the probe.
+    /// The slots that a probe found free and that are still to be tried, the most promising last. `None` before the
+    /// probe.
     candidates: Option<Vec<u8>>,
 }
 
@@ -63,7 +65,8 @@ impl Contender {
         let contended = match role {
             // Concurrent readers do not contend with each other; they queue only behind a writer.
             Role::Reader { .. } => false,
-            // Allow one direct attempt per slot: each may be free, and entering a large semaphore's queue costs far more.
+            // Allow one direct attempt per slot: each may be free, and entering a large semaphore's queue costs far
+            // more.
             Role::Permit(semaphore) => is_busy(MAX_DIRECT_ATTEMPTS.max(semaphore.slots().len() as u32)),
             Role::Lock(_) | Role::Gate(_) => is_busy(MAX_DIRECT_ATTEMPTS),
         };
@@ -266,8 +269,8 @@ impl Contender {
         host.start_lease(self.index, lease, Some(role.queue()));
     }
 
-    /// Repeats the attempt if it failed on broken connections, or if another slot may be free. Otherwise reports the failure
-    /// to the acquisition.
+    /// Repeats the attempt if it failed on broken connections, or if another slot may be free. Otherwise reports the
+    /// failure to the acquisition.
     fn handle_failed_attempt(&mut self, failed: Failed, spec: &Spec, host: &mut impl Host) {
         let now = host.now();
         match self.retries.after(&failed.round, spec.terms.quorum, spec.terms.timeouts, host, now) {

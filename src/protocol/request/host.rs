@@ -25,11 +25,11 @@ pub trait NodeStates {
 
 /// The client around a [`Request`](super::Request). The runtime, the simulation and the model checker implement it.
 ///
-/// A host reports its state and carries out commands. No method waits, and none calls back into the request: results arrive
-/// later through the request's `handle_*` methods.
+/// A host reports its state and carries out commands. No method waits, and none calls back into the request: results
+/// arrive later through the request's `handle_*` methods.
 ///
-/// The host keeps the leases and carries their messages, because they outlive the request. It keeps one for each `index`, which
-/// numbers the request's keys from zero.
+/// The host keeps the leases and carries their messages, because they outlive the request. It keeps one for each
+/// `index`, which numbers the request's keys from zero.
 pub trait Host: NodeStates {
     /// The client's clock.
     fn now(&self) -> Instant;
@@ -67,8 +67,8 @@ pub trait Host: NodeStates {
     fn fencing(&mut self) -> Options;
 
     /// Starts a lease, replacing any earlier one at `index`. For a direct attempt, `queue` is the key under which
-    /// [`Host::attempts_in_flight`] counts it. If the lease has the owner that was passed to [`Host::listen`], that owner
-    /// stays registered for wake-ups until the lease's release is sent.
+    /// [`Host::attempts_in_flight`] counts it. If the lease has the owner that was passed to [`Host::listen`], that
+    /// owner stays registered for wake-ups until the lease's release is sent.
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>);
 
     /// A lease that was started and not dropped.
@@ -80,8 +80,8 @@ pub trait Host: NodeStates {
     /// Abandons and forgets a lease, if there is one. None of its events is reported any more.
     fn drop_lease(&mut self, index: usize);
 
-    /// Routes the replies and signals for this owner, which waits for `key` at `node`, to the request. Those for an earlier owner are
-    /// discarded from now on.
+    /// Routes the replies and signals for this owner, which waits for `key` at `node`, to the request. Those for an
+    /// earlier owner are discarded from now on.
     fn listen(&mut self, owner: Owner, key: &Key, node: NodeId);
 
     /// Ends [`Host::listen`], so that a later wake-up is passed on to the next waiter.

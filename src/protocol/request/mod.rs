@@ -1,7 +1,7 @@
 //! One request, from its first attempt to its leases or its error, for a plain lock and for each primitive.
 //!
-//! A request acquires its keys in an order that all clients share. While it waits for a key, it holds only the keys before that
-//! one, so waiting requests cannot form a cycle. A plain lock is the case of one key.
+//! A request acquires its keys in an order that all clients share. While it waits for a key, it holds only the keys
+//! before that one, so waiting requests cannot form a cycle. A plain lock is the case of one key.
 //!
 //! | Module | Job |
 //! | --- | --- |
@@ -35,16 +35,16 @@ use crate::protocol::wait_queue::waiter::Waiter;
 /// of the last key. So the caller gets nearly a whole TTL.
 const MAX_LAG_DIVISOR: u32 = 10;
 
-/// The budget for trying keys in parallel: this many attempts per key at the start, and as many again for each key that is
-/// acquired. It keeps the work linear in the number of keys, in whatever order they become free.
+/// The budget for trying keys in parallel: this many attempts per key at the start, and as many again for each key that
+/// is acquired. It keeps the work linear in the number of keys, in whatever order they become free.
 const ATTEMPTS_PER_KEY: usize = 2;
 
 /// One request.
 ///
 /// # Contract
 ///
-/// After [`Request::start`] and each `handle_*` call, take [`Request::poll_outcome`]. If there is none, wait for a reply, a
-/// signal or [`Request::poll_timeout`]. To give up, call [`Request::abandon`].
+/// After [`Request::start`] and each `handle_*` call, take [`Request::poll_outcome`]. If there is none, wait for a
+/// reply, a signal or [`Request::poll_timeout`]. To give up, call [`Request::abandon`].
 #[derive(Clone, Debug)]
 pub struct Request {
     spec: Spec,
@@ -328,8 +328,8 @@ impl Request {
         true
     }
 
-    /// Tries up to `limit` further keys in parallel, and returns whether it tried any. While the request may still wait, it
-    /// stops before a key that is known to have waiters, so as not to overtake them.
+    /// Tries up to `limit` further keys in parallel, and returns whether it tried any. While the request may still
+    /// wait, it stops before a key that is known to have waiters, so as not to overtake them.
     fn try_next(&mut self, limit: usize, host: &mut impl Host) -> bool {
         let (first, now) = (self.parts.len(), host.now());
         for index in (first..self.spec.target.leases()).take(limit) {

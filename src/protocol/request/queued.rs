@@ -39,8 +39,8 @@ impl Queued {
         Some(Self { waiter, slot_queue_until: None, is_releasing: false })
     }
 
-    /// Prepares to enter the queue of one slot. Plain locks and older client versions wait there, and hand over only to that
-    /// queue.
+    /// Prepares to enter the queue of one slot. Plain locks and older client versions wait there, and hand over only to
+    /// that queue.
     pub(super) fn for_slot(
         spec: &Spec,
         role: Role<'_>,
@@ -62,7 +62,8 @@ impl Queued {
         self.waiter.poll_timeout().into_iter().chain(self.slot_queue_until).min()
     }
 
-    /// Sends the waiter's commands and supplies the owners that it needs. Returns false if the host could not supply one.
+    /// Sends the waiter's commands and supplies the owners that it needs. Returns false if the host could not supply
+    /// one.
     pub(super) fn flush(&mut self, role: Role<'_>, host: &mut impl Host) -> bool {
         self.send(host);
         if let Some((node, waited)) = self.waiter.poll_missed() {

@@ -41,9 +41,10 @@ pub struct Spec {
 
 /// The primitive of a request.
 ///
-/// A queue lives on one node, which cannot stop readers from winning the others. So a read-write lock has a second ordinary
-/// lock, the *gate*. A writer holds it from before it waits for the key until it has released the key. Nodes on which a writer
-/// has the gate refuse new readers, who then wait in the gate's queue. The gate affects order, never exclusion.
+/// A queue lives on one node, which cannot stop readers from winning the others. So a read-write lock has a second
+/// ordinary lock, the *gate*. A writer holds it from before it waits for the key until it has released the key. Nodes
+/// on which a writer has the gate refuse new readers, who then wait in the gate's queue. The gate affects order, never
+/// exclusion.
 #[derive(Clone, Debug)]
 pub enum Target {
     /// One key.
@@ -77,7 +78,8 @@ impl Target {
         }
     }
 
-    /// The index of the first lease that provides exclusion. A writer's gate comes before it, and affects only the order.
+    /// The index of the first lease that provides exclusion. A writer's gate comes before it, and affects only the
+    /// order.
     pub fn first_guarded(&self) -> usize {
         usize::from(matches!(self, Self::Write { .. }))
     }
@@ -111,8 +113,8 @@ impl<'a> Role<'a> {
         }
     }
 
-    /// The nodes that may keep that queue. A semaphore uses those of its first slot, so that its queue can see the waiters
-    /// of older client versions, which queue per slot.
+    /// The nodes that may keep that queue. A semaphore uses those of its first slot, so that its queue can see the
+    /// waiters of older client versions, which queue per slot.
     pub(super) fn ranks(self, host: &impl Host) -> Option<Ranks> {
         match self {
             Self::Permit(semaphore) => host.ranks(&semaphore.slot(0)),
@@ -164,8 +166,8 @@ impl Spec {
                 (queues.map(|queues| QueueNodes { nodes: self.terms.quorum.all(), ..queues }), true)
             }
             Role::Reader { key, .. } => (queues, host.is_contended(key)),
-            // Readers may have queued without the writer knowing. Checking for waiters before the hand-over would cost them
-            // a round trip.
+            // Readers may have queued without the writer knowing. Checking for waiters before the hand-over would cost
+            // them a round trip.
             Role::Gate(_) => (queues, true),
             Role::Lock(_) => (queues, self.is_contended(role, host)),
         };

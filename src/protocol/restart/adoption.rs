@@ -6,8 +6,8 @@ use super::MarkerSeen;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 
-/// How long after the first node was adopted (treated as new) others can be too. A node that connects later may have been
-/// used and restarted in the meantime.
+/// How long after the first node was adopted (treated as new) others can be too. A node that connects later may have
+/// been used and restarted in the meantime.
 const ADOPTION_WINDOW: Duration = Duration::from_secs(1);
 
 /// How to date the marker of a node that has none.

@@ -56,8 +56,8 @@ impl Paused {
         self.jump.within
     }
 
-    /// Converts a time that was read from the uncorrected clock to the corrected one. `None` if it may lie on either side of
-    /// the pause.
+    /// Converts a time that was read from the uncorrected clock to the corrected one. `None` if it may lie on either
+    /// side of the pause.
     pub fn on_corrected(self, moment: Instant) -> Option<Instant> {
         if moment <= self.jump.after {
             Some(moment)

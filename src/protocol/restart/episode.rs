@@ -1,5 +1,5 @@
-//! Groups the symptoms of one data loss into one event, so that it is logged and counted once. A single flush shows up as a
-//! missing marker, then a recent marker, then a lower probe counter.
+//! Groups the symptoms of one data loss into one event, so that it is logged and counted once. A single flush shows up
+//! as a missing marker, then a recent marker, then a lower probe counter.
 
 use std::time::Duration;
 

@@ -124,7 +124,8 @@ impl Memory {
 
     fn postpone_vote(&mut self, bound: &AgeBound, now: Instant) -> Option<Evidence> {
         let (delay, age) = (self.delay?, bound.age?);
-        // If the age exceeds the delay, backdate the eligibility, so that a round that began while connecting counts too.
+        // If the age exceeds the delay, backdate the eligibility, so that a round that began while connecting counts
+        // too.
         let excess = age.saturating_sub(delay.min_age);
         let from = now
             .after(delay.min_age.saturating_sub(age))
@@ -312,8 +313,8 @@ impl Memory {
         self.last_probe_sent.is_some_and(|probed| start.since(probed) <= MAX_RESTART_GAP)
     }
 
-    /// Remembers the previous run ID. A restart never reuses one, so if `run` was seen before, several servers share the
-    /// address.
+    /// Remembers the previous run ID. A restart never reuses one, so if `run` was seen before, several servers share
+    /// the address.
     fn record_run_change(&mut self, before: Option<Id>, run: Option<Id>, now: Instant) {
         if !self.expects_failovers && run.is_some() && self.earlier_runs.contains(&run) {
             let min_age = self.delay.map(RestartDelay::min_age).unwrap_or_default();
@@ -348,9 +349,9 @@ impl Memory {
         ahead
     }
 
-    /// Decides whether the marker must be replaced. A new client can detect a restart or a missing marker by itself, but
-    /// other losses are visible only to clients that knew the node. `before` is the marker and the node's time at the
-    /// previous probe, and `ahead` whether the node's clock has jumped forward since.
+    /// Decides whether the marker must be replaced. A new client can detect a restart or a missing marker by itself,
+    /// but other losses are visible only to clients that knew the node. `before` is the marker and the node's time at
+    /// the previous probe, and `ahead` whether the node's clock has jumped forward since.
     fn check_marker_date(
         &mut self,
         before: (Option<Marker>, Option<u64>),

@@ -13,8 +13,8 @@ use crate::protocol::quorum::NodeId;
 /// The most keys remembered, about half a megabyte. On overflow an arbitrary one is evicted.
 const MAX_KEYS: usize = 4_096;
 
-/// With this many attempts of one client in flight for a key, further acquisitions enter the queue directly. Otherwise a
-/// burst of requests would exceed the nodes' admission limit, and retry instead of waiting.
+/// With this many attempts of one client in flight for a key, further acquisitions enter the queue directly. Otherwise
+/// a burst of requests would exceed the nodes' admission limit, and retry instead of waiting.
 pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 
 /// Maps a queue node's reply to a release to the hint for [`ContendedKeys::released`].

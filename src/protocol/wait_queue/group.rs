@@ -43,8 +43,8 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 /// A leader is replaced this long after it should have polled or claimed.
 const LEADER_GRACE: Duration = Duration::from_millis(400);
 
-/// The most consecutive hand-overs within the client without a wake-up from the queue node. Without a limit, a client would
-/// never notice that the node has reserved the key for someone who re-entered ahead of its waiters.
+/// The most consecutive hand-overs within the client without a wake-up from the queue node. Without a limit, a client
+/// would never notice that the node has reserved the key for someone who re-entered ahead of its waiters.
 const MAX_UNCONFIRMED_HAND_OVERS: u8 = 2;
 
 /// The result of a waiter's poll.
@@ -331,9 +331,9 @@ impl Groups {
         self.signals.push_back((owner, signal));
     }
 
-    /// Call this once the releases of one of this client's locks have been handed to the nodes. If the next waiter belongs
-    /// to this client, it claims at once: its commands follow the releases on the same connections, so it need not await the
-    /// wake-up.
+    /// Call this once the releases of one of this client's locks have been handed to the nodes. If the next waiter
+    /// belongs to this client, it claims at once: its commands follow the releases on the same connections, so it need
+    /// not await the wake-up.
     pub fn handle_release(&mut self, released: Owner, key: &Key, now: Instant) {
         let next = self.pacers.keys().find_map(|node| {
             let group = self.groups.get_mut(&(*node, key.clone()))?;
@@ -460,8 +460,8 @@ impl Groups {
         at_once
     }
 
-    /// Call this for each queue command that a waiter sends. Unless the waiter gets no wake-ups, its poll is a heartbeat for
-    /// its whole group.
+    /// Call this for each queue command that a waiter sends. Unless the waiter gets no wake-ups, its poll is a
+    /// heartbeat for its whole group.
     pub fn handle_send(&mut self, operation: &Operation, now: Instant) {
         if let Operation::Queue { owner, polls: false, .. } = operation
             && let Some((name, _)) = self.owners.get(owner).and_then(|state| state.group.as_ref())
@@ -476,7 +476,8 @@ impl Groups {
         self.pacer(node).took(took);
     }
 
-    /// Signals the waiters whose paced requests are due. Obsolete requests are skipped, and do not count against the rate.
+    /// Signals the waiters whose paced requests are due. Obsolete requests are skipped, and do not count against the
+    /// rate.
     fn run_pacers(&mut self, now: Instant) {
         for (node, pacer) in &mut self.pacers {
             while let Some((owner, request)) = pacer.pop(now) {
@@ -531,7 +532,8 @@ impl Groups {
     /// Records that the waiter of `owner` continues with a new owner on the node `to`. If it was the leader and `to`
     /// ranks worse, its group follows.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
-        // This includes a leader that was replaced: waiting for a silent node makes every leader overdue before it moves.
+        // This includes a leader that was replaced: waiting for a silent node makes every leader overdue before it
+        // moves.
         if let Some((name, score)) = self.owners.get(&owner).and_then(|state| state.group.clone())
             && name.0 != to
             && let Some(group) = self.groups.get(&name)
@@ -553,8 +555,8 @@ impl Groups {
             && !state.woken_early
             && let Some(group) = self.groups.get_mut(&name)
         {
-            // It leaves without a wake-up, so the node may have dropped this client's entries. The next leader polls to find
-            // out.
+            // It leaves without a wake-up, so the node may have dropped this client's entries. The next leader polls to
+            // find out.
             group.heartbeat = None;
         }
         self.remove(&name, (score, owner), now);
@@ -633,8 +635,8 @@ impl Groups {
     }
 }
 
-/// The signal for a wake-up that names `key`, to a waiter in the queue of `awaited`. `None` if `key` is neither that key nor
-/// a slot of that semaphore.
+/// The signal for a wake-up that names `key`, to a waiter in the queue of `awaited`. `None` if `key` is neither that
+/// key nor a slot of that semaphore.
 fn wake_up_signal(awaited: &Key, key: &Key) -> Option<Signal> {
     if !awaited.ends_with(message::PERMITS_SUFFIX) {
         return (awaited == key).then_some(Signal::Woken);

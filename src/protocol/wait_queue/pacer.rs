@@ -18,8 +18,8 @@ const TARGET_IN_FLIGHT: u32 = 16;
 /// After an idle period, this many requests plus one go immediately, so a client with few waiters is never paced.
 pub const MAX_BURST: u32 = 32;
 
-/// After this many requests without any reply, the pace drops to its minimum. Either the node is stalled, or the client is too
-/// busy to read replies.
+/// After this many requests without any reply, the pace drops to its minimum. Either the node is stalled, or the client
+/// is too busy to read replies.
 const MAX_UNANSWERED: u32 = 2 * MAX_BURST;
 
 /// The initial interval between two requests, and its bounds.

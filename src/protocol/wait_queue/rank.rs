@@ -180,7 +180,8 @@ impl QueueNodes {
     }
 
     /// The next node to send to: those in `early`, then `best`, then the rest. Releasing on `best` last would delay the
-    /// wake-up; releasing there first would let the waiter's claims overtake the other releases. Claims use the same order.
+    /// wake-up; releasing there first would let the waiter's claims overtake the other releases. Claims use the same
+    /// order.
     pub(crate) fn next(&self, unsent: NodeSet) -> Option<NodeId> {
         let early = unsent.filter(|node| self.early.contains(*node)).min();
         early.or_else(|| unsent.contains(self.best).then_some(self.best)).or_else(|| { unsent }.pop())
@@ -292,8 +293,8 @@ mod tests {
         }
     }
 
-    /// With two lists, the queue is kept by the same nodes as with the present list alone. A release hands over on all nodes
-    /// that may keep a queue for either list.
+    /// With two lists, the queue is kept by the same nodes as with the present list alone. A release hands over on all
+    /// nodes that may keep a queue for either list.
     #[test]
     fn two_lists_keep_the_queue_of_the_present_one() {
         let names = names(7);

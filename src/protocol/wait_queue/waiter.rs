@@ -110,7 +110,8 @@ pub enum Event {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum State {
-    /// Waiting for the pacer to let it enter. There is no timeout, because all delayed waiters would then enter at once.
+    /// Waiting for the pacer to let it enter. There is no timeout, because all delayed waiters would then enter at
+    /// once.
     Entering,
     /// A poll is in flight.
     Polling {
@@ -272,8 +273,8 @@ impl Waiter {
         Semaphore::of_waiter(&self.key, self.own.owner)
     }
 
-    /// Records the slot that a semaphore's queue offers for the next claim. Returns false if the waiter's semaphore has no
-    /// such slot.
+    /// Records the slot that a semaphore's queue offers for the next claim. Returns false if the waiter's semaphore has
+    /// no such slot.
     fn accept_offer(&mut self, slot: u8) -> bool {
         let exists = self.semaphore().is_some_and(|semaphore| semaphore.slots().contains(&slot));
         if exists {
@@ -608,8 +609,8 @@ impl Waiter {
         self.event = Some(Event::Queued { place, dropped });
     }
 
-    /// Handles a timeout, a failure to send, or a temporary refusal. A waiter that had an entry on the node retries once;
-    /// otherwise it moves to the next node.
+    /// Handles a timeout, a failure to send, or a temporary refusal. A waiter that had an entry on the node retries
+    /// once; otherwise it moves to the next node.
     fn missed(&mut self, renaming: Option<Entry>, reply: Reply, now: Instant) {
         self.misses += 1;
         if let Reply::Unknown(Unknown::Timeout(waited)) = reply {

@@ -66,8 +66,8 @@ impl NodeTable {
     /// The eligibility according to the server's probes alone, ignoring its group's confirmation.
     pub(crate) fn server_eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
         let Some(cell) = self.cells.get(node.index()) else { return Eligibility::COUNTS };
-        // Writers store `votes_from` before `checked_invalidations`, and this reads them in the opposite order. So a reader
-        // that sees an invalidation as checked also sees the delay that it caused.
+        // Writers store `votes_from` before `checked_invalidations`, and this reads them in the opposite order. So a
+        // reader that sees an invalidation as checked also sees the delay that it caused.
         if cell.is_replica.load(Ordering::Acquire) {
             return Eligibility::Replica;
         }
@@ -90,8 +90,8 @@ impl NodeTable {
         }
     }
 
-    /// The eligibility as of the last probe and confirmation, however old. For status and scheduling: never count a grant
-    /// with it.
+    /// The eligibility as of the last probe and confirmation, however old. For status and scheduling: never count a
+    /// grant with it.
     pub(crate) fn last_eligibility(&self, node: NodeId) -> Eligibility {
         self.eligibility(node, Instant::default())
     }

@@ -42,8 +42,8 @@ impl Replica {
     }
 }
 
-/// The atomic form of a node's [`Confirmation`]. Only the node's own task writes it and counts replies with it, so no vote
-/// sees a partial update.
+/// The atomic form of a node's [`Confirmation`]. Only the node's own task writes it and counts replies with it, so no
+/// vote sees a partial update.
 #[derive(Debug, Default)]
 pub(super) struct ConfirmationCell {
     is_required: AtomicBool,

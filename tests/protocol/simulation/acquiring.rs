@@ -423,8 +423,8 @@ impl World {
         if deadline == Instant::FAR_FUTURE {
             return;
         }
-        // A round may have begun just before the deadline. A fencing token doubles each round, and the undo or the extension of
-        // early keys follows. Each may wait for suspect nodes.
+        // A round may have begun just before the deadline. A fencing token doubles each round, and the undo or the
+        // extension of early keys follows. Each may wait for suspect nodes.
         let rounds = (1 + acquiring.overtime) * if acquiring.raises { 2 } else { 1 } + 1;
         let rounds = rounds + u32::from(acquiring.target.as_ref().is_some_and(|target| target.leases() > 1));
         // Timers fire late. After the last fault, the latency is a quarter of what it was when they were set.

@@ -1,4 +1,5 @@
-//! A client's cleanups: drives the real `CleanupQueue` as its contract says, and checks that each cleanup ends at the right time.
+//! A client's cleanups: drives the real `CleanupQueue` as its contract says, and checks that each cleanup ends at the
+//! right time.
 
 use redquorum::protocol::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::message::{ConnectionId, Reply};

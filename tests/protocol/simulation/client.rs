@@ -1,7 +1,7 @@
 //! One client: drives the real `Lease`s as their contract says, on a clock of its own.
 //!
-//! It decides only what the runtime would: it takes outputs, hands them to a node, and feeds back the results. Its cleanups are
-//! in `cleanups.rs`.
+//! It decides only what the runtime would: it takes outputs, hands them to a node, and feeds back the results. Its
+//! cleanups are in `cleanups.rs`.
 
 use std::time::Duration;
 
@@ -173,8 +173,8 @@ impl Tenure {
 }
 
 impl World {
-    /// Takes all outputs of a lease, as its contract says: first the sends, then the event, until there are none. A client
-    /// may be stopped in the middle, or its caller may go away.
+    /// Takes all outputs of a lease, as its contract says: first the sends, then the event, until there are none. A
+    /// client may be stopped in the middle, or its caller may go away.
     pub fn drain(&mut self, tenure: usize) {
         self.tenures[tenure].resuming = std::mem::take(&mut self.tenures[tenure].interrupted);
         loop {

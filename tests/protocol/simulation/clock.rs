@@ -10,8 +10,8 @@ pub const MILLI: u64 = 1_000_000;
 
 const MILLION: u64 = 1_000_000;
 
-/// How far a clock's rate may be wrong, in parts per million. Two clocks then differ by at most 1.005 / 0.995. That is just
-/// within the one per cent that the protocol allows between a client and a node (rule 1).
+/// How far a clock's rate may be wrong, in parts per million. Two clocks then differ by at most 1.005 / 0.995. That is
+/// just within the one per cent that the protocol allows between a client and a node (rule 1).
 pub const RATE_BOUND: u64 = 5_000;
 
 /// A clock with a constant, slightly wrong rate. Its reading can be shifted, which models a step or a pause.

@@ -1,7 +1,7 @@
 //! The only source of random numbers: a small generator, so that one seed gives the same history on every machine.
 //!
-//! SplitMix64 (Steele, Lea, Flood: *Fast Splittable Pseudorandom Number Generators*, 2014). It uses only integers, since
-//! floating point may differ between platforms.
+//! SplitMix64 (Steele, Lea, Flood: *Fast Splittable Pseudorandom Number Generators*, 2014). It uses only integers,
+//! since floating point may differ between platforms.
 
 /// A stream of numbers that the seed alone determines.
 #[derive(Clone, Debug)]

@@ -1,8 +1,8 @@
 //! Fencing tokens: the clients' wall clocks, which supply the candidates, and the tokens that were issued.
 //!
-//! In *tame* histories, the clients' wall clocks are wrong by a small part of the restart delay. So is the clock of one node
-//! which all clients know. In all other histories they are wrong by hours, and one may be years ahead. Tokens rise all the
-//! same, unless a node loses its counters.
+//! In *tame* histories, the clients' wall clocks are wrong by a small part of the restart delay. So is the clock of one
+//! node which all clients know. In all other histories they are wrong by hours, and one may be years ahead. Tokens rise
+//! all the same, unless a node loses its counters.
 //!
 //! It has random numbers of its own, so that this file changes nothing in a history without fenced locks.
 
@@ -129,8 +129,8 @@ impl Fencing {
         self.draw.below(2 * bound + 1) as i64 - bound as i64
     }
 
-    /// A node's clock at the beginning of the history, in nanoseconds: servers use the time of day. All nodes except the
-    /// first may be wrong by hours, even if the clients' clocks are tame.
+    /// A node's clock at the beginning of the history, in nanoseconds: servers use the time of day. All nodes except
+    /// the first may be wrong by hours, even if the clients' clocks are tame.
     pub fn node_origin(&mut self) -> u64 {
         let first = std::mem::replace(&mut self.next_node, 1) == 0;
         let wild = !first && self.draw.chance(500);

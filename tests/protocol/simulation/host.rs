@@ -370,7 +370,8 @@ impl Host for Actor<'_> {
 
     fn groups<T>(&mut self, change: impl FnOnce(&mut Groups) -> T) -> T {
         let result = change(&mut self.world.clients[self.client].groups);
-        // A new leader takes over the old one's reason to poll. The first two waiters have one when the holder's key expires.
+        // A new leader takes over the old one's reason to poll. The first two waiters have one when the holder's key
+        // expires.
         let waiter = self.waiter().map(|waiter| &self.world.waiters[waiter]);
         let urged =
             waiter.is_some_and(|waiter| waiter.urged || waiter.place.is_some_and(|(.., before)| before <= 1));

@@ -77,7 +77,8 @@ impl World {
         if self.broken == Some(Bug::UnreachedIsRefused) && is_unreached { Reply::QueueFull } else { reply }
     }
 
-    /// Makes a failed claim show one holder on all nodes that did not refuse it, so that its waiter sees no reason to give way.
+    /// Makes a failed claim show one holder on all nodes that did not refuse it, so that its waiter sees no reason to
+    /// give way.
     pub fn falsify_failed_claim(&mut self, tenure: usize) {
         if self.broken != Some(Bug::HeadsNeverGiveWay) {
             return;

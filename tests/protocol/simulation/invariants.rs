@@ -85,9 +85,8 @@ pub fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Finding {
     if holds { Ok(()) } else { Err(otherwise()) }
 }
 
-/// The purpose of all rules: there is no true moment at which two leases of one key are valid by their holders' clocks, unless
-/// both are readers.
-/// Checked whenever a lease becomes valid or is lengthened, or a clock steps.
+/// The purpose of all rules: there is no true moment at which two leases of one key are valid by their holders' clocks,
+/// unless both are readers. Checked whenever a lease becomes valid or is lengthened, or a clock steps.
 pub fn mutual_exclusion(world: &World, tenure: usize) -> Finding {
     let holds = |tenure: usize| {
         let holder = &world.tenures[tenure];
@@ -109,9 +108,9 @@ pub fn mutual_exclusion(world: &World, tenure: usize) -> Finding {
     rival.map_or(Ok(()), |rival| Err(format!("o{} and o{} are both valid", owner(tenure), owner(rival))))
 }
 
-/// Rule 1: the validity never ends after the keys of a quorum. Q nodes really keep the key for this owner until the holder's
-/// deadline has really passed. A node that lost its memory since the round began does not break this invariant, since the restart
-/// delay protects the lock.
+/// Rule 1: the validity never ends after the keys of a quorum. Q nodes really keep the key for this owner until the
+/// holder's deadline has really passed. A node that lost its memory since the round began does not break this
+/// invariant, since the restart delay protects the lock.
 pub fn validity_is_covered(world: &mut World, tenure: usize, until: Instant) -> Finding {
     let holder = &world.tenures[tenure];
     if world.is_excused(holder.client) {
@@ -290,7 +289,8 @@ pub fn forgotten_votes_end(world: &World, round: &RoundWitness, quorum: Quorum) 
     require(holds, || format!("extended by {:?}, of which {voters:?} forgot nothing of late", round.still))
 }
 
-/// Rule 7: after its validity, a lease is never extended or revived: it sends no such request and reports no such result.
+/// Rule 7: after its validity, a lease is never extended or revived: it sends no such request and reports no such
+/// result.
 pub fn expired_is_not_extended(now: Instant, old: Instant) -> Finding {
     require(now < old, || format!("extended {:?} after its end", now.since(old)))
 }
@@ -323,7 +323,8 @@ pub fn heals_only_while_valid(now: Instant, valid_until: Option<Instant>) -> Fin
     require(valid_until.is_some_and(|until| now < until), || "healed while nobody may act".into())
 }
 
-/// Rule 7: a missing key is set again only after Q nodes have said, in this same extension, that they still have the owner.
+/// Rule 7: a missing key is set again only after Q nodes have said, in this same extension, that they still have the
+/// owner.
 pub fn heals_after_quorum(round: &RoundWitness, quorum: Quorum) -> Finding {
     let confirmed = round.kind == RoundKind::Extend && quorum.is_reached_by(round.granted);
     require(confirmed, || format!("healed where only {:?} were known to carry it", round.granted))

@@ -1,7 +1,7 @@
 //! Clients that come and go, and adopt, mark and re-mark nodes that lose their data.
 //!
-//! Invariant: no client counts a node's vote within one TTL of a loss. The faults are those that `docs/safety.md` lists as
-//! detected.
+//! Invariant: no client counts a node's vote within one TTL of a loss. The faults are those that `docs/safety.md` lists
+//! as detected.
 
 use std::time::Duration;
 

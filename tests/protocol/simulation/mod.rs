@@ -1,8 +1,8 @@
 //! Simulation of the protocol: the real leases and cleanups over the real stores, in a world generated from one seed.
 //!
 //! There is no real clock, socket or task, only a queue of events in true time, which no client or node can read. Each
-//! history begins with faults, and the invariants of `invariants.rs` are checked at every step. Then all faults end, and every task must
-//! make progress. `docs/testing.md` says how to replay a seed and how to add an invariant.
+//! history begins with faults, and the invariants of `invariants.rs` are checked at every step. Then all faults end,
+//! and every task must make progress. `docs/testing.md` says how to replay a seed and how to add an invariant.
 //!
 //! - `REDQUORUM_SEEDS`: the number of seeds of the ordinary run. `REDQUORUM_FROM`: the first of them.
 //! - `REDQUORUM_SEED`: replays this one seed with its trace, with `REDQUORUM_BROKEN` under that injected bug.

@@ -1,5 +1,5 @@
-//! Connections and their messages. Messages are in order on each connection, and in no order across connections. They may be
-//! late or lost, or executed after the client has given up the connection.
+//! Connections and their messages. Messages are in order on each connection, and in no order across connections. They
+//! may be late or lost, or executed after the client has given up the connection.
 
 use std::collections::VecDeque;
 

@@ -107,8 +107,8 @@ impl Node {
         self.presence == Presence::Up
     }
 
-    /// The marker that names the node for all clients. It changes when the memory is lost. Some clients may know an older
-    /// one.
+    /// The marker that names the node for all clients. It changes when the memory is lost. Some clients may know an
+    /// older one.
     pub fn name(&self, older: bool) -> NodeName {
         let older = if older { "old " } else { "" };
         NodeName::of(format!("{older}marker {} of {}", self.marker, self.number).as_bytes())
@@ -321,8 +321,8 @@ impl World {
         }
     }
 
-    /// The second part of a fenced set: raises the counter. If the key was set, and the counter is as high as the candidate
-    /// already, the claim that follows is made at once.
+    /// The second part of a fenced set: raises the counter. If the key was set, and the counter is as high as the
+    /// candidate already, the claim that follows is made at once.
     fn count(&mut self, node: usize, call: usize, set: Reply) -> Reply {
         let Operation::SetFenced { key, owner, ttl, candidate, retention } =
             self.calls[call].operation.clone()

@@ -1,4 +1,5 @@
-//! The plan that a seed draws before its history begins: the clients and nodes, their settings, and the kinds of faults.
+//! The plan that a seed draws before its history begins: the clients and nodes, their settings, and the kinds of
+//! faults.
 
 use std::time::Duration;
 

@@ -95,7 +95,8 @@ pub fn wait_ends_in_time(now: Instant, deadline: Instant, slack: Duration, excus
     require(excused || late <= slack, || format!("{late:?} after the end of the wait"))
 }
 
-/// A waiter is in the queue of the best node that its client can use, at the latest this long after the node became usable.
+/// A waiter is in the queue of the best node that its client can use, at the latest this long after the node became
+/// usable.
 pub fn stands_at_the_best_node(waiter: usize, usable_for: Duration, node: NodeId) -> Finding {
     let most = Duration::from_secs(4);
     require(usable_for <= most, || format!("w{waiter} does not stand at {node}, usable for {usable_for:?}"))

@@ -20,8 +20,8 @@ pub fn crowd_queues(acquiring: &Acquiring, is_crowded: bool) -> Finding {
     require(!(is_crowded && is_exclusive && is_first), || "joins a crowd of attempts".into())
 }
 
-/// No request outlasts its wait by more than one attempt for each key, with its immediate retries. A semaphore's attempt may
-/// include a second slot.
+/// No request outlasts its wait by more than one attempt for each key, with its immediate retries. A semaphore's
+/// attempt may include a second slot.
 pub fn one_late_attempt(acquiring: &Acquiring, index: usize) -> Finding {
     let most = if matches!(acquiring.target, Some(Target::Permit(_))) { 2 } else { 1 };
     let Rounds { late, late_retries, .. } = acquiring.rounds[index];
@@ -60,15 +60,15 @@ pub fn holds_only_earlier_keys(world: &World, task: usize, waiter: usize) -> Fin
     })
 }
 
-/// A waiter is overtaken a bounded number of times by those who entered the queue after it. Waiters that are woken together
-/// claim in any order, so the bound grows with the number of holders that may coexist. If a newcomer spoils the waiter's claim,
-/// the other permits keep changing hands until it is back in its place. Calm histories.
+/// A waiter is overtaken a bounded number of times by those who entered the queue after it. Waiters that are woken
+/// together claim in any order, so the bound grows with the number of holders that may coexist. If a newcomer spoils
+/// the waiter's claim, the other permits keep changing hands until it is back in its place. Calm histories.
 pub fn overtaken_rarely(waiter: usize, times: usize, holders: usize) -> Finding {
     require(times <= 2 * holders + 2 * (holders - 1), || format!("w{waiter} was overtaken {times} times"))
 }
 
-/// While someone waits, a free permit is taken within a few round trips: an attempt, a claim that newcomers spoil, and another
-/// one. Calm histories.
+/// While someone waits, a free permit is taken within a few round trips: an attempt, a claim that newcomers spoil, and
+/// another one. Calm histories.
 pub fn free_permit_is_taken(idle: TrueTime, latency: u64) -> Finding {
     require(idle <= 30 * latency + 10 * MILLI, || {
         format!("a permit has been free for {idle} ns while tasks wait")

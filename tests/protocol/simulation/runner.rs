@@ -27,7 +27,8 @@ pub struct Run {
     pub operations: u64,
     pub grants: u64,
     pub faults: u64,
-    /// The longest time after the last fault until every task had its lock, beyond twice the restart delay, and its seed.
+    /// The longest time after the last fault until every task had its lock, beyond twice the restart delay, and its
+    /// seed.
     pub longest_recovery: (TrueTime, u64),
     pub counters: Counters,
     pub failure: Option<Failure>,
@@ -51,8 +52,8 @@ pub fn run_seeds(seeds: Range<u64>, broken: Option<Bug>) -> Run {
     total
 }
 
-/// Takes seeds in turn. A failure ends the run for all higher seeds. So the lowest failing seed is always found, however the
-/// cores share the work.
+/// Takes seeds in turn. A failure ends the run for all higher seeds. So the lowest failing seed is always found,
+/// however the cores share the work.
 fn work(next: &AtomicU64, end: &AtomicU64, broken: Option<Bug>) -> Run {
     let mut run = Run::default();
     loop {

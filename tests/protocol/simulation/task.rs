@@ -1,5 +1,5 @@
-//! The work of users: acquire, hold, extend, release, and give up at any moment. After the last fault, each must get its
-//! lock.
+//! The work of users: acquire, hold, extend, release, and give up at any moment. After the last fault, each must get
+//! its lock.
 
 use redquorum::protocol::lease::{Event as LeaseEvent, NotExtended, Released};
 use redquorum::protocol::renewal::{Due, Renewal};
@@ -173,7 +173,8 @@ impl World {
         holder.loss_reported |= holder.term.expire_by(deadline).is_some();
     }
 
-    /// The time until the holder does something again. It is mostly short, and at times up to the end of validity or beyond.
+    /// The time until the holder does something again. It is mostly short, and at times up to the end of validity or
+    /// beyond.
     fn hold_time(&mut self, task: usize, tenure: usize) -> u64 {
         let holder = &self.tenures[tenure];
         let until = holder.valid_until.map_or(self.now, |until| self.client_when(holder.client, until));

@@ -1,4 +1,5 @@
-//! Waiters whose future is kept and not polled: for some time, as in a `select!` whose other arm is busy, or never again.
+//! Waiters whose future is kept and not polled: for some time, as in a `select!` whose other arm is busy, or never
+//! again.
 //!
 //! Their messages wait in their mailboxes. Their client's other waiters must still make progress.
 

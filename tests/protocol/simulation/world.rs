@@ -1,5 +1,5 @@
-//! One history: a queue of events in true time, drawn from one seed. Faults come first, then a time without faults, in which
-//! all must make progress.
+//! One history: a queue of events in true time, drawn from one seed. Faults come first, then a time without faults, in
+//! which all must make progress.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};

@@ -11,8 +11,8 @@ pub const MAX_HISTORY: usize = 10;
 /// The longest description of a runner or of a failure, in bytes.
 const MAX_TEXT: usize = 128;
 
-/// One attempt. Stored as a line of tab-separated fields: the version 1, serial, attempt, start, end, `running`, `ok` or
-/// `failed`, the period in hex, runner, and reason. Further fields are ignored.
+/// One attempt. Stored as a line of tab-separated fields: the version 1, serial, attempt, start, end, `running`, `ok`
+/// or `failed`, the period in hex, runner, and reason. Further fields are ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Run {
     /// Orders the runs of a job without comparing the clocks of its hosts.

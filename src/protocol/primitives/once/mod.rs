@@ -114,7 +114,8 @@ pub enum End {
     },
 }
 
-/// The state machine of one caller for one period. It begins with [`Step::Connect`], and each handler returns the next step.
+/// The state machine of one caller for one period. It begins with [`Step::Connect`], and each handler returns the next
+/// step.
 #[derive(Clone, Debug)]
 pub struct Job {
     terms: Terms,
@@ -322,8 +323,8 @@ impl Job {
         calls.into_iter().filter(|_| !context.validity.is_zero()).collect()
     }
 
-    /// The write of the attempt count. With a limit, a late write must not lower it, which takes a script. Jobs without a
-    /// limit use a plain write, so that they work without scripts.
+    /// The write of the attempt count. With a limit, a late write must not lower it, which takes a script. Jobs without
+    /// a limit use a plain write, so that they work without scripts.
     fn count(&self, context: Context) -> Call {
         let (count, ttl) = (self.run.attempt, self.terms.retention);
         let plain = self.write(&self.keys.attempts, &count.to_string(), context);

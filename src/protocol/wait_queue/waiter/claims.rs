@@ -54,12 +54,12 @@ impl Waiter {
     ///
     /// - On the best reachable node, the waiter keeps its reservation and retries.
     /// - On any other node, it gives the reservation up without a hand-over, backs off, and re-enters on the best node.
-    /// - After many claims that show no holder, it gives the reservation up with probability ½. Otherwise two first waiters
-    ///   that each take their own node for the best would block each other forever. If no node refused, this client cannot
-    ///   reach a quorum, so it hands over to the next waiter.
+    /// - After many claims that show no holder, it gives the reservation up with probability ½. Otherwise two first
+    ///   waiters that each take their own node for the best would block each other forever. If no node refused, this
+    ///   client cannot reach a quorum, so it hands over to the next waiter.
     ///
-    /// If the holder's keys have no TTL, the waiter claims once a second and keeps a longer reservation. Giving it up would
-    /// make every waiter in the queue claim in turn.
+    /// If the holder's keys have no TTL, the waiter claims once a second and keeps a longer reservation. Giving it up
+    /// would make every waiter in the queue claim in turn.
     pub fn claim_failed(&mut self, doubt: Doubt, claim_failure: ClaimFailure, now: Instant) {
         self.own.doubt = doubt;
         self.failed_claims = self.failed_claims.saturating_add(1);

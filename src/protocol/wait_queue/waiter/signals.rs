@@ -18,8 +18,8 @@ impl Waiter {
             self.claim(true);
         }
         match signals.leads {
-            // Send an overdue poll at once instead of skipping it. It is the client's heartbeat, and with quick hand-overs
-            // no leader stays long enough for the next one.
+            // Send an overdue poll at once instead of skipping it. It is the client's heartbeat, and with quick
+            // hand-overs no leader stays long enough for the next one.
             Some(Some(poll)) => self.set_leads(true, poll.max(now)),
             Some(None) => self.set_leads(false, now),
             None => {}
