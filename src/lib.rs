@@ -128,9 +128,9 @@ pub use client::{
 };
 #[cfg(feature = "runtime")]
 pub use client::{
-    Election, Guard, HistoryError, HolderInfo, JobResult, JobRun, Leader, LeaderError, LeaderStream,
-    Leadership, ListError, ListRequest, Listing, MultiLockGuard, Once, OnceGuard, OnceRequest, OnceStart,
-    ReadGuard, RevokeError, Revoked, RwLock, Semaphore, SemaphorePermit,
+    Election, Guard, HolderInfo, JobResult, JobRun, Leader, LeaderError, LeaderStream, Leadership, ListError,
+    ListRequest, Listing, MultiLockGuard, Once, OnceGuard, OnceRequest, OnceStart, QueryError, ReadGuard,
+    RevokeError, Revoked, RwLock, Semaphore, SemaphorePermit,
 };
 #[cfg(feature = "runtime")]
 pub use config::Credentials;

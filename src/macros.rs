@@ -27,7 +27,7 @@ macro_rules! impl_from_errors {
         }
     )*};
     ($target:ty) => {
-        $crate::impl_from_errors!(@each $target: AcquireError BuildError ChangeError ExtendError HistoryError InvalidRequest
+        $crate::impl_from_errors!(@each $target: AcquireError BuildError ChangeError ExtendError QueryError InvalidRequest
             LeaderError ListError Lost ReleaseError ResumeError RevokeError);
 
         impl<Output> ::core::convert::From<$crate::WithLockError<Output>> for $target {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::runtime::Runtime;
 use super::{LockGuard, LockRequest, Redlock};
-use crate::client::error::{AcquireError, Error, HistoryError, WithLockError};
+use crate::client::error::{AcquireError, Error, QueryError, WithLockError};
 use crate::client::primitives::once::{Nested, merge_errors};
 use crate::client::with_lock::{judge, released};
 use crate::client::{JobRun, Once};
@@ -61,8 +61,8 @@ impl OnceStart {
 
 impl Redlock {
     /// A job's latest runs. See [`redquorum::Redlock::history`](crate::Redlock::history).
-    pub fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<JobRun>, HistoryError> {
-        self.runtime.wait(self.inner.history(key)).unwrap_or(Err(HistoryError::Closed))
+    pub fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<JobRun>, QueryError> {
+        self.runtime.wait(self.inner.history(key)).unwrap_or(Err(QueryError::Closed))
     }
 }
 

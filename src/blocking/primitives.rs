@@ -6,8 +6,7 @@ use std::time::Duration;
 use super::runtime::Runtime;
 use super::{LockGuard, LockRequest, Redlock};
 use crate::client::{
-    AcquireError, Inspection, InvalidRequest, Leader, LeaderError, LockParts, ReleaseError, RevokeError,
-    Revoked,
+    AcquireError, Inspection, Leader, LeaderError, LockParts, QueryError, ReleaseError, RevokeError, Revoked,
 };
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::message::Key;
@@ -36,12 +35,8 @@ impl Redlock {
     }
 
     /// The permits in use. See [`redquorum::Redlock::inspect_permits`](crate::Redlock::inspect_permits).
-    pub fn inspect_permits(
-        &self,
-        name: impl AsRef<[u8]>,
-    ) -> Result<Vec<(usize, Inspection)>, InvalidRequest> {
-        let unasked = || Ok(vec![(0, self.inspect([name.as_ref(), b":slot:0"].concat())?)]);
-        self.runtime.wait(self.inner.inspect_permits(name.as_ref())).unwrap_or_else(unasked)
+    pub fn inspect_permits(&self, name: impl AsRef<[u8]>) -> Result<Vec<(usize, Inspection)>, QueryError> {
+        self.runtime.wait(self.inner.inspect_permits(name)).unwrap_or(Err(QueryError::Closed))
     }
 
     /// The read-write lock `name`. See [`redquorum::Redlock::rw_lock`](crate::Redlock::rw_lock).

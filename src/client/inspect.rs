@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use futures::future::{join, join_all};
 
+use crate::client::Redlock;
+use crate::client::error::{NodeTroubles, QueryError};
 use crate::client::holder::HolderInfo;
 use crate::client::report::Inspection;
-use crate::client::{InvalidRequest, Redlock};
 use crate::protocol::message::{
-    Auxiliary, Data, Found, GATE_SUFFIX, HOLDER_SUFFIX, HolderValue, Key, Reply, auxiliary_key,
+    Auxiliary, Data, GATE_SUFFIX, HOLDER_SUFFIX, HolderValue, Key, Reply, auxiliary_key,
 };
 use crate::protocol::primitives::holder::{Occupancy, is_writer_waiting, value_in};
 use crate::protocol::primitives::nodes_where;
@@ -21,19 +22,21 @@ impl Redlock {
     /// The slots of the semaphore `name` that any node has, with their numbers. Those with a [`holder`](Inspection::holder)
     /// are the permits in use, and each reports the waiters of the whole semaphore.
     ///
-    /// If too few nodes reply, the result is incomplete but never empty, and each slot's [`nodes`](Inspection::nodes) show
-    /// the errors. Without scripts, or on Redis Cluster if `name` has no hash tag, it has only the slots before the first
-    /// free one. Dropping the future changes nothing.
+    /// Without scripts, or on Redis Cluster if `name` has no hash tag, it has only the slots before the first free one.
+    /// Dropping the future changes nothing.
     ///
     /// # Errors
     ///
-    /// [`InvalidRequest`] if a lock cannot have this name.
+    /// [`QueryError`] if too few nodes reply, the client is closed, or the name is invalid.
     pub async fn inspect_permits(
         &self,
         name: impl AsRef<[u8]>,
-    ) -> Result<Vec<(usize, Inspection)>, InvalidRequest> {
+    ) -> Result<Vec<(usize, Inspection)>, QueryError> {
         let shared = &*self.shared();
         let key = shared.config.key(name.as_ref())?;
+        if shared.closes() || shared.is_shut_down() {
+            return Err(QueryError::Closed);
+        }
         let slots = Semaphore::new(&key, MAX_PERMITS)
             .into_iter()
             .flat_map(|all| all.slots().map(move |slot| all.slot(slot)));
@@ -42,6 +45,9 @@ impl Redlock {
             |replies: &[Reply]| shared.quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer));
         let probe = Broadcast::send(shared, shared.quorum.all(), &key, Auxiliary::Probe(slots.clone()));
         let replies = probe.until(has_replied).await;
+        if !has_replied(&replies) {
+            return Err(QueryError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &shared.nodes) });
+        }
         let probed: Vec<_> = replies
             .iter()
             .filter_map(|reply| if let Reply::Data(Data::Taken(taken)) = reply { Some(taken) } else { None })
@@ -51,20 +57,14 @@ impl Redlock {
         let taken =
             (0..slots.len()).filter(|slot| probed.iter().any(|taken| taken.get(*slot) == Some(&true)));
         let mut found = join_all(taken.map(inspect)).await;
-        let is_refused = probed.is_empty() && has_replied(&replies);
-        while is_refused
+        // If the nodes refused the probe, look at the slots one by one.
+        while probed.is_empty()
             && found.len() < slots.len()
             && found.last().is_none_or(|(_, last)| last.holder().is_some())
         {
             found.push(inspect(found.len()).await);
         }
         found.retain(|(_, slot)| !slot.is_gone());
-        if found.is_empty() && !has_replied(&replies) {
-            let vacant = Reply::Found(Found { holder: None, waiting: 0 });
-            let replies =
-                replies.into_iter().map(|reply| if reply.is_an_answer() { vacant.clone() } else { reply });
-            found.push((0, Inspection::new(&slots[0], replies.collect(), &shared.nodes, shared.quorum)));
-        }
         Ok(found)
     }
 }

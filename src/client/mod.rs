@@ -45,7 +45,7 @@ pub use error::{
     AcquireError, BuildError, ChangeError, ExtendError, InvalidRequest, NodeTroubles, ReleaseError,
     ResumeError, WithLockError,
 };
-pub use error::{HistoryError, LeaderError, ListError, RevokeError};
+pub use error::{LeaderError, ListError, QueryError, RevokeError};
 pub use guard::LockGuard;
 pub use guards::Guard;
 pub use holder::HolderInfo;

@@ -1,6 +1,6 @@
 //! The permits of a semaphore that are in use. The nodes do not know how many it has.
 
-use redquorum::Redlock;
+use redquorum::{QueryError, Redlock};
 
 use super::lock_view::{Expiry, LockView, State};
 use crate::exit::Failure;
@@ -23,11 +23,17 @@ pub struct Permits {
     pub held: Vec<Permit>,
     /// The slots that some node has, and that no majority shows as held or free.
     pub unknown: Vec<Permit>,
+    /// Why the permits could not be read, if so.
+    pub error: Option<QueryError>,
 }
 
 impl Permits {
     pub async fn fetch(redlock: &Redlock, name: &str) -> Result<Self, Failure> {
-        let slots = redlock.inspect_permits(name).await.map_err(|error| Failure::usage(error.to_string()))?;
+        let (slots, error) = match redlock.inspect_permits(name).await {
+            Ok(slots) => (slots, None),
+            Err(QueryError::Invalid(error)) => return Err(Failure::usage(error.to_string())),
+            Err(error) => (Vec::new(), Some(error)),
+        };
         let nodes = redlock.nodes();
         let permits = slots.into_iter().map(|(slot, lock)| Permit {
             slot,
@@ -37,14 +43,14 @@ impl Permits {
         let (held, unknown) = permits
             .filter(|permit| permit.lock.votes() > 0 && permit.lock.state() != State::Free)
             .partition(|permit| permit.lock.state() == State::Held);
-        Ok(Self { held, unknown })
+        Ok(Self { held, unknown, error })
     }
 
     /// The state of the name that these permits share with `lock`.
     pub fn state_with(&self, lock: &LockView) -> State {
         match lock.state() {
             _ if !self.is_empty() => State::Held,
-            State::Free if !self.unknown.is_empty() => State::Unknown,
+            State::Free if !self.unknown.is_empty() || self.error.is_some() => State::Unknown,
             state => state,
         }
     }

@@ -53,7 +53,10 @@ impl Named {
 
     /// Why the state is not known.
     fn doubt(&self) -> String {
-        self.permits.unknown.first().map_or(&self.lock, |permit| &permit.lock).summary()
+        match &self.permits.error {
+            Some(error) if self.lock.state() == State::Free => error.to_string(),
+            _ => self.permits.unknown.first().map_or(&self.lock, |permit| &permit.lock).summary(),
+        }
     }
 
     fn show(&self, output: &Output, config: &Config, key: &str) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use super::acquire::AcquireError;
 use super::build::BuildError;
 use super::change::ChangeError;
 use super::extend::ExtendError;
-use super::query::{HistoryError, LeaderError, ListError, RevokeError};
+use super::query::{LeaderError, ListError, QueryError, RevokeError};
 use super::release::ReleaseError;
 use super::resume::ResumeError;
 use super::with_lock::WithLockError;
@@ -65,9 +65,9 @@ pub enum Error {
         /// Why the lock was lost.
         reason: Lost,
     },
-    /// A job's history is not known.
+    /// A job's history or a semaphore's permits are not known.
     #[error(transparent)]
-    History(#[from] HistoryError),
+    Query(#[from] QueryError),
 }
 
 impl Error {

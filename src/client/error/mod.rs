@@ -27,7 +27,7 @@ pub use any::Error;
 pub use build::BuildError;
 pub use change::ChangeError;
 pub use extend::ExtendError;
-pub use query::{HistoryError, LeaderError, ListError, RevokeError};
+pub use query::{LeaderError, ListError, QueryError, RevokeError};
 pub use release::ReleaseError;
 pub use resume::ResumeError;
 pub use with_lock::WithLockError;
@@ -90,7 +90,7 @@ macro_rules! from_invalid_request {
     )* };
 }
 
-from_invalid_request!(AcquireError ExtendError HistoryError LeaderError ListError ResumeError RevokeError);
+from_invalid_request!(AcquireError ExtendError QueryError LeaderError ListError ResumeError RevokeError);
 
 /// Appends the report to an error message if the format is `{:#}`.
 fn with_answers(f: &mut fmt::Formatter<'_>, report: Option<&Report>) -> fmt::Result {

@@ -1,4 +1,4 @@
-//! The errors of `leader`, `list` and `revoke`.
+//! The errors of `leader`, `list`, `revoke`, `history` and `inspect_permits`.
 
 use std::fmt::{self, Formatter};
 
@@ -119,12 +119,12 @@ pub enum RevokeError {
     Invalid(InvalidRequest),
 }
 
-/// Why a job's history is not known.
+/// Why a job's history or a semaphore's permits are not known.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
-pub enum HistoryError {
+pub enum QueryError {
     /// Too few nodes replied.
-    #[error(fmt = no_history)]
+    #[error(fmt = unreadable)]
     #[non_exhaustive]
     NoQuorum {
         /// The key on the servers.
@@ -136,7 +136,7 @@ pub enum HistoryError {
     /// The client was closed, or its runtime has ended.
     #[error("the client is closed")]
     Closed,
-    /// A job cannot have this name.
+    /// The name is invalid.
     #[error("invalid request: {0}")]
     Invalid(InvalidRequest),
 }
@@ -170,6 +170,6 @@ fn unconfirmed(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::R
     with_replies(f, format_args!("too few nodes confirmed the revocation of lock \"{key}\""), nodes)
 }
 
-fn no_history(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
-    with_replies(f, format_args!("cannot read the history of job \"{key}\": too few nodes replied"), nodes)
+fn unreadable(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
+    with_replies(f, format_args!("cannot read the state of \"{key}\": too few nodes replied"), nodes)
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use crate::client::Redlock;
-use crate::client::error::{HistoryError, NodeTroubles};
+use crate::client::error::{NodeTroubles, QueryError};
 use crate::client::format::Printable;
 use crate::protocol::message::Auxiliary;
 use crate::protocol::primitives::once::{History, Run, history_key, is_read};
@@ -84,18 +84,18 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// [`HistoryError::NoQuorum`] if too few nodes reply.
-    pub async fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<JobRun>, HistoryError> {
+    /// [`QueryError::NoQuorum`] if too few nodes reply.
+    pub async fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<JobRun>, QueryError> {
         let shared = self.shared();
         let key = shared.config.key(key.as_ref())?;
         if shared.is_shut_down() {
-            return Err(HistoryError::Closed);
+            return Err(QueryError::Closed);
         }
         let record = history_key(&key, &shared.config.prefix);
         let replies =
             Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadLongRecord).all().await;
         if !is_read(shared.quorum, &replies) {
-            return Err(HistoryError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &shared.nodes) });
+            return Err(QueryError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &shared.nodes) });
         }
         Ok(History::merge(&replies).runs().iter().cloned().map(JobRun::of).collect())
     }

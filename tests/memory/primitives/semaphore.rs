@@ -181,8 +181,9 @@ async fn unreachable_nodes_do_not_read_as_an_unused_semaphore() {
     assert!(redlock.inspect_permits("s").await.unwrap().is_empty());
 
     cluster.majority().iter().for_each(|node| node.crash());
-    let slots = redlock.inspect_permits("s").await.unwrap();
+    let result = redlock.inspect_permits("s").await;
 
-    let [(0, slot)] = &slots[..] else { panic!("{slots:?}") };
-    assert_eq!(slot.nodes().iter().filter(|node| node.state.is_err()).count(), cluster.majority().len());
+    assert!(matches!(result, Err(redquorum::QueryError::NoQuorum { .. })), "{result:?}");
+    redlock.close(std::time::Duration::ZERO).await;
+    assert!(matches!(redlock.inspect_permits("s").await, Err(redquorum::QueryError::Closed)));
 }
