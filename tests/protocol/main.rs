@@ -4,16 +4,11 @@ mod checker;
 mod exhaustive;
 mod groups;
 mod jobs;
-mod readers;
+mod search;
 mod simulation;
 
 /// The share of `full` states that `make soak PERCENT=…` searches.
 fn soak_size(full: usize) -> usize {
     full * std::env::var("REDQUORUM_SOAK_PERCENT").map_or(100, |text| text.parse().expect("a percentage"))
         / 100
-}
-
-/// The most states of a search that a full `make soak` does exhaustively.
-fn soak_limit() -> usize {
-    if soak_size(100) == 100 { usize::MAX } else { soak_size(2_000_000) }
 }

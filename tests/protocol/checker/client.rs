@@ -339,7 +339,8 @@ impl Client {
         self.resumed = Some(parcel);
         let before = parcel.before.unwrap_or(Instant::FAR_FUTURE);
         let resumed = Resumed { longest: scope.ttl(), before, owed: parcel.owed };
-        self.lease = Some(Lease::resume(scope.terms(), scope.key(), parcel.owner, resumed, options, now));
+        self.lease =
+            Some(Lease::resume(scope.terms(self.number), scope.key(), parcel.owner, resumed, options, now));
     }
 
     fn hear(
@@ -369,13 +370,14 @@ impl Client {
             }
             Purpose::Settlement(cleanup) => {
                 self.settling -= 1;
-                let granted = Reply::Granted;
                 // The injected bug reports "deleted" in place of the real reply.
-                let (connection, reply) = match scope.settles_falsely(reply) {
-                    true => (call.connection, &granted),
-                    false => (call.connection, reply),
-                };
-                return self.cleanup_queue.handle_reply(cleanup, connection, reply, scope.cleanup_now(now));
+                let reply = if scope.settles_falsely(reply) { &Reply::Granted } else { reply };
+                return self.cleanup_queue.handle_reply(
+                    cleanup,
+                    call.connection,
+                    reply,
+                    scope.cleanup_now(now),
+                );
             }
         };
         let Some(lease) = self.lease.as_mut().filter(|lease| Some(lease.owner()) == call.owner()) else {
@@ -399,14 +401,10 @@ impl Client {
         if self.witness.round == Some(number) {
             self.witness.answered.insert(node);
         }
-        if weighed.is_granted() {
-            match call.operation {
-                Operation::Set { .. } | Operation::SetFenced { .. } | Operation::Claim { .. } => {
-                    self.witness.granted.insert(node);
-                }
-                _ if self.witness.round == Some(number) => self.witness.confirmed.insert(node),
-                _ => {}
-            }
+        if weighed.is_granted() && call.operation.creates() {
+            self.witness.granted.insert(node);
+        } else if weighed.is_granted() && self.witness.round == Some(number) {
+            self.witness.confirmed.insert(node);
         }
         self.feed(scope, call, answer, now, effects);
         self.see_decision(scope, number, &call.operation, effects);

@@ -21,6 +21,10 @@ counters! {
     Exhausted,
     /// A grant did not count, because its node was in the restart delay.
     YoungNode,
+    /// Two readers held the lock together.
+    TwoReaders,
+    /// A lock was revoked on a node.
+    Revoked,
     /// A lock was extended.
     Extended,
     /// An extension was not confirmed, and the old validity remained.

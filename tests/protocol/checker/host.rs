@@ -30,7 +30,7 @@ use super::witness::Witness;
 use crate::simulation::invariants::{Invariant, require};
 
 /// The reply timeout of a client that waits in the queue.
-const PATIENCE: Duration = Duration::from_secs(3_600);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// The shortest pause of a request between two attempts.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
@@ -255,10 +255,12 @@ impl Client {
             return self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
         }
         // A poll never times out here. A round times out when the search chooses.
-        let timeouts = if queues { Timeouts::fixed(PATIENCE) } else { scope.terms().timeouts };
+        let (terms, key) = (scope.terms(self.number), scope.key());
+        let timeouts = if queues { Timeouts::fixed(QUEUE_TIMEOUT) } else { terms.timeouts };
+        let reads = scope.clients[usize::from(self.number)].reads;
         let spec = Spec {
-            target: Target::Lock(scope.key()),
-            terms: Terms { timeouts, ..scope.terms() },
+            target: if reads { Target::Read { key, gate: Key::new(*b"gate") } } else { Target::Lock(key) },
+            terms: Terms { timeouts, ..terms },
             wait: if queues || self.tries > 0 { Wait::Unlimited } else { Wait::No },
             queues,
             backoff: Backoff::new(Duration::ZERO, Duration::ZERO),

@@ -16,6 +16,7 @@ use super::node::Node;
 use super::scope::{NODES, Scope};
 use super::wire::{Call, Purpose};
 use crate::simulation::bugs::Bug;
+use crate::simulation::inject::share_falsely;
 
 impl Scope {
     fn has(&self, bug: Bug) -> bool {
@@ -261,7 +262,7 @@ impl Node {
                     self.store.execute(&Operation::Claim { key, owner: *owner, ttl: *ttl, fence: None }, now),
                 )
             }
-            _ => None,
+            _ => share_falsely(scope.broken, &mut self.store, operation, now),
         }
     }
 }

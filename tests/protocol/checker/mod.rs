@@ -42,10 +42,11 @@ fn search_all(size: Size) {
     let mut all = 0;
     let only = std::env::var("REDQUORUM_SCOPE").unwrap_or_default();
     for (scope, must_see) in scopes(size).into_iter().filter(|(scope, _)| scope.name.contains(&only)) {
-        let mut world = World::new(scope);
+        let (mut world, began) = (World::new(scope), std::time::Instant::now());
         let found = search(&mut world, if size == Size::Full { crate::soak_size(MOST) } else { MOST });
         assert!(found.violation.is_none(), "{}: {}", scope.name, found.story.join("\n"));
-        let Search { states, events, depth, took, exhausted, .. } = found;
+        let Search { events, depth, exhausted, .. } = found;
+        let (states, took) = (found.reached.len(), began.elapsed());
         let reached = if exhausted { "all of it," } else { "up to" };
         println!(
             "{:<28} {states:>10} states {events:>10} events, {reached} {depth} deep {took:>8.1?}",
@@ -85,7 +86,7 @@ fn every_broken_rule_has_a_shortest_story() {
         let found = search(&mut World::new(scope), MOST);
         match found.violation {
             Some((invariant, _)) => {
-                println!("\n{}, by {invariant:?}, after {} events:", bug.name(), found.length);
+                println!("\n{}, by {invariant:?}, after {} events:", bug.name(), found.depth);
                 found.story.iter().for_each(|line| println!("  {line}"));
             }
             None => unnoticed.push(bug.name()),
@@ -118,7 +119,7 @@ fn what_is_left_out_makes_no_difference() {
             let found = search(&mut world, MOST);
             assert!(found.exhausted, "{}", scope.name);
             let outside: BTreeSet<_> = found.reached.iter().map(|state| world.outside(state)).collect();
-            (outside, world.sights, found.states)
+            (outside, world.sights, found.reached.len())
         };
         let (short, long) = (seen(false), seen(true));
 

@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use redquorum::node::store::Store;
-use redquorum::protocol::message::{ClientId, HolderValue, Operation, Owner, Reply};
+use redquorum::protocol::message::{Auxiliary, ClientId, Holder, HolderValue, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
 
 use super::queue_invariants;
 use super::restarts::Present;
 use super::scope::Scope;
+use super::state::Fault;
 use super::state_invariants::Violation;
+use crate::simulation::bugs::Bug;
 use crate::simulation::invariants::{self, Invariant};
+use crate::simulation::primitives::{exclusive_form, holder_for};
 use crate::simulation::queue_witness::Change;
 
 #[derive(Clone, Debug, Default)]
@@ -26,11 +29,13 @@ pub struct Node {
     pub gone: Vec<ClientId>,
 }
 
-/// The owner of the key on a node, and the value of its fencing counter.
+/// An owner for whom a node keeps the key, and the value of its fencing counter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Holding {
     pub owner: Owner,
     pub counter: u64,
+    /// Whether the key is a tombstone, which stays until it expires.
+    pub is_revoked: bool,
 }
 
 impl Node {
@@ -45,13 +50,13 @@ impl Node {
         step: u8,
     ) -> (Reply, Option<Violation>) {
         let now = scope.node_moment(step);
-        let (before, left) = self.value(scope, now);
+        let (before, left) = self.value(scope, operation, now);
         let turn = scope.queue.then(|| queue_invariants::whose_turn(self, scope, operation, now));
         let reply =
             self.execute_falsely(scope, operation, now).unwrap_or_else(|| self.store.execute(operation, now));
-        let (after, remains) = self.value(scope, now);
+        let (after, remains) = self.value(scope, operation, now);
         if before != after {
-            let set = self.holding(scope, step).map(|holding| holding.owner);
+            let set = if let Some(HolderValue::Owner(owner)) = after { Some(owner) } else { None };
             self.late = set.filter(|owner| late && self.cleared.contains(owner));
         }
         if let Some(owner) = operation.owner().filter(|owner| !self.cleared.contains(owner))
@@ -62,6 +67,7 @@ impl Node {
             self.cleared.sort_unstable();
         }
         let Some(owner) = operation.owner() else { return (reply, None) };
+        let operation = &*exclusive_form(operation);
         let extends = !operation.creates() && !operation.releases();
         let made = before.is_none() && after.is_some() && extends;
         let change = Change { before: before.clone(), after: after.clone() };
@@ -78,31 +84,66 @@ impl Node {
             (Invariant::ReleaseHandsOver, asks),
             (Invariant::StillHeldByQuorum, invariants::require(!made, || "an extension made a key".into())),
         ];
-        let asked = |invariant| scope.broken.is_none_or(|bug| bug.invariant() == invariant);
         let broken = findings
             .into_iter()
             .filter_map(|(invariant, finding)| Some((invariant, finding.err()?)))
             .chain(turn)
-            .find(|(invariant, _)| asked(*invariant));
+            .find(|(invariant, _)| scope.checks(*invariant));
         (reply, broken)
     }
 
     /// Advances to this step, and clears `late` if the key has expired.
     pub fn pass(&mut self, scope: &Scope, step: u8) {
-        if self.holding(scope, step).is_none() {
+        if self.holdings(scope, step).is_empty() {
             self.late = None;
         }
     }
 
-    fn value(&mut self, scope: &Scope, now: Instant) -> (Option<HolderValue>, Option<Duration>) {
-        let holder = self.store.holder(&scope.key(), now);
+    /// Applies a fault in this step.
+    pub fn suffer(&mut self, scope: &Scope, fault: Fault, step: u8) {
+        match (fault, self.holdings(scope, step).first()) {
+            (Fault::Restart, _) => self.present = self.present.restarted(step, true),
+            (Fault::Wipe, _) => {
+                *self = Self { present: self.present.restarted(step, false), ..Self::default() }
+            }
+            (Fault::Revocation, Some(Holding { owner, .. })) => {
+                let request = Auxiliary::Revoke(owner.to_hex().into());
+                self.store
+                    .execute(&Operation::Auxiliary { key: scope.key(), request }, scope.node_moment(step));
+                if scope.broken == Some(Bug::RevocationDeletesKey) {
+                    self.store.remove(&scope.key());
+                }
+            }
+            (Fault::Revocation, None) => {}
+        }
+    }
+
+    /// The key's value and TTL as the operation sees them. To a reader, a shared key is either its own or free.
+    fn value(
+        &mut self,
+        scope: &Scope,
+        operation: &Operation,
+        now: Instant,
+    ) -> (Option<HolderValue>, Option<Duration>) {
+        let holder = match operation {
+            Operation::Reader { key, owner, .. } => {
+                holder_for(&mut self.store, key, *owner, now).filter(|holder| !holder.value.is_shared())
+            }
+            _ => self.store.holder(&scope.key(), now),
+        };
         holder.map_or((None, None), |holder| (Some(holder.value), holder.remaining))
     }
 
-    pub fn holding(&mut self, scope: &Scope, step: u8) -> Option<Holding> {
-        let now = scope.node_moment(step);
-        let Some(HolderValue::Owner(owner)) = self.value(scope, now).0 else { return None };
-        let counter = self.store.counter(&scope.key(), now).map_or(0, |counter| counter.number);
-        Some(Holding { owner, counter })
+    /// The key's exclusive owner, or its readers.
+    pub fn holdings(&mut self, scope: &Scope, step: u8) -> Vec<Holding> {
+        let (key, now) = (scope.key(), scope.node_moment(step));
+        let Some(Holder { value, .. }) = self.store.holder(&key, now) else { return Vec::new() };
+        let (is_revoked, counter) =
+            (value.revoked().is_some(), self.store.counter(&key, now).map_or(0, |it| it.number));
+        let owners = match value.revoked().unwrap_or(value) {
+            HolderValue::Owner(owner) => vec![owner],
+            _ => self.store.readers(&key, now),
+        };
+        owners.into_iter().map(|owner| Holding { owner, counter, is_revoked }).collect()
     }
 }

@@ -8,6 +8,7 @@ use super::state::State;
 use super::state_invariants::Violation;
 use super::transitions::{ClientCase, Taken};
 use super::world::World;
+use crate::simulation::primitives::exclusive_form;
 
 impl World {
     /// This connection's bit in `Rest::cuts`; zero if the scope never cuts it.
@@ -56,10 +57,9 @@ impl World {
     /// Whether a call is a release of a key that the node does not have, and no client waits for its reply.
     fn finds_nothing(&self, state: &State, node: usize, call: u32) -> bool {
         let call = self.works.calls.get(call);
-        let has =
-            self.works.holding(state.words[node]).is_some_and(|holding| Some(holding.owner) == call.owner());
+        let has = self.works.holding(state.words[node], call.owner()).is_some();
         // On a node without a queue, a hand-over is a plain release.
-        let releases = match call.operation {
+        let releases = match *exclusive_form(&call.operation) {
             Operation::Release { .. } => true,
             Operation::HandOver { .. } => !self.scope().keeps_queue(node),
             _ => false,

@@ -83,7 +83,9 @@ impl Known {
     /// The node's vote eligibility.
     pub fn eligibility(&self, scope: &Scope) -> Eligibility {
         match scope.broken {
-            Some(Bug::MemoryLossUnguarded | Bug::CountersLost) => Eligibility::COUNTS,
+            Some(Bug::MemoryLossUnguarded | Bug::CountersLost | Bug::ReaderCountsRestartedNode) => {
+                Eligibility::COUNTS
+            }
             _ => self.memory.eligibility(),
         }
     }

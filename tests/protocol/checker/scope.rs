@@ -10,6 +10,7 @@ use redquorum::protocol::validity::{Drift, Ttl};
 
 use super::symmetry::Turn;
 use crate::simulation::bugs::Bug;
+use crate::simulation::invariants::Invariant;
 
 /// The number of nodes in every scope: the fewest that tolerate one failure.
 pub const NODES: usize = 3;
@@ -36,12 +37,24 @@ pub struct Program {
     pub resumes: bool,
     /// Whether it waits in the queue.
     pub waits: bool,
+    /// Whether it acquires the key as a reader.
+    pub reads: bool,
+    /// Whether its TTL is [`Scope::short_ttl`].
+    pub is_brief: bool,
 }
 
 impl Program {
     /// A client that makes this many attempts, and does nothing with a lock but release it.
     pub const fn tries(tries: u8) -> Self {
-        Self { tries, extensions: 0, hands_on: None, resumes: false, waits: false }
+        Self {
+            tries,
+            extensions: 0,
+            hands_on: None,
+            resumes: false,
+            waits: false,
+            reads: false,
+            is_brief: false,
+        }
     }
 }
 
@@ -68,6 +81,11 @@ pub struct Scope {
     pub crashing: u8,
     pub restarts: u8,
     pub wipes: u8,
+    /// Whether an operator may revoke an exclusive lock on any node at any time.
+    pub revokes: bool,
+    /// Shrinks the scope: a reply arrives as its request is executed, and no client gives up before it has the lock.
+    /// A request may still be delayed without limit, which also stands for its loss.
+    pub is_coarse: bool,
     pub fenced: bool,
     /// Whether the clients have two disjoint node lists, as during a change of nodes.
     pub joint: bool,
@@ -101,10 +119,10 @@ impl Scope {
     }
 
     /// The reply timeout is zero, so that the search may time out a round at any point.
-    pub fn terms(&self) -> Terms {
+    pub fn terms(&self, client: u8) -> Terms {
         Terms {
             quorum: self.quorum(),
-            ttl: self.ttl(),
+            ttl: if self.clients[usize::from(client)].is_brief { self.short_ttl() } else { self.ttl() },
             drift: Drift::default(),
             min_validity: self.ttl().duration() / 10,
             timeouts: redquorum::protocol::timeout::Timeouts::fixed(Duration::ZERO),
@@ -143,6 +161,14 @@ impl Scope {
         };
         let crashes = self.restarts + self.wipes > 0;
         self.cuts.iter().all(same) && (!crashes || turn.nodes[usize::from(self.crashing)] == self.crashing)
+    }
+
+    /// Whether the search reports a violation of this invariant. With an injected bug, only the invariant that must catch
+    /// it counts; for readers and revocations, so does its effect on exclusion.
+    pub fn checks(&self, invariant: Invariant) -> bool {
+        let excludes = matches!(invariant, Invariant::MutualExclusion | Invariant::ValidityIsCovered);
+        let shares = self.revokes || self.clients.iter().any(|client| client.reads);
+        self.broken.is_none_or(|bug| bug.invariant() == invariant) || (shares && excludes)
     }
 
     /// Whether a lock may be transferred between clients.

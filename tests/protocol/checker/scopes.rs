@@ -22,6 +22,8 @@ const CALM: Scope = Scope {
     crashing: 0,
     restarts: 0,
     wipes: 0,
+    revokes: false,
+    is_coarse: false,
     fenced: false,
     joint: false,
     queue: false,
@@ -34,6 +36,15 @@ const TWICE: Program = Program::tries(2);
 const RESUMES: Program = Program { resumes: true, ..ONCE };
 
 const WAITS: Program = Program { waits: true, ..ONCE };
+
+const READS: Program = Program { reads: true, ..ONCE };
+const READS_BRIEFLY: Program = Program { is_brief: true, ..READS };
+const READS_AND_EXTENDS: Program = Program { extensions: 1, ..READS };
+
+/// Two readers with different TTLs, and a writer.
+const SHARED: Scope =
+    Scope { clients: &[READS, READS_BRIEFLY, ONCE], steps: 0, life: 2, is_coarse: true, ..CALM };
+const SHARED_AND_EXTENDED: Scope = Scope { clients: &[READS_AND_EXTENDS, READS_BRIEFLY, ONCE], ..SHARED };
 
 const EXTENDS: Program = Program { extensions: 1, ..ONCE };
 const EXTENDS_TWICE: Program = Program { extensions: 2, ..ONCE };
@@ -187,6 +198,17 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
             },
             vec![HandedOver, VoteFound, DeadPassedOver],
         ),
+        (
+            Scope { name: "a reader and a writer", clients: &[READS, ONCE], cuts: &[(0, 0)], ..CALM },
+            vec![Held, Contended, Expired],
+        ),
+        (Scope { name: "readers expire", steps: 1, ..SHARED }, vec![TwoReaders, Contended, Expired]),
+        (Scope { name: "readers, restarted", wipes: 1, ..SHARED }, vec![TwoReaders, YoungNode]),
+        (Scope { name: "readers, revoked", revokes: true, ..SHARED }, vec![TwoReaders, Revoked]),
+        (
+            Scope { name: "readers, extended", steps: 1, wipes: either(0, 1), ..SHARED_AND_EXTENDED },
+            vec![TwoReaders, Extended, Healed],
+        ),
     ]
 }
 
@@ -234,6 +256,11 @@ pub fn bugs() -> Vec<(Bug, Scope)> {
         (KeysOutliveTtl, Scope { steps: 2, ..cut }),
         (NoRaise, fenced),
         (CountersLost, Scope { wipes: 1, steps: 0, clients: &[ONCE, ONCE], ..fenced }),
+        (ReaderShortensKey, Scope { steps: 1, ..SHARED }),
+        (ReaderDeletesSharedKey, SHARED),
+        (ReaderExtendsWithoutMembership, Scope { steps: 2, ..SHARED_AND_EXTENDED }),
+        (ReaderCountsRestartedNode, Scope { wipes: 1, ..SHARED }),
+        (RevocationDeletesKey, Scope { revokes: true, ..SHARED }),
     ];
     let of_queues = [
         VoteIsGrant,

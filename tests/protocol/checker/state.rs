@@ -50,14 +50,6 @@ impl State {
     pub(super) fn set_rest(&mut self, Rest { step, cuts, crashes, token }: Rest) {
         self.words[WORDS - 1] = u32::from_le_bytes([step, cuts, crashes, token]);
     }
-
-    pub fn hash(&self) -> u64 {
-        let mix = |hash: u64, word: &u32| {
-            (hash.rotate_left(5) ^ u64::from(*word)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
-        };
-        let hash = self.words.iter().fold(0, mix);
-        hash ^ (hash >> 32)
-    }
 }
 
 /// A transition of the search. Its numbers are the client and then the node, where both apply.
@@ -82,8 +74,17 @@ pub enum Event {
     Stray(u8, u8, u32, u8),
     Cut(u8, u8),
     Connect(u8, u8),
-    /// A node restarts with its data. `Wipe` is a restart without.
-    Restart(u8),
-    Wipe(u8),
+    Fault(u8, Fault),
     Step,
+}
+
+/// What can happen to a node without a client's request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fault {
+    /// It restarts with its data.
+    Restart,
+    /// It restarts without its data.
+    Wipe,
+    /// An operator revokes the exclusive lock that it has.
+    Revocation,
 }

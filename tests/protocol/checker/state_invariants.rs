@@ -4,6 +4,7 @@ use redquorum::protocol::message::{Operation, Owner};
 use redquorum::protocol::quorum::NodeId;
 
 use super::client::Summary;
+use super::coverage::Seen;
 use super::node::Holding;
 use super::scope::{NODES, client_of, name};
 use super::state::State;
@@ -30,7 +31,7 @@ impl World {
         let clients = 0..self.clients();
         let seen = clients.map(|client| {
             let acts = self.summary(state, client).valid_until.is_some_and(|until| now < until);
-            let holdings = (0..NODES).filter_map(|node| self.works.holding(state.words[node]));
+            let holdings = (0..NODES).flat_map(|node| self.works.holdings(state.words[node]));
             (acts, holdings.filter(|holding| client_of(holding.owner) == client).count())
         });
         let mut seen: Vec<_> = seen.collect();
@@ -51,28 +52,34 @@ impl World {
         } else {
             invariant
         };
-        let counts = asked.is_none_or(|asked| asked == invariant);
-        if counts { finding().map_err(|detail| (invariant, detail)) } else { Ok(()) }
+        if self.scope().checks(invariant) { finding().map_err(|detail| (invariant, detail)) } else { Ok(()) }
     }
 
     /// Checks the invariants that must hold in every state.
-    pub(super) fn judge(&self, state: &State) -> Result<(), Violation> {
+    pub(super) fn judge(&mut self, state: &State) -> Result<(), Violation> {
         let step = state.rest().step;
         let acts = |client: &usize| {
             let now = self.scope().client_moment(*client as u8, step);
             self.summary(state, *client).valid_until.is_some_and(|until| now < until)
         };
-        let mut holders = (0..self.clients()).filter(acts);
-        if let Some(first) = holders.next() {
-            self.demand(Invariant::MutualExclusion, || match holders.next() {
-                Some(second) => Err(format!("{} and {} both hold the lock", name(first), name(second))),
+        let (holders, reads) =
+            ((0..self.clients()).filter(acts), |client: usize| self.scope().clients[client].reads);
+        for holder in holders.clone() {
+            let rival = holders.clone().find(|other| *other != holder && !(reads(holder) && reads(*other)));
+            self.demand(Invariant::MutualExclusion, || match rival {
+                Some(rival) => Err(format!("{} and {} both hold the lock", name(holder), name(rival))),
                 None => Ok(()),
             })?;
-            self.demand(Invariant::ValidityIsCovered, || self.is_covered(state, first))?;
-            self.demand(Invariant::TokenStandsAtQuorum, || self.is_stood_at(state, first))?;
+            self.demand(Invariant::ValidityIsCovered, || self.is_covered(state, holder))?;
+            self.demand(Invariant::TokenStandsAtQuorum, || self.is_stood_at(state, holder))?;
+        }
+        if holders.count() > 1 {
+            self.sights.add(Seen::TwoReaders);
         }
         for node in 0..NODES {
-            if let Some(Holding { owner, .. }) = self.works.holding(state.words[node]) {
+            for &Holding { owner, .. } in
+                self.works.holdings(state.words[node]).iter().filter(|it| !it.is_revoked)
+            {
                 self.demand(Invariant::CleanupsOutlastTheirKey, || {
                     self.is_accounted_for(state, node, owner)
                 })?;
@@ -91,7 +98,7 @@ impl World {
         let keeps = |node: &usize| {
             let node = state.words[*node];
             let forgot = self.works.nodes.get(node).present.forgot.is_some();
-            forgot || self.works.holding(node).is_some_and(|holding| Some(holding.owner) == owner)
+            forgot || self.works.holding(node, owner).is_some()
         };
         let keeping = (0..NODES).filter(keeps).count();
         if keeping >= self.scope().quorum().fewest() {
@@ -107,8 +114,9 @@ impl World {
         };
         let stands = |node: &usize| {
             let node = state.words[*node];
-            let keeps = |holding: Holding| Some(holding.owner) == owner && holding.counter >= token.as_u64();
-            self.works.nodes.get(node).present.forgot.is_some() || self.works.holding(node).is_some_and(keeps)
+            let keeps = |holding: &Holding| holding.counter >= token.as_u64();
+            self.works.nodes.get(node).present.forgot.is_some()
+                || self.works.holding(node, owner).is_some_and(keeps)
         };
         let standing = (0..NODES).filter(stands).count();
         if standing >= self.scope().quorum().fewest() {

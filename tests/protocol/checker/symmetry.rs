@@ -186,9 +186,9 @@ impl Images {
                 let case = self.node_case(works, case, turn);
                 works.execute(case).0
             }
-            NodeOrigin::Restarted(before, step, remembers) => {
+            NodeOrigin::Fault(before, fault, step) => {
                 let before = self.node(works, before, turn);
-                works.restart(before, step, remembers)
+                works.fault(before, fault, step)
             }
             NodeOrigin::Left(before, client, step) => {
                 let before = self.node(works, before, turn);

@@ -7,6 +7,7 @@ use super::coverage::Sights;
 use super::interning::{Map, Parts, Plain};
 use super::node::{Holding, Node};
 use super::scope::{Scope, client_of};
+use super::state::Fault;
 use super::state_invariants::Violation;
 use super::trace;
 use super::wire::{Call, Wire};
@@ -23,8 +24,8 @@ pub type NodeCase = (u32, u32, bool, u8);
 pub enum NodeOrigin {
     /// The initial state.
     Empty,
-    /// A restart in this step, and whether the node kept its data.
-    Restarted(u32, u8, bool),
+    /// A fault in this step.
+    Fault(u32, Fault, u8),
     Executed(NodeCase),
     /// Time advanced to this step.
     Passed(u32, u8),
@@ -56,7 +57,7 @@ pub struct Taken {
 pub struct Transitions {
     pub scope: Scope,
     pub nodes: Parts<Node>,
-    holdings: Vec<Option<Holding>>,
+    holdings: Vec<Vec<Holding>>,
     /// The owners in the queue of each node.
     queues: Vec<Vec<Owner>>,
     pub node_origins: Vec<NodeOrigin>,
@@ -120,8 +121,13 @@ impl Transitions {
         &self.summary[client as usize]
     }
 
-    pub fn holding(&self, node: u32) -> Option<Holding> {
-        self.holdings[node as usize]
+    pub fn holdings(&self, node: u32) -> &[Holding] {
+        &self.holdings[node as usize]
+    }
+
+    /// What a node keeps for this owner.
+    pub fn holding(&self, node: u32, owner: Option<Owner>) -> Option<&Holding> {
+        self.holdings(node).iter().find(|holding| Some(holding.owner) == owner)
     }
 
     /// The owners in a node's queue.
@@ -140,12 +146,11 @@ impl Transitions {
         self.keep_client(Client::new(client, &self.scope), None)
     }
 
-    /// The node's state after a restart in this step.
-    pub fn restart(&mut self, node: u32, step: u8, remembers: bool) -> u32 {
-        let before = self.nodes.get(node).clone();
-        let present = before.present.restarted(step, remembers);
-        let after = if remembers { Node { present, ..before } } else { Node { present, ..Node::default() } };
-        self.keep_node(after, NodeOrigin::Restarted(node, step, remembers), step)
+    /// The node's state after a fault in this step.
+    pub fn fault(&mut self, node: u32, fault: Fault, step: u8) -> u32 {
+        let mut changed = self.nodes.get(node).clone();
+        changed.suffer(&self.scope, fault, step);
+        self.keep_node(changed, NodeOrigin::Fault(node, fault, step), step)
     }
 
     /// A node in its initial state.
@@ -172,11 +177,11 @@ impl Transitions {
     }
 
     fn keep_node(&mut self, mut node: Node, origin: NodeOrigin, step: u8) -> u32 {
-        let holding = node.holding(&self.scope, step);
+        let holdings = node.holdings(&self.scope, step);
         let queue = node.store.in_queue(&self.scope.key(), self.scope.node_moment(step));
         let number = self.nodes.number(node);
         if number as usize == self.holdings.len() {
-            self.holdings.push(holding);
+            self.holdings.push(holdings);
             self.queues.push(queue);
             self.node_origins.push(origin);
         }

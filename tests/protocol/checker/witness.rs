@@ -11,6 +11,7 @@ use super::coverage::Seen;
 use super::scope::{Scope, name, number_of};
 use super::trace;
 use crate::simulation::invariants::{self, Invariant, require};
+use crate::simulation::primitives::exclusive_form;
 
 /// What happened to a client's lease, recorded apart from the lease's own state.
 #[derive(Clone, Debug, Default)]
@@ -68,7 +69,8 @@ impl Client {
         } else {
             effects.demand(Invariant::NothingFollowsRelease, not_after(!retired));
         }
-        let finding = invariants::extension_covers_validity(operation, now, witness.acts_until);
+        let finding =
+            invariants::extension_covers_validity(&exclusive_form(operation), now, witness.acts_until);
         effects.demand(Invariant::ExtensionNeverShortens, finding);
         if heals {
             effects.sights.add(Seen::Healed);
@@ -147,7 +149,7 @@ impl Client {
                         invariants::expired_is_not_extended(now, before),
                     );
                 }
-                let millis = scope.ttl().as_millis();
+                let millis = scope.terms(self.number).ttl.as_millis();
                 effects.demand(
                     Invariant::MinimumValidity,
                     invariants::minimum_validity(now, validity.until(), millis),

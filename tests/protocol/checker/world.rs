@@ -6,8 +6,9 @@ use redquorum::protocol::quorum::NodeId;
 
 use super::client::{Stimulus, Summary};
 use super::coverage::{Seen, Sights};
+use super::node::Holding;
 use super::scope::{NODES, Scope, client_of, name};
-use super::state::{CLIENTS, Event, MAY_DIE, Rest, State, WORDS};
+use super::state::{CLIENTS, Event, Fault, MAY_DIE, Rest, State, WORDS};
 use super::state_invariants::Violation;
 use super::symmetry::Images;
 use super::transitions::{Taken, Transitions};
@@ -123,8 +124,7 @@ impl World {
             Event::Wake(c, n) => Event::Wake(client(c), node(n)),
             Event::Cut(c, n) => Event::Cut(client(c), node(n)),
             Event::Connect(c, n) => Event::Connect(client(c), node(n)),
-            Event::Restart(n) => Event::Restart(node(n)),
-            Event::Wipe(n) => Event::Wipe(node(n)),
+            Event::Fault(n, fault) => Event::Fault(node(n), fault),
             Event::Step => Event::Step,
         }
     }
@@ -133,15 +133,15 @@ impl World {
     pub fn events(&self, state: &State, events: &mut Vec<Event>) {
         events.clear();
         let rest = state.rest();
-        let mut begun = false;
+        let (mut begun, is_fine) = (false, !self.scope().is_coarse);
         for client in 0..self.clients() {
             let (summary, name) = (self.summary(state, client), client as u8);
             begun |= summary.begun;
             let can = [
                 (summary.can_try, Event::Try(name)),
                 (summary.can_extend, Event::Extend(name)),
-                (summary.owner.is_some(), Event::Drop(name)),
-                (summary.waits, Event::TimeOut(name)),
+                (summary.owner.is_some() && (is_fine || summary.valid_until.is_some()), Event::Drop(name)),
+                (summary.waits && is_fine, Event::TimeOut(name)),
                 (summary.can_hand_on, Event::HandOn(name)),
                 (rest.cuts & MAY_DIE != 0 && !summary.dead, Event::Die(name)),
             ];
@@ -178,11 +178,19 @@ impl World {
             return;
         }
         if rest.crashes & 15 > 0 {
-            events.push(Event::Restart(self.scope().crashing));
+            events.push(Event::Fault(self.scope().crashing, Fault::Restart));
         }
         if rest.crashes >> 4 > 0 {
-            events.push(Event::Wipe(self.scope().crashing));
+            events.push(Event::Fault(self.scope().crashing, Fault::Wipe));
         }
+        let is_exclusive = |holding: &Holding| !self.scope().clients[client_of(holding.owner)].reads;
+        let revocable =
+            (0..NODES).filter(|node| self.works.holdings(state.words[*node]).iter().any(is_exclusive));
+        events.extend(
+            revocable
+                .filter(|_| self.scope().revokes)
+                .map(|node| Event::Fault(node as u8, Fault::Revocation)),
+        );
         if rest.step < self.scope().steps {
             events.push(Event::Step);
         }
@@ -221,6 +229,9 @@ impl World {
                     let mut wire = self.wire(&next, client.into(), node.into()).clone();
                     wire.replies.push((call, reply));
                     self.set_wire(&mut next, client, node, wire);
+                    if self.scope().is_coarse {
+                        return self.go_on(&next, Event::Deliver(client, node));
+                    }
                 }
             }
             Event::Wake(client, node) => {
@@ -270,21 +281,17 @@ impl World {
                 let present = self.works.nodes.get(next.words[usize::from(node)]).present;
                 self.stimulate(&mut next, client, Stimulus::Connect { node, present })?;
             }
-            Event::Restart(node) => {
-                rest.crashes -= 1;
-                next.set_rest(rest);
-                self.works.tell(|| format!("n{} is restarted, and remembers", node + 1));
+            Event::Fault(node, fault) => {
+                self.works.tell(|| format!("n{}: {fault:?}", node + 1));
                 let place = &mut next.words[usize::from(node)];
-                *place = self.works.restart(*place, rest.step, true);
-                self.disconnect_all(&mut next, node)?;
-            }
-            Event::Wipe(node) => {
-                rest.crashes -= 16;
-                next.set_rest(rest);
-                self.works.tell(|| format!("n{} is restarted, and has forgotten", node + 1));
-                let place = &mut next.words[usize::from(node)];
-                *place = self.works.restart(*place, rest.step, false);
-                self.disconnect_all(&mut next, node)?;
+                *place = self.works.fault(*place, fault, rest.step);
+                if fault == Fault::Revocation {
+                    self.sights.add(Seen::Revoked);
+                } else {
+                    rest.crashes -= if fault == Fault::Wipe { 16 } else { 1 };
+                    next.set_rest(rest);
+                    self.disconnect_all(&mut next, node)?;
+                }
             }
             Event::Step => {
                 rest.step += 1;

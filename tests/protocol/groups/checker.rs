@@ -3,7 +3,7 @@
 //! States are compared with times relative to now, so the search covers histories of any length and with any number of
 //! locks. Only the changes of the topology are limited.
 
-use std::collections::{HashSet, VecDeque};
+use std::hash::RandomState;
 use std::time::Duration;
 
 use redquorum::protocol::group::Term;
@@ -11,6 +11,7 @@ use redquorum::protocol::message::Reply;
 use redquorum::protocol::time::Instant;
 
 use super::world::{Action, Bug, Confirming, Route, SERVERS, World};
+use crate::search::Frontier;
 
 /// A confirmation lasts two ticks and a lock three. The extra millisecond covers the protocol's 2 ms of rounding, so that each
 /// wait ends on the first tick that is safe and no slack hides a mistake.
@@ -47,12 +48,14 @@ pub struct Search {
 
 pub fn search(scope: Scope, bug: Option<Bug>) -> Search {
     let (first, mut search) = (World::new(1, 2, bug), Search::default());
-    let mut seen = HashSet::from([fingerprint(&first, 0)]);
-    // Each state's predecessor in this list, and the action that led from it.
-    let mut trail: Vec<Option<(usize, Action)>> = vec![None];
-    let mut frontier = VecDeque::from([(first, 0, 0)]);
+    let key = fingerprint(&first, 0);
+    let mut frontier = Frontier::<_, _, _, RandomState>::new((first, 0), key);
     let (actions, any_change) = (client_actions(scope), all_changes());
-    while let Some((world, changes, index)) = frontier.pop_front() {
+    while let Some((world, changes)) = frontier.pop() {
+        if world.has_two_holders() {
+            search.violation = Some(frontier.path());
+            break;
+        }
         let next_changes = match scope.changes.get(changes..=changes) {
             None if changes < scope.changes.len() + scope.any_changes => &any_change[..],
             listed => listed.unwrap_or_default(),
@@ -63,26 +66,17 @@ pub fn search(scope: Scope, bug: Option<Bug>) -> Search {
                 continue;
             }
             let next = successor(&world, action, scope);
-            if !seen.insert(fingerprint(&next, changes)) {
-                continue;
-            }
-            trail.push(Some((index, action)));
-            if next.has_two_holders() {
-                let steps = std::iter::successors(Some((index, action)), |(index, _)| trail[*index]);
-                let mut history: Vec<_> = steps.map(|(_, action)| action).collect();
-                history.reverse();
-                return Search { states: seen.len(), violation: Some(history), ..search };
-            }
             let mover = &next.clients[0].connections[0];
             let lease = next.clients[0].lease.as_ref().filter(|_| mover.server != 0 && next.holds(0));
             let has_succeeded = lease.is_some_and(|lease| !lease.round().granted().is_empty());
             search.saw_grant_by_successor |= has_succeeded && action == Action::Acquire(0);
             search.saw_lock_survive |=
                 has_succeeded && action == Action::Extend(0) && next.now < mover.confirmation.grants_from;
-            frontier.push_back((next, changes, trail.len() - 1));
+            let key = fingerprint(&next, changes);
+            frontier.push(action, (next, changes), key);
         }
     }
-    Search { states: seen.len(), ..search }
+    Search { states: frontier.seen.len(), ..search }
 }
 
 fn all_changes() -> Vec<Action> {

@@ -332,26 +332,14 @@ pub fn give_life_falsely(
     Some(reply)
 }
 
-/// Executes an operation on readers or a revocation as an injected bug would. `None` if no bug affects it.
+/// Executes a reader's operation as an injected bug would. `None` if no bug affects it.
 pub fn share_falsely(
     bug: Option<Bug>,
     store: &mut Store,
     operation: &Operation,
     now: Instant,
 ) -> Option<Reply> {
-    let (bug, key) = (bug?, operation.key());
-    let action = match operation {
-        Operation::Reader { action, .. } => action,
-        Operation::Auxiliary { .. } if bug == Bug::RevocationDeletesKey => {
-            let reply = store.execute(operation, now);
-            return Some(if matches!(reply, Reply::Data(_)) && store.remove(key) {
-                Reply::Absent
-            } else {
-                reply
-            });
-        }
-        _ => return None,
-    };
+    let (Some(bug), Operation::Reader { key, action, .. }) = (bug, operation) else { return None };
     let reply = store.execute(operation, now);
     let left = store.holder(key, now).and_then(|holder| holder.remaining);
     match (bug, action, &reply, left) {

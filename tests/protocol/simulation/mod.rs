@@ -34,7 +34,7 @@ mod markers;
 mod network;
 mod node;
 mod plan;
-mod primitives;
+pub mod primitives;
 mod probes;
 mod queue_invariants;
 pub mod queue_witness;

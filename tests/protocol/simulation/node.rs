@@ -18,7 +18,7 @@ use super::fencing::count_falsely;
 use super::inject::{execute_falsely, give_life_falsely, share_falsely};
 use super::inject_queue::keep_queue_falsely;
 use super::invariants::{self, Invariant};
-use super::primitives::exclusive_form;
+use super::primitives::{exclusive_form, holder_for};
 use super::queue_witness::Change;
 use super::trace::note;
 use super::world::{Event, World};
@@ -193,21 +193,10 @@ impl Node {
         self.store.holder(key, self.clock.at(now)).map(|holder| holder.value)
     }
 
-    /// The holder of a key as it concerns `owner`: to one of its readers, a shared key is that reader's.
-    fn holder_for(&mut self, key: &Key, owner: Owner, local: Instant) -> Option<Holder> {
-        let holder = self.store.holder(key, local)?;
-        Some(match self.store.reader_ttl(key, owner, local) {
-            Some(ttl) => {
-                Holder { value: HolderValue::Owner(owner), remaining: holder.remaining.min(Some(ttl)) }
-            }
-            None => holder,
-        })
-    }
-
     /// The time until which the node really keeps a key for `owner`. `None` if the key has another value, or is free.
     pub fn keeps_until(&mut self, key: &Key, owner: Owner, now: TrueTime) -> Option<TrueTime> {
         let local = self.clock.at(now);
-        let holder = self.holder_for(key, owner, local)?;
+        let holder = holder_for(&mut self.store, key, owner, local)?;
         if holder.value.revoked().unwrap_or(holder.value) != HolderValue::Owner(owner) {
             return None;
         }
@@ -219,7 +208,8 @@ impl Node {
 
     /// Whether the key has this owner on the node, at this moment of its own clock.
     pub fn carries_at(&mut self, key: &Key, owner: Owner, local: Instant) -> bool {
-        self.holder_for(key, owner, local).is_some_and(|holder| holder.value == HolderValue::Owner(owner))
+        holder_for(&mut self.store, key, owner, local)
+            .is_some_and(|holder| holder.value == HolderValue::Owner(owner))
     }
 
     pub fn carries(&mut self, key: &Key, owner: Owner, now: TrueTime) -> bool {
@@ -388,7 +378,7 @@ impl World {
         let place = &mut self.nodes[node];
         let local = place.clock.at(self.now);
         let key = self.calls[call].operation.key();
-        let (before, life) = seen(place.holder_for(key, subject, local));
+        let (before, life) = seen(holder_for(&mut place.store, key, subject, local));
         let operation = &self.calls[call].operation;
         let released = match self.broken {
             Some(Bug::HandsOverToReleased) => self.retired_before(owner),
@@ -401,7 +391,7 @@ impl World {
             .or_else(|| count_falsely(self.broken, place, operation, local))
             .or_else(|| give_life_falsely(self.broken, &self.plan.ttls, place, operation, local));
         let reply = falsely.unwrap_or_else(|| place.store.execute(operation, local));
-        let (after, left) = seen(place.holder_for(key, subject, local));
+        let (after, left) = seen(holder_for(&mut place.store, key, subject, local));
         let wake_ups = place.store.take_wake_ups();
 
         let carried = before == Some(HolderValue::Owner(subject));

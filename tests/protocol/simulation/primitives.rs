@@ -2,9 +2,13 @@
 
 use std::borrow::Cow;
 
-use redquorum::protocol::message::{Auxiliary, GATE_SUFFIX, Key, Operation, ReaderAction, auxiliary_key};
+use redquorum::node::store::Store;
+use redquorum::protocol::message::{
+    Auxiliary, GATE_SUFFIX, Holder, HolderValue, Key, Operation, Owner, ReaderAction, auxiliary_key,
+};
 use redquorum::protocol::primitives::slots::Semaphore;
 use redquorum::protocol::request::Target;
+use redquorum::protocol::time::Instant;
 
 use super::bugs::Bug;
 use super::counters::Seen;
@@ -59,6 +63,15 @@ pub fn exclusive_form(operation: &Operation) -> Cow<'_, Operation> {
         ReaderAction::Claim { ttl, .. } => Operation::Claim { key, owner, ttl, fence: None },
         ReaderAction::Extend { ttl } => Operation::Extend { key, owner, ttl, carry: None },
         ReaderAction::Release { asks } => Operation::Release { key, owner, asks },
+    })
+}
+
+/// The holder of a key as it concerns `owner`: to one of its readers, a shared key is that reader's.
+pub fn holder_for(store: &mut Store, key: &Key, owner: Owner, now: Instant) -> Option<Holder> {
+    let holder = store.holder(key, now)?;
+    Some(match store.reader_ttl(key, owner, now) {
+        Some(ttl) => Holder { value: HolderValue::Owner(owner), remaining: holder.remaining.min(Some(ttl)) },
+        None => holder,
     })
 }
 
