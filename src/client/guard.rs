@@ -21,7 +21,7 @@ use crate::runtime::gate::Gate;
 use crate::runtime::loss::{Lost, Watched};
 use crate::runtime::release::{clear_tombstones, repeat};
 use crate::runtime::renewal::{Renewal, RenewalHandle};
-use crate::runtime::shared::{Counted, Shared};
+use crate::runtime::shared::Shared;
 
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock.
 ///
@@ -58,52 +58,47 @@ pub struct LockGuard {
 
 /// Who drives the lease.
 enum Hold {
-    /// The guard. Field order matters: the driver is dropped first, so that its releases are queued before the client's
-    /// lease count falls.
-    Own { driver: Driver, lease: Counted },
+    /// The guard.
+    Own(Driver),
     /// The client's renewal task.
     Renewed(RenewalHandle),
 }
 
 impl LockGuard {
     /// Wraps a held lease. With `kept`, the renewal task extends it by the given TTL.
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        mut driver: Driver,
-        mut lease: Counted,
-        kept: Option<(&Arc<Renewal>, Ttl)>,
-    ) -> Self {
-        lease.hold(driver.lease().owner(), driver.watched().clone());
+    pub(super) fn new(shared: Arc<Shared>, mut driver: Driver, kept: Option<(&Arc<Renewal>, Ttl)>) -> Self {
+        driver.register();
         let (key, token) = (driver.lease().key().clone(), driver.lease().fencing_token());
         driver.is_renewed = Some(kept.is_some());
         let hold = match kept {
-            Some((renewal, ttl)) => Hold::Renewed(renewal.keep(driver, lease, ttl)),
-            None => Hold::Own { driver, lease },
+            Some((renewal, ttl)) => Hold::Renewed(renewal.keep(driver, ttl)),
+            None => Hold::Own(driver),
         };
         Self { hold, gate: None, key, token, shared }
     }
 
-    /// Extracts the lease's driver, taking it back from the renewal task if necessary. `None` cannot happen, since a
-    /// guard owns its lease until this call. The driver comes last in the tuple so that the caller's bindings drop it
-    /// first.
-    pub(crate) async fn dissolve(self) -> Option<(Option<Counted>, Arc<Shared>, Driver)> {
-        let (driver, lease) = match self.hold {
-            Hold::Own { driver, lease } => (driver, Some(lease)),
-            Hold::Renewed(handle) => handle.take_back(&self.shared.clock).await?,
-        };
-        Some((lease, self.shared, driver))
+    /// Extracts the lease's driver. `None` cannot happen, since a guard owns its lease until this call.
+    pub(crate) fn dissolve(self) -> Option<(Arc<Shared>, Driver)> {
+        match self.hold {
+            Hold::Own(driver) => Some((self.shared, driver)),
+            Hold::Renewed(handle) => Some((self.shared, handle.take_back()?)),
+        }
+    }
+
+    fn with_driver<T>(&self, read: impl FnOnce(&Driver) -> T) -> Option<T> {
+        match &self.hold {
+            Hold::Own(driver) => Some(read(driver)),
+            Hold::Renewed(handle) => handle.with_driver(read),
+        }
     }
 
     fn owner(&self) -> Option<Owner> {
-        match &self.hold {
-            Hold::Own { driver, .. } => Some(driver.lease().owner()),
-            Hold::Renewed(handle) => handle.owner(),
-        }
+        self.with_driver(|driver| driver.lease().owner())
     }
 
     pub(crate) fn watched(&self) -> &Arc<Watched> {
         match &self.hold {
-            Hold::Own { driver, .. } => driver.watched(),
+            Hold::Own(driver) => driver.watched(),
             Hold::Renewed(handle) => handle.watched(),
         }
     }
@@ -189,11 +184,8 @@ impl LockGuard {
     }
 
     fn round(&self) -> Round {
-        let round = match &self.hold {
-            Hold::Own { driver, .. } => Some(driver.round()),
-            Hold::Renewed(handle) => handle.round(),
-        };
-        round.unwrap_or_else(|| Round::new(self.shared.quorum, self.shared.clock.now()))
+        self.with_driver(Driver::round)
+            .unwrap_or_else(|| Round::new(self.shared.quorum, self.shared.clock.now()))
     }
 
     /// Resolves when the holder must stop working, which is:
@@ -289,7 +281,7 @@ impl LockGuard {
 
     async fn extension_round(&mut self, ttl: Ttl) -> Option<Event> {
         match &mut self.hold {
-            Hold::Own { driver, .. } => {
+            Hold::Own(driver) => {
                 driver.take_answers();
                 driver.mutate(|lease, clock| lease.extend(ttl, clock.now()));
                 Some(driver.event().instrument(tracing::debug_span!("extend", key = %self.key)).await)
@@ -324,7 +316,7 @@ impl LockGuard {
     /// If you drop the future, the release goes on in the background.
     pub async fn release(mut self) -> Result<(), ReleaseError> {
         let (key, gate, was_valid) = (self.key.clone(), self.gate.take(), self.is_valid());
-        let Some((_lease, shared, mut driver)) = self.dissolve().await else { return Ok(()) };
+        let Some((shared, mut driver)) = self.dissolve() else { return Ok(()) };
         driver.take_answers();
         if driver.release_postponed().is_some() {
             return Ok(());

@@ -43,7 +43,7 @@ impl LockGuard {
         if let Some(lost) = self.lost_now() {
             return Err(lost);
         }
-        let (_lease, shared, mut driver) = self.dissolve().await.ok_or(Lost::Released)?;
+        let (shared, mut driver) = self.dissolve().ok_or(Lost::Released)?;
         if driver.release_postponed().is_some() {
             return Err(Lost::Released);
         }
@@ -169,7 +169,7 @@ impl ResumeRequest {
                 break (epoch, terms, keeping, name, resumed);
             }
         };
-        let (mut driver, lease) = resumed.map_err(|why| match why {
+        let mut driver = resumed.map_err(|why| match why {
             NotResumed::Closed => ResumeError::Closed,
             NotResumed::RuntimeEnded => ResumeError::RuntimeEnded,
             NotResumed::Unknowable => ResumeError::NotPortable { key: name },
@@ -186,7 +186,7 @@ impl ResumeRequest {
             driver.adopt_record().await;
         }
         let kept = keeping.alive.then_some((&epoch.renewal, terms.ttl));
-        Ok(LockGuard::new(epoch.shared.clone(), driver, lease, kept))
+        Ok(LockGuard::new(epoch.shared.clone(), driver, kept))
     }
 }
 

@@ -79,7 +79,7 @@ impl Target {
                 Err(NotAcquired::Closed) if epochs.is_after(&epoch) => continue,
                 acquired => acquired.map_err(|why| AcquireError::of(why, &terms, shared)),
             };
-            let lease = acquired.as_ref().map(|leases| leases[first].0.lease()).map_err(AcquireError::label);
+            let lease = acquired.as_ref().map(|leases| leases[first].lease()).map_err(AcquireError::label);
             metered.end(lease, || epochs.clock().now());
             return match acquired {
                 Ok(leases) => Ok(self.guards(leases, terms.ttl, keeping, &epoch, epochs)),
@@ -101,26 +101,20 @@ impl Target {
         epoch: &Epoch,
         epochs: &Epochs,
     ) -> Acquired {
-        let guard = |(mut driver, counted): (Driver, _)| {
+        let guard = |mut driver: Driver| {
             if let Some(metadata) = &self.metadata {
                 driver.describe(metadata);
             }
             if !self.options.min_hold.is_zero() {
                 driver.hold_at_least(self.options.min_hold, epochs.runtime());
             }
-            LockGuard::new(
-                epoch.shared.clone(),
-                driver,
-                counted,
-                keeping.alive.then_some((&epoch.renewal, ttl)),
-            )
+            LockGuard::new(epoch.shared.clone(), driver, keeping.alive.then_some((&epoch.renewal, ttl)))
         };
         let gate = matches!(self.kind, Kind::Write).then(|| leases.remove(0));
         let mut first = guard(leases.remove(0));
-        if let Some((driver, mut counted)) = gate {
-            counted.hold(driver.lease().owner(), driver.watched().clone());
-            first.gate =
-                Some(Gate::new(epoch.renewal.keep(driver, counted, ttl), first.lost(), epochs.runtime()));
+        if let Some(mut driver) = gate {
+            driver.register();
+            first.gate = Some(Gate::new(epoch.renewal.keep(driver, ttl), first.lost(), epochs.runtime()));
         }
         Acquired { first, rest: leases.into_iter().map(guard).collect() }
     }

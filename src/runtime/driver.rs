@@ -24,7 +24,7 @@ use crate::protocol::lease::{End, Event, Lease};
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::registry::{Answers, Listening, Mailbox};
-use crate::runtime::shared::Shared;
+use crate::runtime::shared::{Counted, Shared};
 
 /// A lease and its calls in flight.
 pub(crate) struct Driver {
@@ -41,11 +41,13 @@ pub(crate) struct Driver {
     /// Whether the lease's guard renews it automatically; `None` until it has a guard.
     pub(crate) is_renewed: Option<bool>,
     shared: Arc<Shared>,
+    /// Makes `close` wait for the lease. As a field, it is dropped after the releases have been handed to the nodes.
+    pub(super) counted: Option<Counted>,
 }
 
 impl Driver {
     fn new(lease: Box<Lease>, hold: metrics::Hold, shared: Arc<Shared>) -> Self {
-        let (mailbox, listening, extras, is_renewed) = (None, None, None, None);
+        let (mailbox, listening, extras, is_renewed, counted) = Default::default();
         Self {
             lease,
             mailbox,
@@ -55,15 +57,24 @@ impl Driver {
             listening,
             extras,
             is_renewed,
+            counted,
             shared,
         }
     }
 
     /// Wraps a new lease, and sends its first round.
-    pub(crate) fn start(lease: Lease, shared: Arc<Shared>, kind: metrics::Kind) -> Self {
+    pub(crate) fn start(lease: Lease, shared: Arc<Shared>, counted: Counted, kind: metrics::Kind) -> Self {
         let mut driver = Self::new(Box::new(lease), metrics::Hold::new(kind), shared);
+        driver.counted = Some(counted);
         driver.pump();
         driver
+    }
+
+    /// Registers the lock as one that this client holds.
+    pub(crate) fn register(&mut self) {
+        if let Some(counted) = &mut self.counted {
+            counted.hold(self.lease.owner(), self.watched.clone());
+        }
     }
 
     fn mailbox(&mut self) -> Arc<Mailbox> {

@@ -30,8 +30,7 @@ impl Drop for Gate {
     fn drop(&mut self) {
         // Release while holding the mutex, so that neither the guard's nor the watcher's drop returns before the
         // release is sent.
-        if let Some(handle) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            handle.release_now();
-        }
+        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(slot.take().and_then(RenewalHandle::take_back));
     }
 }

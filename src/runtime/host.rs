@@ -37,7 +37,7 @@ use crate::registry::{Attempt, Listening, Mailbox};
 const LONG_WAIT_FOR_OWN_LOCK: Duration = Duration::from_secs(10);
 
 /// The held leases of a request, which have no guards yet.
-pub(crate) type Leases = SmallVec<[(Driver, Counted); 1]>;
+pub(crate) type Leases = SmallVec<[Driver; 1]>;
 
 /// Why a request ended without the lock.
 #[derive(Debug)]
@@ -63,11 +63,8 @@ pub(super) struct RequestHost<'a> {
     stopped: Option<Box<NotAcquired>>,
 }
 
-/// A started lease. The field order matters: the driver must hand its releases to the nodes before the lease count
-/// falls.
 struct Running<'a> {
     driver: Driver,
-    counted: Counted,
     in_flight: Option<Attempt<'a>>,
 }
 
@@ -116,7 +113,7 @@ impl<'a> RequestHost<'a> {
 
     pub(super) fn take_leases(&mut self) -> Leases {
         self.leases.iter_mut().flatten().for_each(|running| running.driver.withdraw_description());
-        self.leases.drain(..).flatten().map(|running| (running.driver, running.counted)).collect()
+        self.leases.drain(..).flatten().map(|running| running.driver).collect()
     }
 
     /// Builds the error of a failed request. The caller may exit on it, so first let the node tasks write any unsent
@@ -289,7 +286,7 @@ impl Host for RequestHost<'_> {
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>) {
         let (shared, owner) = (self.shared, lease.owner());
         let counted = self.counted.take().unwrap_or_else(|| Counted::new(shared.clone()));
-        let mut driver = Driver::start(lease, shared.clone(), self.metrics_kind);
+        let mut driver = Driver::start(lease, shared.clone(), counted, self.metrics_kind);
         if let Some(waiting) = &mut self.waiting {
             driver.listen(waiting.listening.take_if(|listening| listening.owner() == owner));
         }
@@ -297,7 +294,7 @@ impl Host for RequestHost<'_> {
             self.leases.resize_with(index + 1, || None);
         }
         let in_flight = queue.map(|queue| shared.contended_keys.attempt(queue));
-        self.leases[index] = Some(Running { driver, counted, in_flight });
+        self.leases[index] = Some(Running { driver, in_flight });
     }
 
     fn lease(&self, index: usize) -> Option<&Lease> {

@@ -43,7 +43,7 @@ pub(crate) enum NotResumed {
 /// # Cancellation safety
 ///
 /// Dropping the future drops the driver, which releases the lock.
-pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<(Driver, Counted), NotResumed> {
+pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<Driver, NotResumed> {
     let counted = Counted::new(shared.clone());
     if shared.closing.is_cancelled() {
         return Err(NotResumed::Closed);
@@ -61,7 +61,7 @@ pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<(Dr
     let (fence, contended) = (carry.map(Fence::Carry), shared.contended_keys.contains(&key));
     let options = Options { longest: keeping.longest, queues, contended, fence, ..Options::default() };
     let lease = Lease::resume(terms.adapted(shared.slowest()), key, owner, resumed, options, now);
-    let mut driver = Driver::start(lease, shared.clone(), None);
+    let mut driver = Driver::start(lease, shared.clone(), counted, None);
     match driver.event().await {
         Event::Failed(Failure::Unavailable) => {
             let round = driver.round();
@@ -72,6 +72,6 @@ pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<(Dr
         Event::Failed(Failure::Contended) => Err(NotResumed::Lost(driver.round())),
         Event::Failed(Failure::Exhausted { .. }) => Err(NotResumed::Expired),
         // A lease that is being resumed has no other events.
-        _ => Ok((driver, counted)),
+        _ => Ok(driver),
     }
 }

@@ -10,16 +10,12 @@ use super::{Auxiliary, ClientId, Key, Owner};
 pub enum ReaderAction {
     /// Join the readers, unless the key has another value. The key is created or lengthened.
     Claim {
-        /// The reader's TTL.
         ttl: Ttl,
         /// Refuse if a writer holds this gate.
         gate: Option<Key>,
     },
     /// Extend the reader's membership, if it still exists.
-    Extend {
-        /// The reader's TTL.
-        ttl: Ttl,
-    },
+    Extend { ttl: Ttl },
     /// Leave. The last reader deletes the key.
     Release {
         /// As in [`Operation::Release`].
@@ -27,27 +23,17 @@ pub enum ReaderAction {
     },
 }
 
-/// One operation on one node.
+/// One operation on one node. A TTL counts from its execution, and `client` is the one that `owner` belongs to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
     /// Set the key to this owner if it is absent.
-    Set {
-        /// The key.
-        key: Key,
-        /// The value.
-        owner: Owner,
-        /// The TTL, counted from execution.
-        ttl: Ttl,
-    },
+    Set { key: Key, owner: Owner, ttl: Ttl },
     /// `SET NX`, and raise the fencing counter to the candidate. These are separate plain commands, so the counter rises
     /// even if the set is refused. If the set succeeds but the counter did not rise, the node layer follows up with a claim.
     /// A grant is a [`Reply::Fenced`](super::Reply::Fenced).
     SetFenced {
-        /// The key.
         key: Key,
-        /// The value.
         owner: Owner,
-        /// The TTL, counted from execution.
         ttl: Ttl,
         /// The proposed token, from [`candidate`](crate::protocol::fencing::candidate). It must satisfy
         /// [`is_near`](crate::protocol::fencing::is_near).
@@ -57,11 +43,8 @@ pub enum Operation {
     },
     /// Set the key if it is absent, or extend it to the full TTL if it already has this owner.
     Claim {
-        /// The key.
         key: Key,
-        /// The value.
         owner: Owner,
-        /// The TTL, counted from execution.
         ttl: Ttl,
         /// An atomic update of the key's fencing counter. With it, a grant is a
         /// [`Reply::Fenced`](super::Reply::Fenced).
@@ -69,29 +52,17 @@ pub enum Operation {
     },
     /// If the key still has this owner, extend its TTL. The TTL is never shortened.
     Extend {
-        /// The key.
         key: Key,
-        /// The owner that the key must have.
         owner: Owner,
-        /// The TTL, counted from execution.
         ttl: Ttl,
         /// A token to which the key's fencing counter is raised atomically.
         carry: Option<Carry>,
     },
     /// If the key still has this owner, raise its fencing counter to at least the token.
-    Raise {
-        /// The key.
-        key: Key,
-        /// The owner that the key must have.
-        owner: Owner,
-        /// The token.
-        carry: Carry,
-    },
+    Raise { key: Key, owner: Owner, carry: Carry },
     /// Delete the key if it carries this owner.
     Release {
-        /// The key.
         key: Key,
-        /// The owner that the key must have.
         owner: Owner,
         /// Check for waiters after the deletion. If there may be one, the reply is
         /// [`Reply::Awaited`](super::Reply::Awaited), and an [`Operation::HandOver`] must follow.
@@ -100,22 +71,16 @@ pub enum Operation {
     /// Release on a queue node: remove the owner's queue entry and, if the key is this owner's or absent, reserve it
     /// for the first live waiter. With no waiter, delete it.
     HandOver {
-        /// The key.
         key: Key,
-        /// The owner that the key must have.
         owner: Owner,
-        /// The client that the owner belongs to.
         client: ClientId,
         /// The TTL of the next waiter's reservation, within which it must claim.
         hand_over: Ttl,
     },
     /// Enter or poll the key's queue. If the key is free and no live waiter is ahead, reserve it for the owner.
     Queue {
-        /// The key.
         key: Key,
-        /// The owner that waits in the queue.
         owner: Owner,
-        /// The client that the owner belongs to.
         client: ClientId,
         /// Whether the client cannot receive wake-ups and relies on polling.
         polls: bool,
@@ -127,26 +92,11 @@ pub enum Operation {
         hand_over: Ttl,
     },
     /// A command of a reader's lease.
-    Reader {
-        /// The key.
-        key: Key,
-        /// The reader.
-        owner: Owner,
-        /// What it does.
-        action: ReaderAction,
-    },
+    Reader { key: Key, owner: Owner, action: ReaderAction },
     /// A request outside any lease.
-    Auxiliary {
-        /// The key.
-        key: Key,
-        /// The request.
-        request: Auxiliary,
-    },
+    Auxiliary { key: Key, request: Auxiliary },
     /// Read the key's holder and queue length.
-    Inspect {
-        /// The key.
-        key: Key,
-    },
+    Inspect { key: Key },
 }
 
 impl Operation {

@@ -130,14 +130,10 @@ impl Work {
                     self.process(id);
                 }
             }
-            Order::GiveBack { id, done } => {
-                self.forget(id);
-                let _ = done.send(());
-            }
             Order::Release { id } => {
-                if let Some(entry) = self.forget(id) {
-                    drop(entry.renewed.lock().take());
-                    drop(entry.renewed.take_count());
+                self.unschedule(id);
+                if let Some(entry) = self.leases.remove(&id) {
+                    *entry.renewed.lock() = None;
                 }
             }
             Order::Close { any } => {
@@ -149,22 +145,20 @@ impl Work {
         }
     }
 
-    fn forget(&mut self, id: LeaseId) -> Option<Renewing> {
+    fn unschedule(&mut self, id: LeaseId) {
         self.reschedule(id, Due::Nothing);
         self.result_senders.remove(&id);
-        self.leases.remove(&id)
     }
 
     /// Releases a lease because the client is closing. The entry stays, so that its guard can learn the reason.
     fn end(&mut self, id: LeaseId) {
-        self.reschedule(id, Due::Nothing);
-        self.result_senders.remove(&id);
+        self.unschedule(id);
         let Some(entry) = self.leases.get(&id) else { return };
         if let Some(driver) = entry.renewed.lock().as_mut() {
             driver.watched().over(Lost::Closed);
             driver.abandon();
+            driver.counted = None;
         }
-        drop(entry.renewed.take_count());
     }
 
     /// Times out overdue rounds and starts one batch of extensions. Returns whether more may be due.

@@ -22,7 +22,7 @@ use super::liveness::PING_EVERY;
 use super::*;
 use crate::clock::Clock;
 use crate::config::{ConnectionOptions, Credentials, CredentialsProvider};
-use crate::node::{Limits, Node, Outgoing, State, node};
+use crate::node::{Cork, Limits, Node, Outgoing, State, node};
 use crate::protocol::message::{CallId, ClientId, Key, NotSent, Owner};
 use crate::protocol::message::{Operation, Reply};
 use crate::protocol::quorum::{NodeId, Quorum};
@@ -99,6 +99,28 @@ async fn link() -> (Link, DuplexStream) {
         negotiated: Negotiated::default(),
     };
     (link, there)
+}
+
+/// Corked calls stay in the queue, and are written as soon as the cork is dropped.
+#[tokio::test(start_paused = true)]
+async fn corked_calls_wait_for_the_cork_only() {
+    let Stage { node, inbox, history, settings, shutdown, mailbox } = &mut Stage::new();
+    let (link, server) = link().await;
+    tokio::spawn(serve(server, |_| "+OK\r\n".to_owned()));
+    let mut running = pin!(Session::new(inbox, link, history, settings).run(shutdown));
+    let mut replies_within = async |millis| {
+        tokio::select! {
+            _ = &mut running => panic!("the connection was given up"),
+            _ = poll_fn(|cx| mailbox.poll_replies(cx, None)) => true,
+            () = tokio::time::sleep(Duration::from_millis(millis)) => false,
+        }
+    };
+    let cork = Cork::new(std::slice::from_ref(node));
+    set(node, mailbox).unwrap();
+
+    assert!(!replies_within(5).await);
+    drop(cork);
+    assert!(replies_within(1).await);
 }
 
 /// Rule 4: a call that was admitted on one connection is never sent on another.
