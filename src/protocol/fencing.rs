@@ -150,9 +150,11 @@ impl Counter {
         (next < END).then_some(Self { number: next, expires })
     }
 
-    /// The counter after a fenced set, which raises it to the candidate whether or not the set is granted. The flag
-    /// tells whether it rose and has enough TTL left. If so, the candidate is this node's counter for the owner;
-    /// otherwise a claim must follow.
+    /// Applies a fenced set, which raises the counter to at least `candidate` even if the key is not granted.
+    ///
+    /// Returns the new counter, and whether `candidate` can serve as this node's counter for the owner. It can if there
+    /// was no counter, or a lower one with at least [`Retention::least_millis`] left. Otherwise the client must follow
+    /// up with a claim.
     pub fn after_fenced_set(
         stored: Option<Self>,
         candidate: u64,
@@ -186,9 +188,11 @@ pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
     candidate < END && lowest.is_some_and(|lowest| candidate <= lowest.saturating_add(near))
 }
 
-/// The highest plausible counter; `None` if no node clock is known. It is based on the second-highest of the client's
-/// and the nodes' clocks, capped at the highest node clock, because one node could forge both its counter and its time.
-/// With fewer than three nodes in a list none can be outvoted, so the highest node clock is used.
+/// The highest counter that a node can plausibly report: a trusted time plus [`MAX_CLOCK_LEAD`] and some slack. `None`
+/// if no node clock is known.
+///
+/// One node could forge both its counter and its time, so the trusted time is the second-highest of the client's and
+/// the nodes' clocks. If a list has fewer than three nodes, none can be outvoted, and it is the highest node clock.
 ///
 /// A higher counter may still be genuine, if other clients know clocks that are further ahead. Then a quorum has such
 /// counters, and every later quorum includes one of them.
@@ -212,7 +216,7 @@ pub struct Doubted {
     pub counts: bool,
 }
 
-/// The state in which one lease determines its token.
+/// Collects the counters of one acquire, from which its fencing token is chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fencing {
     candidate: u64,
@@ -221,8 +225,9 @@ pub struct Fencing {
     near: bool,
     /// The start of the acquire, from which the validity counts even if a raise follows.
     started: Instant,
-    /// The highest counter among the granting nodes; `at_highest` has the eligible nodes that returned it.
+    /// The highest counter among the granting nodes.
     highest: u64,
+    /// The eligible nodes that returned `highest`.
     at_highest: NodeSet,
     /// The nodes that granted a claim, and so keep the key for the full TTL. A queue reservation has the same owner but
     /// expires sooner.

@@ -13,7 +13,6 @@ pub(super) enum PerNode<T> {
 }
 
 impl<T: Copy + Default> PerNode<T> {
-    /// A default value for each node.
     pub(super) fn new(nodes: usize) -> Self {
         match u8::try_from(nodes) {
             Ok(few) if nodes <= INLINE_NODES => {

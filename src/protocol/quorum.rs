@@ -44,7 +44,6 @@ pub struct NodeSet(u64);
 impl NodeSet {
     pub const EMPTY: NodeSet = NodeSet(0);
 
-    /// The first `count` nodes.
     pub const fn first(count: usize) -> Self {
         if count >= MAX_NODES { Self(u64::MAX) } else { Self((1 << count) - 1) }
     }
@@ -93,7 +92,6 @@ impl Iterator for NodeSet {
     }
 }
 
-/// Intersection.
 impl BitAnd for NodeSet {
     type Output = NodeSet;
 
@@ -102,7 +100,6 @@ impl BitAnd for NodeSet {
     }
 }
 
-/// Union.
 impl BitOr for NodeSet {
     type Output = NodeSet;
 
@@ -111,7 +108,6 @@ impl BitOr for NodeSet {
     }
 }
 
-/// Difference.
 impl Sub for NodeSet {
     type Output = NodeSet;
 

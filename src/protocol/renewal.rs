@@ -50,9 +50,9 @@ enum Explicit {
 /// What a renewed lease waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Due {
-    /// [`Renewal::extend`] at this time.
+    /// Call [`Renewal::extend`] at this time.
     Extension(Instant),
-    /// The verdict on an extension, or else [`Renewal::handle_timeout`] at this time.
+    /// An extension is in flight. Call [`Renewal::handle_timeout`] if it is still undecided at this time.
     Verdict(Instant),
     /// The lease is over.
     Nothing,
@@ -70,7 +70,6 @@ impl Renewal {
         self.explicit = Some(Explicit::Wanted(ttl));
     }
 
-    /// What the lease waits for.
     pub fn due(&self, lease: &Lease) -> Due {
         match (lease.validity(), lease.poll_timeout()) {
             _ if matches!(self.explicit, Some(Explicit::Wanted(_))) => Due::Extension(Instant::default()),
@@ -147,8 +146,8 @@ impl Schedule {
         self.due.before(self.ttl.duration() / BATCH_WINDOW_DIVISOR) <= now
     }
 
-    /// An explicit extension may have asked for less than the TTL. So the interval counts from the time at which an extension to
-    /// the full TTL would have given the same deadline.
+    /// Schedules the next extension. After an explicit extension to less than the TTL, it is brought forward so that
+    /// two thirds of the TTL still remain for retries.
     fn extended(&mut self, started: Instant, until: Instant, random: u32) {
         *self = Self::new(self.ttl, started.min(until.before(self.ttl.duration())), random);
     }

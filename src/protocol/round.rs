@@ -10,7 +10,6 @@ use crate::protocol::time::Instant;
 /// The outcome of a round so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Not decided yet.
     Pending,
     /// A quorum granted.
     Reached,
@@ -173,7 +172,6 @@ impl Round {
         nodes & self.quorum.all()
     }
 
-    /// The nodes whose reply satisfies the predicate.
     fn nodes_where(&self, answered: impl Fn(&Reply) -> bool) -> NodeSet {
         let votes = self.votes().enumerate().filter(|(_, vote)| vote.reply.is_some_and(&answered));
         votes.map(|(index, _)| NodeId::new(index)).collect()
@@ -236,7 +234,6 @@ impl Round {
         })
     }
 
-    /// The nodes that did not reply in time.
     pub fn timed_out(&self) -> NodeSet {
         self.nodes_where(|reply| matches!(reply, Reply::Unknown(Unknown::Timeout(_))))
     }
@@ -313,8 +310,10 @@ impl Round {
         !held.is_empty() && self.quorum.is_reached_by(self.granted() | self.young() | held | self.pending())
     }
 
-    /// A value that may be on a quorum, counting nodes without a definite reply in its favour. `None` after a split
-    /// vote. With two lists a majority of either suffices, since the holder may know only that list.
+    /// A holder that may have a majority, assuming that it also has every node that gave no definite reply. `None`
+    /// after a split vote.
+    ///
+    /// With two lists a majority of either suffices, since the holder may know only that list.
     pub fn majority_holder(&self) -> Option<&HolderValue> {
         let telling = self.nodes_where(|reply| {
             matches!(
@@ -336,8 +335,8 @@ impl Round {
         })
     }
 
-    /// A stricter [`Round::majority_holder`] for waiters: only pending nodes count in a holder's favour, not
-    /// unreachable ones, and not `ours`, which reserved the key for this client.
+    /// A stricter [`Round::majority_holder`] for waiters. It assumes that the holder has the pending nodes, but not the
+    /// unreachable ones, nor `ours`, which reserved the key for this client.
     pub fn shows_a_holder(&self, ours: NodeId) -> bool {
         // With two lists, a single refusal can decide the round while most nodes are pending, and it may be only
         // another waiter's reservation. If pending nodes counted, the two waiters would take each other for the holder

@@ -7,7 +7,6 @@ use crate::protocol::message::{Key, Reply};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::wait_queue::contended_keys;
 
-/// The contended keys of one client.
 #[derive(Debug)]
 pub(crate) struct ContendedKeys {
     /// The number of keys, readable without the mutex.

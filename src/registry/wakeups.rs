@@ -99,13 +99,11 @@ impl Wakeups {
         self.due.notified().await;
     }
 
-    /// Calls [`Groups::handle_timeout`].
     pub(crate) fn handle_timeout(&self) {
         let now = self.clock.now();
         self.change(|groups| groups.handle_timeout(now));
     }
 
-    /// Calls [`Groups::handle_usable`].
     pub(crate) fn usable(&self, node: NodeId) {
         self.change(|groups| groups.handle_usable(node));
     }

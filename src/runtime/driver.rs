@@ -142,7 +142,6 @@ impl Driver {
         }
     }
 
-    /// Takes the lease's pending event.
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
         let event = self.lease.poll_event()?;
         self.hold.happened(event, || self.shared.clock.now());

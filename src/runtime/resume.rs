@@ -16,17 +16,14 @@ pub(crate) struct Request {
     pub(crate) owner: Owner,
     pub(crate) terms: Terms,
     pub(crate) keeping: KeepAlive,
-    /// The lock's fencing token, if it has one.
     pub(crate) carry: Option<Carry>,
     /// The transferred state; `None` if the `LockParts` are from another machine and not portable.
     pub(crate) resumed: Option<Resumed>,
 }
 
-/// Why a lock was not resumed.
 pub(crate) enum NotResumed {
     /// The client is closing.
     Closed,
-    /// The client's runtime has ended.
     RuntimeEnded,
     /// The transferred `LockParts` cannot prove that the lock was held continuously.
     Unknowable,

@@ -120,12 +120,11 @@ impl Shared {
         self.clock.wall_micros().saturating_add_signed(self.config.wall_clock_off)
     }
 
-    /// Whether no node's clock is far behind this candidate.
+    /// Whether this candidate token is close enough to the nodes' clocks for a fenced set. See [`fencing::is_near`].
     pub(crate) fn is_near(&self, candidate: u64) -> bool {
         fencing::is_near(candidate, self.node_table.times(self.clock.now()))
     }
 
-    /// The highest plausible fencing counter.
     pub(crate) fn max_plausible(&self) -> Option<u64> {
         let wall = self.wall_micros();
         fencing::max_plausible(wall, self.node_table.all_times(wall, self.clock.now()), self.quorum)
@@ -170,7 +169,6 @@ impl Shared {
         leases > ended || now < self.handed_on_until()
     }
 
-    /// Identifies this epoch.
     fn id(&self) -> usize {
         std::ptr::from_ref(self).addr()
     }

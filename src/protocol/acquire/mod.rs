@@ -37,7 +37,6 @@ pub enum Wait {
     No,
     /// At most this long.
     AtMost(Duration),
-    /// Without limit.
     Unlimited,
 }
 
@@ -55,7 +54,6 @@ impl Wait {
 /// The settings of an acquisition.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// The configured nodes and their quorum.
     pub quorum: Quorum,
     pub wait: Wait,
     /// The pauses between attempts outside the wait queue.
@@ -169,7 +167,6 @@ impl Failed {
 }
 
 impl Acquisition {
-    /// An acquisition that begins at `now`.
     pub fn new(rules: Rules, now: Instant) -> Self {
         let Rules { quorum, wait, backoff, queues, contended } = rules;
         let deadline = wait.deadline(now);

@@ -87,10 +87,9 @@ pub struct Reading {
     pub time: u64,
 }
 
-/// What follows from a [`Reading`].
+/// The state of a confirmation after one round trip.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The connection is confirmed.
     Confirmed(Confirmation),
     /// Another round trip is needed at once.
     Again,
@@ -98,7 +97,6 @@ pub enum Outcome {
     Failed(Unconfirmed),
 }
 
-/// Why a primary was not confirmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unconfirmed {
     /// Fewer than `confirm` replicas acknowledged.
@@ -227,9 +225,10 @@ impl Confirmer {
         if new_links == 0 {
             return Outcome::Confirmed(self.confirmation(term, reading));
         }
-        // G3: each new link may be a replica that followed another primary meanwhile. If `confirm` further replicas
-        // acknowledge, a majority never left. The links must be counted before the write, because a replica can connect
-        // while `WAIT` blocks.
+        // G3: `new_links` replicas have connected since the record was written, and each may have followed another
+        // primary meanwhile. If `confirm + new_links` replicas acknowledge a write, at least `confirm` never left, so
+        // the term continues. That takes another round trip: a replica can connect while `WAIT` blocks, so the
+        // connections must be counted before the write.
         let needed = confirm.saturating_add(new_links);
         let is_verifying =
             matches!(step, Step::Verify { history: h, links: l, .. } if (h, l) == (history, links));

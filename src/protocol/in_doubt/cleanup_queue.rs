@@ -22,7 +22,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// The longest pause between attempts, and the interval at which an unavailable node is tried.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Identifies a cleanup in a [`CleanupQueue`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CleanupId(pub u64);
 
@@ -46,7 +45,6 @@ pub struct Settled {
     pub dropped: u64,
 }
 
-/// A snapshot of the cleanup queue's counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CleanupCounts {
     /// The number of pending cleanups.
@@ -54,7 +52,6 @@ pub struct CleanupCounts {
     /// Until when `close` should wait. After that, each node with pending cleanups has been silent for longer than its
     /// keys last.
     pub worth_waiting: Instant,
-    /// The finished cleanups.
     pub settled: Settled,
 }
 
@@ -264,7 +261,6 @@ impl CleanupQueue {
         self.settled
     }
 
-    /// A snapshot of the counts.
     pub fn balance(&self) -> CleanupCounts {
         let with_cleanups = self.nodes.values().filter(|node| !node.ends.is_empty());
         let give_up_at = |node: &NodeCleanups| node.last_activity.after(node.longest_key_lifetime);

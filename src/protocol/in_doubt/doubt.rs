@@ -166,9 +166,9 @@ impl Doubt {
     /// Whether this reply to a compare-and-delete proves that the key is gone and no late write can recreate it (rule
     /// 4).
     ///
-    /// On the writes' own connection any definite reply does, because the node executed them first. On another
-    /// connection an old write may still be in flight. There "deleted" settles it if only one write can have created
-    /// the key, and "not ours" never does.
+    /// A node executes one connection's commands in order, so "deleted" or "not ours" covers all writes on the same
+    /// connection. An unanswered write on another connection may still arrive. Then only "deleted" is proof, and only
+    /// if no other write can have created the key.
     pub fn is_settled_by(&self, connection: ConnectionId, reply: &Reply) -> bool {
         let elsewhere = self.unanswered_elsewhere();
         let unanswered = elsewhere.saturating_add(self.unanswered_here);

@@ -125,20 +125,16 @@ pub const UNDO: CallId = CallId(u64::MAX);
 /// The result of an acquire, extension or release.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// The lock was acquired.
     Held(Validity),
     /// The acquire or resume failed. After an acquire, the lease is over and its writes are being undone. After a
     /// resume, the caller decides whether to release.
     Failed(Failure),
-    /// The lock was extended.
     Extended(Validity),
-    /// The extension failed.
     NotExtended(NotExtended),
     /// The release is decided.
     Released(Released),
 }
 
-/// Why an acquire failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
     /// Another client holds the lock, or several split the votes. For a resume: the nodes no longer have the owner.
@@ -165,7 +161,6 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Why an extension failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotExtended {
     /// Too few nodes confirmed. The old validity stays. Try again within it.
@@ -176,7 +171,6 @@ pub enum NotExtended {
     Expired,
 }
 
-/// How a release ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Released {
     /// Q nodes deleted the key.
@@ -555,7 +549,6 @@ impl Lease {
         Some(DeferrableGrants { call: self.call, count })
     }
 
-    /// Takes the pending event.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.event.take()
     }
@@ -662,7 +655,6 @@ impl Lease {
         }
     }
 
-    /// Classifies a failed acquire.
     fn acquire_failure(&self) -> Failure {
         let round = &self.round;
         match round.delayed_until() {

@@ -4,7 +4,6 @@
 use super::{Lease, Purpose};
 use crate::protocol::message::{Key, Operation, ReaderAction};
 
-/// The extra state of a reader's lease.
 #[derive(Clone, Debug)]
 pub(super) struct Reader {
     gate: Option<Key>,

@@ -13,7 +13,6 @@ pub const READERS: &[u8] = b"redquorum:readers";
 /// Precedes the former value of a revoked key.
 pub const TOMBSTONE: &[u8] = b"revoked:";
 
-/// The most readers of one key.
 pub const MAX_READERS: usize = 10_000;
 
 /// The most bytes of a record that are read.
@@ -67,11 +66,9 @@ impl Auxiliary {
 /// The result of an [`Auxiliary`] request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Data {
-    /// The content of a record.
     Record(Arc<[u8]>),
     /// The remaining TTL of a record.
     Ttl(Duration),
-    /// The number of readers.
     Readers(u32),
     /// The key is revoked, and expires after this time.
     Revoked(Duration),
@@ -81,7 +78,6 @@ pub enum Data {
     Page {
         /// Where to continue; 0 at the end.
         cursor: u64,
-        /// The locks found.
         locks: Arc<[Scanned]>,
     },
     /// The step of a scan found more than fits into one reply.

@@ -42,7 +42,6 @@ pub enum Reply {
     SlotQueuesInUse,
     /// The waiter is in the queue.
     Queued(Place),
-    /// The queue is at its size limit.
     QueueFull,
     /// The state of the key (inspect).
     Found(Found),
@@ -177,7 +176,6 @@ pub type ServerMessage = Arc<str>;
 /// Who holds a key on one node, as far as the reply told.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Holder {
-    /// The value found.
     pub value: HolderValue,
     /// The key's remaining TTL, if the operation reports it and the key has one.
     pub remaining: Option<Duration>,
@@ -252,7 +250,6 @@ pub enum NotSent {
     Suspect,
     /// The node's admission limit is reached.
     Backlog,
-    /// The client is closed.
     Closed,
     /// There was nothing to release: the node never got a set of this lease.
     NeverWritten,

@@ -53,7 +53,6 @@ pub fn value_in(reply: &Reply) -> Option<&HolderValue> {
 /// A holder's metadata, stored as `1 <owner> <token or -> <acquired> <metadata>`, where 1 is the format's version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HolderRecord {
-    /// The holder's fencing token.
     pub token: Option<FencingToken>,
     /// When it acquired the lock, in milliseconds since 1970 on its own clock.
     pub acquired: u64,

@@ -17,7 +17,6 @@ const MAX_VALUE: usize = 63 - TOMBSTONE.len();
 /// Why a revocation does not begin.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Obstacle {
-    /// Nobody holds the lock.
     NotHeld,
     /// Another value holds it.
     HolderChanged,

@@ -8,7 +8,6 @@ use super::owner::OwnerKind;
 use crate::protocol::message::{Data, Key, Owner, PERMITS_SUFFIX, Reply};
 use crate::protocol::quorum::Quorum;
 
-/// The most permits of a semaphore.
 pub const MAX_PERMITS: usize = 256;
 
 /// Separates a semaphore's name from the number of a slot.
@@ -33,7 +32,8 @@ impl Semaphore {
         Key::new([name, PERMITS_SUFFIX].concat())
     }
 
-    /// The semaphore for which `owner` waits in the queue of `key`, if that is a semaphore's queue.
+    /// Reconstructs a semaphore from its queue key and a waiter's owner, which encodes the number of permits. `None` if
+    /// `key` is not a semaphore's queue or `owner` is not waiting for a permit.
     pub fn of_waiter(key: &Key, owner: Owner) -> Option<Self> {
         match OwnerKind::of(owner) {
             OwnerKind::QueuedForPermit { last_slot } if key.ends_with(PERMITS_SUFFIX) => {
@@ -57,7 +57,6 @@ impl Semaphore {
         &self.queue
     }
 
-    /// The key of a slot.
     pub fn slot(&self, number: u8) -> Key {
         let name = self.queue.strip_suffix(PERMITS_SUFFIX).unwrap_or_default();
         Key::new([name, SLOT_INFIX, number.to_string().as_bytes()].concat())

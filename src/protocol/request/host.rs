@@ -31,7 +31,6 @@ pub trait NodeStates {
 /// The host keeps the leases and carries their messages, because they outlive the request. It keeps one for each
 /// `index`, which numbers the request's keys from zero.
 pub trait Host: NodeStates {
-    /// The client's clock.
     fn now(&self) -> Instant;
 
     /// A uniform random number.

@@ -58,7 +58,6 @@ pub struct Request {
     phase: Phase,
 }
 
-/// How a request ended.
 #[derive(Clone, Debug)]
 pub enum Outcome {
     /// The host's leases are all held.

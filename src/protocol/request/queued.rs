@@ -170,7 +170,7 @@ impl Queued {
         let key = if let Role::Reader { key, .. } = role { key.clone() } else { self.waiter.offered_key() };
         let mut lease = Lease::acquire(terms, key, owner, Asking::Claim, options, host.now());
         if let Role::Reader { .. } = role {
-            // It is this reader's turn, so it does not yield to a writer at the gate.
+            // The queue has given this reader its turn, so it skips the check for a waiting writer.
             lease.share(None);
         }
         if reservation.retries_refusals {

@@ -23,7 +23,6 @@ pub enum Retry {
     Now,
     /// Call [`Retries::after`] again at this time: suspect nodes may only be slow.
     CheckAt(Instant),
-    /// Do not retry.
     No,
 }
 

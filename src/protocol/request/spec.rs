@@ -113,8 +113,8 @@ impl<'a> Role<'a> {
         }
     }
 
-    /// The nodes that may keep that queue. A semaphore uses those of its first slot, so that its queue can see the
-    /// waiters of older client versions, which queue per slot.
+    /// The nodes that may host the request's queue, in order of preference. A semaphore ranks them by its first slot's
+    /// key, so that its queue is on the same node as the waiters of older client versions, which queue per slot.
     pub(super) fn ranks(self, host: &impl Host) -> Option<Ranks> {
         match self {
             Self::Permit(semaphore) => host.ranks(&semaphore.slot(0)),

@@ -37,7 +37,6 @@ impl Jump {
     }
 }
 
-/// A pause of the client's clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Paused {
     jump: Jump,

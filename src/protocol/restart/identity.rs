@@ -9,11 +9,9 @@ use super::{Id, Role};
 /// The identifiers that a node reported. A field is `None` if it was not reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Identity {
-    /// Its run ID.
     pub run: Option<Id>,
     pub role: Option<Role>,
     pub marker: Option<Id>,
-    /// Its replication ID.
     pub replication: Option<Id>,
     /// Its previous replication ID, which a promoted replica reports.
     pub former: Option<Id>,

@@ -19,8 +19,10 @@ pub fn marker_date(now: u64, age: Duration, replaces: bool) -> u64 {
     now.saturating_add(ahead).saturating_sub(u64::try_from(age.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// Decides when to write one node's marker. In its methods, `shares_server` means that another node of the list is the
-/// same server or has the same marker, in which case an apparent data loss is not a real one.
+/// Decides when to write one node's marker.
+///
+/// The methods' `shares_server` argument is true if another node in the list is the same server or has the same marker.
+/// An outdated marker is then ignored, because the apparent data loss is not real.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MarkerPolicy {
     /// Whether the marker exists; `None` if it cannot be read.

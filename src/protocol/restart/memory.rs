@@ -124,8 +124,8 @@ impl Memory {
 
     fn postpone_vote(&mut self, bound: &AgeBound, now: Instant) -> Option<Evidence> {
         let (delay, age) = (self.delay?, bound.age?);
-        // If the age exceeds the delay, backdate the eligibility, so that a round that began while connecting counts
-        // too.
+        // If the restart delay has already ended, `from` is in the past. So the node also votes in a round that began
+        // before this probe, while the client was connecting.
         let excess = age.saturating_sub(delay.min_age);
         let from = now
             .after(delay.min_age.saturating_sub(age))
@@ -349,9 +349,11 @@ impl Memory {
         ahead
     }
 
-    /// Decides whether the marker must be replaced. A new client can detect a restart or a missing marker by itself,
-    /// but other losses are visible only to clients that knew the node. `before` is the marker and the node's time at
-    /// the previous probe, and `ahead` whether the node's clock has jumped forward since.
+    /// Flags the marker as outdated after a loss that a new client could not detect, that is, anything but a restart or
+    /// a missing marker.
+    ///
+    /// `before` holds the marker and the node's time from the previous probe. `ahead` is true if the node's clock has
+    /// jumped forward since then.
     fn check_marker_date(
         &mut self,
         before: (Option<Marker>, Option<u64>),
@@ -404,7 +406,7 @@ fn looks_promoted(reading: &Reading) -> bool {
         && matches!(reading.marker, MarkerSeen::Found(_))
 }
 
-/// The lowest memory age that one probe supports, and the evidence for it.
+/// How long the node has kept its data, according to one probe: the minimum over all checks, and which check gave it.
 struct AgeBound {
     age: Option<Duration>,
     cause: Evidence,

@@ -133,7 +133,6 @@ const UPTIME_ROUNDING: Duration = Duration::from_secs(1);
 /// One server process, from its start to its exit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Run {
-    /// Its run ID.
     pub id: Option<Id>,
     /// Its reported uptime.
     pub uptime: Option<Duration>,

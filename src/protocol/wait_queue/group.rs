@@ -47,7 +47,6 @@ const LEADER_GRACE: Duration = Duration::from_millis(400);
 /// would never notice that the node has reserved the key for someone who re-entered ahead of its waiters.
 const MAX_UNCONFIRMED_HAND_OVERS: u8 = 2;
 
-/// The result of a waiter's poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PollResult {
     /// The waiter's position, as its arrival time.
@@ -101,7 +100,6 @@ pub struct Groups {
 
 type GroupName = (NodeId, Key);
 
-/// The state of one owner.
 #[derive(Clone, Debug, Default)]
 struct OwnerState {
     /// The key that it waits for, until its last release has been handed to the nodes.
@@ -196,7 +194,8 @@ struct Group {
     better: NodeSet,
     /// The node to which the members are moving.
     follows: Option<NodeId>,
-    /// The hand-overs within the client since the node's last wake-up.
+    /// How often a release by this client has woken the leader directly since the queue node last sent a wake-up. See
+    /// [`MAX_UNCONFIRMED_HAND_OVERS`].
     unconfirmed_hand_overs: u8,
 }
 
@@ -351,7 +350,6 @@ impl Groups {
         }
     }
 
-    /// The number of wake-ups that were dropped.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }

@@ -12,7 +12,6 @@ use std::time::Duration;
 use crate::protocol::message::{Key, Owner};
 use crate::protocol::time::Instant;
 
-/// The target number of requests in flight.
 const TARGET_IN_FLIGHT: u32 = 16;
 
 /// After an idle period, this many requests plus one go immediately, so a client with few waiters is never paced.

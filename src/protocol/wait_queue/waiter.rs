@@ -56,7 +56,6 @@ const RETURN_AFTER: Duration = Duration::from_secs(2);
 /// The interval at which the first waiter claims while the holder's key has no TTL.
 const NO_TTL_CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The settings of one waiter.
 #[derive(Clone, Copy, Debug)]
 pub struct WaiterSettings {
     pub client: ClientId,
@@ -527,7 +526,6 @@ impl Waiter {
         }
     }
 
-    /// Takes the pending event.
     pub fn poll_event(&mut self) -> Option<Event> {
         match self.event.take() {
             // The reply to an earlier poll may have updated the doubt since.

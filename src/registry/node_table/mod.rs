@@ -85,7 +85,6 @@ impl NodeTable {
         self.quorum
     }
 
-    /// Adds a sample to the node's round-trip estimate.
     pub(crate) fn note_round_trip(&self, node: NodeId, sample: Duration) {
         if let Some(bits) = self.round_trips.get(node.index()) {
             bits.store(self.round_trip(node).with_sample(sample).to_bits(), Ordering::Relaxed);

@@ -24,7 +24,6 @@ use crate::protocol::lease::Event;
 use crate::protocol::renewal;
 use crate::protocol::validity::Ttl;
 
-/// Identifies an auto-renewed lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 struct LeaseId(u64);
 

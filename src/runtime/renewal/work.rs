@@ -58,7 +58,6 @@ pub(crate) async fn run(
     }
 }
 
-/// The state of the renewal task.
 struct Work {
     nodes: Arc<[Node]>,
     clock: Clock,
@@ -240,7 +239,6 @@ impl Work {
         };
     }
 
-    /// The task's next timeout.
     fn next_timeout(&self) -> Instant {
         let due = self.due.first().filter(|_| self.in_flight.len() < MAX_EXTENSIONS_IN_FLIGHT);
         due.into_iter().chain(self.in_flight.first()).map(|(at, _)| *at).min().unwrap_or(Instant::FAR_FUTURE)

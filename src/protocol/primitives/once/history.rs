@@ -17,7 +17,6 @@ const MAX_TEXT: usize = 128;
 pub struct Run {
     /// Orders the runs of a job without comparing the clocks of its hosts.
     pub serial: u64,
-    /// The period's id.
     pub period: Vec<u8>,
     /// The number of this attempt within the period, from 1.
     pub attempt: u32,

@@ -24,7 +24,6 @@ const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The settings for running one period of a job.
 #[derive(Clone, Debug)]
 pub struct Terms {
-    /// The period's id.
     pub period: Vec<u8>,
     /// How long its records are kept.
     pub retention: Ttl,

@@ -37,7 +37,6 @@ pub struct ClaimFailure {
 }
 
 impl Waiter {
-    /// Summarizes the round of a failed claim.
     pub fn claim_failure(&self, round: &Round) -> ClaimFailure {
         let answered =
             |node: NodeId| round.vote(node).and_then(|vote| vote.reply).is_some_and(Reply::is_an_answer);
