@@ -21,11 +21,11 @@ pub struct Answer {
     pub read: Instant,
 }
 
-/// Grants that cannot decide the current round, so that its caller need not be woken for them.
+/// Grants that cannot decide the current round, so that the driver need not be woken for them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeferrableGrants {
     /// The current round. All grants of other rounds can be deferred.
     pub call: CallId,
-    /// How many of its next grants can be deferred.
+    /// How many of the current round's next grants can be deferred.
     pub count: u8,
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub enum RetryReason {
     /// Several clients share the votes, and none has a quorum.
     Split,
-    /// Another client holds the lock; the time until the first of its keys expires, if known.
+    /// Another client holds the lock. The value is the time until the first of its keys expires, if known.
     Held(Option<Duration>),
     /// Too few nodes replied.
     Unavailable,
@@ -25,12 +25,13 @@ pub struct Backoff {
     others: u32,
 }
 
-/// Except after a split vote, a pause is drawn from the upper half of its bound, which spreads contenders without ever
-/// being near zero.
+/// Except after a split vote, a pause is drawn between half of its upper bound and the full bound. That spreads
+/// contenders out, and no pause is near zero.
 const JITTER_DIVISOR: u32 = 2;
 
 impl Backoff {
-    /// The upper bound starts at `least` and doubles up to `most`. After a split vote it is a quarter of that.
+    /// The upper bound of a pause starts at `least` and doubles up to `most`. Pauses after a split vote use a quarter
+    /// of both values.
     pub fn new(least: Duration, most: Duration) -> Self {
         Self { least, most: most.max(least), splits: 0, others: 0 }
     }

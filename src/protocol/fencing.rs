@@ -2,9 +2,9 @@
 //! proof.
 //!
 //! Each node keeps a counter per key, which a fenced claim advances. The token is the highest counter among the
-//! granting nodes. The lock is held only once Q nodes have that value while their key is this owner's. Any later
-//! holder's quorum includes one of those nodes, so its token is greater. Clocks matter only if a node has lost its
-//! counters.
+//! granting nodes. The lock is held only once Q nodes have both that counter value and this owner's key. Any later
+//! holder's quorum includes one of those nodes, so the later token is greater. Clocks matter only if a node has lost
+//! its counters.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use std::time::Duration;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 
-/// How far a candidate may exceed the most advanced node clock, which bounds the effect of a client clock that is far
-/// ahead. Synchronized clocks differ by less than a second.
+/// How far a candidate (the token that a client proposes) may exceed the most advanced node clock. This limits the
+/// effect of a client clock that is far ahead. Synchronized clocks differ by less than a second.
 pub const MAX_CLOCK_LEAD: Duration = Duration::from_secs(10);
 
-/// Added to [`MAX_CLOCK_LEAD`] before a counter is rejected as implausibly high: other clients may know other nodes'
-/// clocks, and each claim adds at least one.
+/// Added to [`MAX_CLOCK_LEAD`] before a counter is rejected as implausibly high. The slack is needed because other
+/// clients may derive their candidates from other nodes' clocks, and each claim raises the counter by at least one.
 const PLAUSIBILITY_SLACK: Duration = Duration::from_secs(1);
 
 /// How far a node's clock may lag behind the candidate of a [fenced
-/// set](crate::protocol::message::Operation::SetFenced). Within this bound, the counter's TTL is long enough on every
-/// node.
+/// set](crate::protocol::message::Operation::SetFenced). A counter's TTL includes this margin, so that even a lagging
+/// node keeps the counter for the full retention.
 pub const MAX_CLOCK_LAG: Duration = Duration::from_secs(1);
 
 /// The exclusive upper limit of counters. It is just below 2^53, beyond which Lua numbers are inexact, and corresponds
@@ -76,8 +76,8 @@ impl From<FencingToken> for u64 {
     }
 }
 
-/// How long a node keeps a counter, in milliseconds. The counter's value is read as a timestamp, and the retention
-/// starts then or at the node's current time, whichever is later.
+/// How long a node keeps a counter, in milliseconds. The period starts at the node's current time or at the counter's
+/// value read as a timestamp, whichever is later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention(u64);
 
@@ -95,12 +95,14 @@ impl Retention {
         self.0
     }
 
-    /// The TTL that a script gives a counter, in milliseconds. The extra eighth means that few claims have to renew it.
+    /// The TTL that a script gives a counter, in milliseconds. It exceeds the minimum by an eighth of the retention
+    /// plus a second, so that few acquires have to renew it.
     pub fn given_millis(self) -> u64 {
         self.least_millis().saturating_add(self.0 / 8).saturating_add(1_000)
     }
 
-    /// The TTL, in milliseconds, below which a fenced set must renew the counter.
+    /// The minimum remaining TTL of a counter, in milliseconds. A fenced set that finds less must be followed by a
+    /// claim, which renews the TTL.
     pub fn least_millis(self) -> u64 {
         self.0.saturating_add(u64::try_from(MAX_CLOCK_LAG.as_millis()).unwrap_or(u64::MAX))
     }
@@ -152,9 +154,9 @@ impl Counter {
 
     /// Applies a fenced set, which raises the counter to at least `candidate` even if the key is not granted.
     ///
-    /// Returns the new counter, and whether `candidate` can serve as this node's counter for the owner. It can if there
-    /// was no counter, or a lower one with at least [`Retention::least_millis`] left. Otherwise the client must follow
-    /// up with a claim.
+    /// Returns the new counter, and whether the client may take `candidate` as this node's counter for its grant. It
+    /// may if the node had no counter, or a lower counter with a remaining TTL of at least [`Retention::least_millis`].
+    /// Otherwise the client must follow up with a claim.
     pub fn after_fenced_set(
         stored: Option<Self>,
         candidate: u64,
@@ -173,8 +175,9 @@ impl Counter {
 /// The token that a client proposes: its wall clock in microseconds since 1970, capped at [`MAX_CLOCK_LEAD`] beyond the
 /// most advanced node clock that it knows.
 ///
-/// Nodes do not cap the value themselves. Otherwise a quorum of slow clocks, one of which had lost its counter, could
-/// issue a smaller token than the last. The client's cap is too low only if every clock that it knows is behind.
+/// The client applies the cap, not the nodes. If each node capped the value by its own clock, a quorum of slow nodes,
+/// one of which had lost its counter, could issue a smaller token than the previous one. The client's cap is too low
+/// only if every node clock that it knows is behind.
 pub fn candidate(wall: u64, nodes: impl IntoIterator<Item = u64>) -> u64 {
     let ahead = u64::try_from(MAX_CLOCK_LEAD.as_micros()).unwrap_or(u64::MAX);
     nodes.into_iter().max().map_or(wall, |highest| wall.min(highest.saturating_add(ahead)))
@@ -191,11 +194,12 @@ pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
 /// The highest counter that a node can plausibly report: a trusted time plus [`MAX_CLOCK_LEAD`] and some slack. `None`
 /// if no node clock is known.
 ///
-/// One node could forge both its counter and its time, so the trusted time is the second-highest of the client's and
-/// the nodes' clocks. If a list has fewer than three nodes, none can be outvoted, and it is the highest node clock.
+/// The trusted time is the second-highest of the client's and the nodes' clocks, because one node could forge both its
+/// counter and its time. If a list has fewer than three nodes, no node can be outvoted, so the highest node clock is
+/// trusted.
 ///
-/// A higher counter may still be genuine, if other clients know clocks that are further ahead. Then a quorum has such
-/// counters, and every later quorum includes one of them.
+/// A higher counter may still be genuine, if other clients know clocks that are further ahead. In that case a quorum of
+/// nodes has such a counter, and every later quorum includes one of those nodes.
 pub fn max_plausible(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Quorum) -> Option<u64> {
     let (mut highest, mut second) = (None, None);
     for time in nodes.into_iter().map(Some) {
@@ -275,13 +279,14 @@ impl Fencing {
         Carry { token: FencingToken(self.highest), retention: self.retention }
     }
 
-    /// Checks a grant's counter. It is accepted if it is plausible, if another node has one as high, or if a list has
-    /// fewer than three nodes, where one node's counter may be the only copy. Returns whether it is accepted, and an
-    /// earlier grant that it corroborates.
+    /// Checks a grant's counter. Returns whether the counter is accepted, and any earlier grant that it corroborates.
     ///
-    /// Accepting a lone counter would let one node exhaust the key's tokens on all of them. Ignoring it is safe: an
-    /// issued token is on Q nodes, so Q grants with lower counters are impossible unless nodes lost theirs, and then
-    /// clocks decide as usual.
+    /// A counter is accepted if it is plausible, or if another node has one as high. If a list has fewer than three
+    /// nodes, every counter is accepted, because one node may have the only copy.
+    ///
+    /// Accepting a lone implausible counter would let one node exhaust the key's tokens on all nodes. Ignoring it is
+    /// safe, because an issued token is on Q nodes. A quorum can grant with lower counters only if nodes have lost
+    /// theirs, and in that case the order of tokens rests on the clocks anyway.
     pub fn accepts_counter(&mut self, grant: Doubted, quorum: Quorum) -> (bool, Option<Doubted>) {
         let number = grant.number.0;
         if number <= self.expected || quorum.lists().any(|list| list.len() < 3) {
@@ -305,7 +310,8 @@ impl Fencing {
         (believed, confirmed.then_some(other))
     }
 
-    /// Takes the node whose grant awaits corroboration. Its counter can still corroborate others.
+    /// Stops waiting for corroboration of the held-back grant, and returns its node. The grant's counter can still
+    /// corroborate later grants.
     pub fn take_doubted(&mut self) -> Option<NodeId> {
         let doubted = self.doubted.as_mut().filter(|doubted| doubted.counts)?;
         doubted.counts = false;

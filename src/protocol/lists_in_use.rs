@@ -18,7 +18,7 @@ pub const MAX_ENTRIES_READ: usize = 16;
 /// The longest entry, in bytes. Lists with longer addresses are not recorded.
 const MAX_ENTRY_BYTES: usize = 4_096;
 
-/// A client skips renewing its entry if one with the same lists did so within this many microseconds.
+/// A client skips renewing its entry if another client with the same lists renewed it within this many microseconds.
 const RENEWAL_SHARING_MICROS: u64 = 1_000_000;
 
 /// An entry that has not been renewed for this long belongs to no running client.
@@ -27,7 +27,8 @@ pub const ENTRY_LIFETIME: Duration = PROBE_INTERVAL.saturating_add(Duration::fro
 /// Entries older than this many microseconds are removed.
 const ENTRY_RETENTION_MICROS: u64 = 60_000_000;
 
-/// Lists with more nodes in common are assumed compatible, because each shared node doubles the work of comparing them.
+/// Lists that share more than this many nodes are assumed compatible, because each shared node doubles the work of
+/// comparing them.
 const MAX_SHARED_NODES: usize = 12;
 
 /// A node in a list.
@@ -60,7 +61,8 @@ impl NodeLists {
     }
 
     /// Whether clients with these two configurations exclude each other, so that they can never hold a lock at the same
-    /// time. Only connected nodes can grant. If there are too many nodes to compare, the result is true.
+    /// time. Each client is assumed to get grants only from the nodes to which it was connected. If there are too many
+    /// nodes to compare, the result is true.
     pub fn exclude(&self, others: &Self) -> bool {
         let mut nodes: Vec<&Member> = Vec::new();
         let (Some(mine), Some(theirs)) = (self.quorum(&mut nodes), others.quorum(&mut nodes)) else {
@@ -80,8 +82,8 @@ impl NodeLists {
         })
     }
 
-    /// The quorum of these lists and its connected nodes, as indices into `nodes`, to which new members are added.
-    /// `None` if there are too many nodes, or none.
+    /// The quorum of these lists, and the set of their connected nodes. Node IDs are indices into `nodes`; members that
+    /// are not yet in `nodes` are appended. `None` if there are too many nodes, or none.
     fn quorum<'a>(&'a self, nodes: &mut Vec<&'a Member>) -> Option<(Quorum, NodeSet)> {
         let mut connected = NodeSet::EMPTY;
         let mut lists = [NodeSet::EMPTY; 2];
@@ -229,8 +231,8 @@ impl Record {
         Self { time, entries: entries.into_iter().take(MAX_ENTRIES_READ).filter_map(entry).collect() }
     }
 
-    /// The update that a lock-taking client with the lists `mine` must write. `starts` marks its first write to this
-    /// node. `None` if another client has just renewed the same entry.
+    /// The update that a lock-taking client with the lists `mine` must write. `starts` is true for the client's first
+    /// write to this node. `None` if the same entry has just been renewed, or is too long to record.
     pub fn change(&self, mine: &NodeLists, starts: bool) -> Option<Change> {
         let text = |kind: Kind, lists: &NodeLists| format!("{} {}", kind.word(), lists.write());
         let is_recent = |entry: &Entry| {
@@ -248,18 +250,18 @@ impl Record {
             Kind::Start => !starts && last.is_some_and(|last| last.is(entry)),
         };
         let write = [Some(entry), starts.then(|| text(Kind::Start, mine))].into_iter().flatten().collect();
-        // The client's own entries are overwritten instead.
+        // The client's own entries are overwritten, not removed.
         let remove = self.entries.iter().filter(|entry| entry.lists != *mine && !serves(entry));
         let remove = remove.map(|entry| text(entry.kind, &entry.lists)).collect();
         Some(Change { write, time: self.time, remove })
     }
 
-    /// Judges a client that starts with the lists `mine`. `first` is its first reading of this record.
+    /// Whether a client with the lists `mine` may start. `first` is the client's first reading of this record.
     ///
     /// The result is [`Compatibility::Conflict`] only if all of these hold:
     ///
-    /// - The last client to start here conflicts with it. So after a power failure, one stale client that starts first
-    ///   cannot lock out the others.
+    /// - The last client to start on this node conflicts with `mine`. Without this condition, one stale client that
+    ///   starts first after a power failure could lock out all the others.
     /// - A conflicting client is running.
     /// - No compatible client is running.
     pub fn compatibility(&self, mine: &NodeLists, first: &Self) -> Compatibility {
@@ -291,8 +293,9 @@ impl Record {
         used.find(is_stranger).map(|entry| &entry.lists)
     }
 
-    /// Detects a reconfiguration that this client may have missed. Returns the two lists of the last client to start
-    /// here, if its next list conflicts with `mine` and no client takes locks on this node any more.
+    /// Detects a reconfiguration that this client may have missed. Returns the lists of the last client to start on
+    /// this node, if that client had a next list that conflicts with `mine`, and no client takes locks on this node any
+    /// more.
     pub fn gone_on(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let is_recent = |entry: &Entry| {
             entry.kind == Kind::Use && self.time.abs_diff(entry.at) <= ENTRY_LIFETIME.as_micros() as u64
@@ -302,7 +305,8 @@ impl Record {
         (!mine.exclude(&next) && !self.entries.iter().any(is_recent)).then_some(last)
     }
 
-    /// Whether the fleet has begun to move to `mine`'s next list, because the latest single-list client has that one.
+    /// Whether clients have begun to move to the next list of `mine`: the most recently active client with a single
+    /// list uses exactly that list.
     pub fn is_next_in_use(&self, mine: &NodeLists) -> bool {
         let single = self.entries.iter().filter(|entry| entry.kind == Kind::Use && entry.lists.0.len() == 1);
         let theirs = single.max_by_key(|entry| entry.at).and_then(|entry| entry.lists.0.first());

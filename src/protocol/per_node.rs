@@ -1,8 +1,9 @@
-//! A fixed-size array with one element per node, stored inline for up to five nodes to spare a lease an allocation.
+//! A fixed-size array with one element per node. Up to five elements are stored inline, which saves a lease an
+//! allocation.
 
 use std::ops::{Deref, DerefMut};
 
-/// Every lease pays for this many elements, whatever its number of nodes.
+/// Every lease reserves space for this many elements, even if it has fewer nodes.
 const INLINE_NODES: usize = 5;
 
 /// One value per node, in configured order.

@@ -134,8 +134,8 @@ impl fmt::Debug for NodeSet {
 ///
 /// Any two majorities of one list share a node, and on that node the key has one value. Mutual exclusion rests on this.
 ///
-/// A client with two lists therefore excludes every client that has either. Clients with different single lists do not
-/// exclude each other, so a reconfiguration must pass through a phase in which all have both.
+/// A client with two lists therefore excludes every client that uses either list. Clients with different single lists
+/// do not exclude each other, so a reconfiguration must pass through a phase in which all clients have both lists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Quorum {
     present: NodeSet,
@@ -220,8 +220,8 @@ impl Quorum {
         !self.next.is_empty()
     }
 
-    /// The size of the smallest quorum: N/2 + 1 for one list. Only for messages, since with two lists it matters which
-    /// nodes they are.
+    /// The size of the smallest quorum: N/2 + 1 for one list. Use it only in messages: with two lists, not every set of
+    /// this size is a quorum.
     pub fn fewest(self) -> usize {
         let (present, next) = (majority(self.present), majority(self.next));
         if self.next.is_empty() {

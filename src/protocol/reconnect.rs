@@ -1,7 +1,8 @@
 //! When to reconnect to a node, and which connection errors to log.
 //!
-//! Trying an unreachable node costs little, so it is tried often and used soon after it returns. A server that rejects
-//! or drops connections does work for each attempt, and many clients could overload it, so those attempts back off.
+//! An attempt on an unreachable node costs little, so attempts are frequent and the node is used soon after it returns.
+//! A server that rejects or drops connections does work for each attempt, and many clients could overload it, so those
+//! attempts back off.
 
 use std::time::Duration;
 
@@ -16,13 +17,14 @@ const PAUSE_JITTER: Duration = Duration::from_millis(200);
 /// The cap of the backoff, before jitter is subtracted. A server that stops rejecting is used within two seconds.
 const MAX_PAUSE: Duration = Duration::from_millis(1_950);
 
-/// A changed error is logged only if it persists this long, because a starting server goes through several.
+/// A different error is logged only if it persists this long, because a starting server returns several errors in turn.
 const LOG_CHANGE_AFTER: Duration = Duration::from_secs(2);
 
-/// The client reconnects to a node that has been a replica this long, which the second probe detects.
+/// The client reconnects to a node that has been a replica this long. The value is below the probe interval, so the
+/// second probe that finds a replica triggers the reconnection.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Each such reconnection doubles [`REPLICA_TIMEOUT`], up to about 4 minutes.
+/// Each reconnection that a replica causes doubles [`REPLICA_TIMEOUT`], at most this many times (to about 4 minutes).
 const MAX_REPLICA_DOUBLINGS: u32 = 6;
 
 /// How often a node's name is resolved again, to check that it still leads to the connected address.
@@ -33,8 +35,8 @@ pub const NAME_EVERY: Duration = Duration::from_secs(30);
 pub enum Failure {
     /// The server is unreachable or will be ready soon, or an established connection ended. Retry without backoff.
     Away,
-    /// The server replied with an error, hung up or was too slow, or its name does not resolve. Each attempt costs a
-    /// server work, so back off.
+    /// The server replied with an error, hung up or was too slow, or its name does not resolve. Each attempt puts load
+    /// on a server, so back off.
     Refused,
 }
 
@@ -54,8 +56,8 @@ impl Reconnect {
         *self = Self::default();
     }
 
-    /// Records a failed attempt or a lost connection, and returns whether to log the error. `is_logged` means that it
-    /// equals the last logged error, and `is_new` that it differs from the previous attempt's.
+    /// Records a failed attempt or a lost connection, and returns whether to log the error. `is_logged` means that the
+    /// error equals the last logged one. `is_new` means that it differs from the previous attempt's error.
     pub fn handle_failure(&mut self, failure: Failure, is_logged: bool, is_new: bool, now: Instant) -> bool {
         self.refusals = match failure {
             Failure::Away => 0,
@@ -91,7 +93,7 @@ impl Reconnect {
 pub struct Demotion {
     /// Since when the server on this connection has been a replica.
     began: Option<Instant>,
-    /// The number of such reconnections so far.
+    /// How often the replica timeout has been doubled, once per reconnection.
     doublings: u32,
 }
 

@@ -26,7 +26,7 @@ pub struct Vote<'a> {
     pub elapsed: Duration,
 }
 
-/// A vote in compact form. Nearly all replies are one of a few simple kinds, and a client may hold 100,000 leases.
+/// A vote in compact form, because a client may hold 100,000 leases. Nearly all replies are one of a few simple kinds.
 #[derive(Clone, Copy, Default, Debug)]
 struct PackedVote {
     kind: VoteKind,
@@ -123,8 +123,8 @@ impl Round {
         }
     }
 
-    /// Records a node's vote. Its first reply counts, except that [`Reply::Unknown`] can be replaced. A vote after the
-    /// verdict does not change the verdict.
+    /// Records a node's vote. Only the node's first reply counts, except that a later reply replaces
+    /// [`Reply::Unknown`]. A vote after the verdict does not change the verdict.
     ///
     /// Returns whether this vote decided the round.
     pub fn record(&mut self, node: NodeId, reply: Reply, at: Instant) -> bool {
@@ -254,8 +254,8 @@ impl Round {
         !young.is_empty() && self.quorum.is_reached_by(self.granted() | young)
     }
 
-    /// When enough of the delayed nodes will vote to complete a quorum or, if they cannot, when the last of them will.
-    /// `None` if no node is delayed.
+    /// When enough nodes will have left their restart delay to complete a quorum. If the delayed nodes are too few for
+    /// that, the time at which the last delay ends. `None` if no node is delayed.
     pub fn delayed_until(&self) -> Option<Instant> {
         let young = || {
             self.votes().enumerate().filter_map(|(index, vote)| match vote.reply {
@@ -272,8 +272,8 @@ impl Round {
         self.nodes_where(Reply::denies_ownership)
     }
 
-    /// Whether a reply to a release shows a tombstone, or may hide one: a native compare-and-delete does not report the
-    /// value.
+    /// Whether a release may have found a tombstone: a reply shows one, or comes from a native compare-and-delete,
+    /// which does not report the key's value.
     pub fn may_have_met_tombstone(&self) -> bool {
         let may_be = |reply: &Reply| match reply {
             Reply::Held(holder) => holder.value.revoked().is_some(),
@@ -282,9 +282,11 @@ impl Round {
         !self.nodes_where(may_be).is_empty()
     }
 
-    /// Whether a release is confirmed by this round together with `replies`, the replies to sending it a second time.
-    /// `kept` are the nodes that cannot have lost the key in another way; there, a missing key shows that the first
-    /// release arrived.
+    /// Whether a release that was sent twice is confirmed. This round has the first attempt's votes, and `replies` has
+    /// the second attempt's replies, indexed by node.
+    ///
+    /// `kept` are the nodes that can have lost the key only through the release. If such a node no longer has this
+    /// owner, the first attempt must have arrived.
     pub fn is_released_after(&self, replies: &[Reply], kept: NodeSet) -> bool {
         let confirms = |node: &NodeId| {
             let reply = replies.get(node.index());
@@ -299,7 +301,7 @@ impl Round {
         !spent.is_empty() && self.quorum.is_reached_by(self.granted() | spent | self.pending())
     }
 
-    /// Whether too many nodes forbid the command, and will forbid it again.
+    /// Whether so many nodes permanently forbid the command that a retry cannot reach a quorum.
     pub fn is_forbidden(&self) -> bool {
         !self.quorum.is_reached_without(self.nodes_where(|reply| matches!(reply, Reply::Forbidden(_))))
     }
@@ -335,12 +337,14 @@ impl Round {
         })
     }
 
-    /// A stricter [`Round::majority_holder`] for waiters. It assumes that the holder has the pending nodes, but not the
-    /// unreachable ones, nor `ours`, which reserved the key for this client.
+    /// Whether one holder may have a majority: a stricter [`Round::majority_holder`] for waiters.
+    ///
+    /// Pending nodes are assumed to have the holder's key, but unreachable nodes are not. Neither is `ours`, the node
+    /// that reserved the key for this client.
     pub fn shows_a_holder(&self, ours: NodeId) -> bool {
-        // With two lists, a single refusal can decide the round while most nodes are pending, and it may be only
-        // another waiter's reservation. If pending nodes counted, the two waiters would take each other for the holder
-        // forever.
+        // With two lists, pending nodes are not counted. A single refusal can decide the round while most nodes are
+        // pending, and its cause may be only another waiter's reservation. If pending nodes counted, the two waiters
+        // would mistake each other for the holder forever.
         let mut open = if self.quorum.is_joint() { NodeSet::EMPTY } else { self.pending() };
         open.remove(ours);
         self.votes().any(|vote| match vote.reply {

@@ -1,7 +1,7 @@
 //! The validity or loss of a lock as reported to its holder (rule 8).
 //!
-//! The holder learns of a loss slightly before the lease's deadline, so the lease may still be extended after that. The
-//! holder has stopped its work by then. A reported loss is therefore final, whatever the lease does later.
+//! The holder is told of an expiry slightly before the lease's deadline, and stops its work. An extension may still
+//! succeed after that, but the reported loss is final, whatever the lease does later.
 
 use std::fmt;
 
@@ -62,7 +62,7 @@ pub enum Term {
     /// The lease is still being acquired.
     #[default]
     NotHeld,
-    /// Valid until the deadline, and then lost for this reason.
+    /// The lock is valid until this deadline. Unless extended, it is then lost for the given reason.
     Until(Validity, Lost),
     /// The lock is lost for this reason. This state is final.
     Over(Lost),
@@ -120,8 +120,8 @@ impl Term {
         }
     }
 
-    /// Whether the lease is still valid although its holder was told that it had run out. It must then be released, or
-    /// the lock would stay held without any work under it.
+    /// Whether the lease is still valid although its holder was told that the lock had expired or reached `max_hold`.
+    /// The lease must then be released, or the lock would stay held while nobody works under it.
     pub fn is_outlived_by(self, lease: &Lease, now: Instant) -> bool {
         self.has_run_out() && lease.validity().is_some_and(|validity| validity.holds_at(now))
     }

@@ -26,8 +26,8 @@ impl RoundTrip {
         if self.smoothed == 0 {
             return Self { smoothed: sample, variation: sample / 2 };
         }
-        // Cap outliers, so that one stall does not hide the next. A link that stays slow is still learnt within a few
-        // samples.
+        // Cap outliers, so that one stall does not inflate the timeout and hide the next stall. The estimate still
+        // adapts within a few samples to a link that stays slow.
         let outlier = u32::try_from((2 * self.timeout()).max(MIN_OUTLIER).as_micros()).unwrap_or(u32::MAX);
         let sample = sample.min(outlier);
         Self {
@@ -41,8 +41,8 @@ impl RoundTrip {
         (self.smoothed > 0).then(|| Duration::from_micros(self.smoothed.into()))
     }
 
-    /// When a reply is overdue. At least two round trips: the variation of a steady link decays to nothing, and a
-    /// request may need a second command.
+    /// How long a reply may take before it is overdue. This is at least two round trips, because the variation of a
+    /// steady link decays to zero and a request may need a second command.
     pub fn timeout(self) -> Duration {
         let (smoothed, variation) = (u64::from(self.smoothed), u64::from(self.variation));
         Duration::from_micros(smoothed + smoothed.max(4 * variation))
@@ -62,11 +62,11 @@ impl RoundTrip {
 /// How long requests wait for replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timeouts {
-    /// How long a round waits for the remaining nodes once a quorum has replied without a verdict. This is the delay
-    /// that a hung minority causes.
+    /// The minimum timeout of a round in which a quorum has replied without a verdict, counted from the round's start.
+    /// This is the delay that a hung minority causes.
     pub reply: Duration,
-    /// How long a round waits for a quorum to reply at all. `None` if the user has fixed `reply`, which then serves for
-    /// both.
+    /// How long a round waits for a quorum to reply at all. `None` if the user has set a fixed `reply` timeout, which
+    /// then applies to this wait too.
     pub limit: Option<Duration>,
 }
 
@@ -76,9 +76,10 @@ impl Timeouts {
         Self { reply, limit: None }
     }
 
-    /// The defaults before any round trip has been measured. A hung minority delays a round by 2 % of the TTL. Without
-    /// a majority there is nothing to gain by giving up early, so the limit is generous, but a dead connection is still
-    /// replaced within seconds.
+    /// The defaults before any round trip has been measured.
+    ///
+    /// `reply` lets a hung minority delay a round by 2 % of the TTL. `limit` is generous, because giving up early gains
+    /// nothing while no majority has replied. It is still short enough to replace a dead connection within seconds.
     pub fn for_ttl(ttl: Duration) -> Self {
         Self {
             reply: (ttl / 50).clamp(Duration::from_millis(10), Duration::from_millis(500)),
@@ -99,8 +100,8 @@ impl Timeouts {
         self.limit.unwrap_or(self.reply)
     }
 
-    /// The round's total timeout. `quorum_replied` is the time to the latest reply, once a quorum has replied. The
-    /// remaining nodes get at least as long again, in case the whole network has slowed down.
+    /// The round's total timeout. `quorum_replied` is the time from the round's start to the latest reply, once a
+    /// quorum has replied. The remaining nodes get at least as long again, in case the whole network has slowed down.
     pub fn of_round(self, quorum_replied: Option<Duration>) -> Duration {
         let wanted = quorum_replied.map_or(Duration::MAX, |took| self.reply.max(took.saturating_mul(2)));
         wanted.min(self.longest())

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::protocol::time::Instant;
 
-/// The constant part of the drift allowance. Servers count expiry in whole milliseconds, so a key may end up to 1 ms
-/// early. The TTL's own rounding takes another one. Redlock's specification has the same 2 ms.
+/// The constant part of the drift allowance. Servers count expiry in whole milliseconds, so a key may expire up to 1 ms
+/// early. The other millisecond is a margin. Redlock's specification has the same 2 ms.
 const ROUNDING_ALLOWANCE: Duration = Duration::from_millis(2);
 
 const MILLION: u128 = 1_000_000;
@@ -56,8 +56,8 @@ impl Ttl {
         Ok(checked)
     }
 
-    /// A TTL that no validity depends on, such as a reservation's. It is only rounded to whole milliseconds, at least
-    /// one.
+    /// A TTL that no validity depends on, such as a reservation's. The duration is not validated, only rounded down to
+    /// whole milliseconds, with a minimum of 1 ms.
     pub fn unchecked(duration: Duration) -> Self {
         Self(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).clamp(1, (i64::MAX / 2) as u64))
     }

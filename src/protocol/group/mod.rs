@@ -18,11 +18,12 @@ use crate::protocol::restart::{Eligibility, Id, RestartDelay};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 
-/// How long a confirmation lasts, from when it was sent. Successors wait this out, so all client versions must use the
-/// same value.
+/// How long a confirmation lasts, from when it was sent. Clients wait this long before they count a new primary's
+/// replies, so all client versions must use the same value.
 pub const CONFIRMATION_VALIDITY: Duration = Duration::from_secs(3);
 
-/// How often a connection in use is confirmed. One failed confirmation then interrupts nothing.
+/// How often a connection in use is confirmed. This is frequent enough that the previous confirmation outlasts one
+/// failed attempt.
 pub const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long `WAIT` may block the connection.
@@ -35,27 +36,27 @@ pub const MAX_STEPS: usize = 4;
 /// A confirmation that takes longer is probably waiting for replicas that have left.
 const SLOW_CONFIRMATION: Duration = Duration::from_millis(100);
 
-/// A connection counts as in use for this long after a request, which spans the renewals of a lock with a TTL of up to
-/// 30 s.
+/// A connection counts as in use for this long after a request. That covers the gap between two renewals of a lock with
+/// a TTL of up to 30 s.
 const IN_USE_FOR: Duration = Duration::from_secs(10);
 
 /// The term record: a period in which a majority has followed one primary without interruption.
 ///
-/// Every record is true by itself, whoever wrote it and however late, so clients overwrite it without a
-/// compare-and-set.
+/// A record states a fact that stays true, whichever client writes it and however late the write arrives. Clients can
+/// therefore overwrite it without a compare-and-set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Term {
     /// The primary's replication ID, which changes with each promotion and restart.
     pub history: Id,
     /// How many replica connections the primary had established. A replica cannot follow another primary and come back
-    /// without raising this.
+    /// without raising this count.
     pub links: u64,
     /// When the term began, in microseconds on the primary's clock.
     pub since: u64,
 }
 
-/// The variable part of a confirmation's next round trip. Every round trip also has a write and the reads for a
-/// [`Reading`].
+/// The variable part of a confirmation's next round trip. Every round trip also sends a write for the replicas to
+/// acknowledge, and the queries that fill a [`Reading`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Request {
     /// A record to store first.
@@ -79,7 +80,7 @@ pub struct Reading {
     pub history: Id,
     /// How many synchronisations, full or partial, the server has begun.
     pub syncs: u64,
-    /// How many of those are still in progress. Such a replica cannot have acknowledged anything.
+    /// How many of those synchronisations are still in progress. Their replicas cannot have acknowledged anything.
     pub syncing: u64,
     /// The stored record, if it is well-formed.
     pub record: Option<Term>,
@@ -93,7 +94,7 @@ pub enum Outcome {
     Confirmed(Confirmation),
     /// Another round trip is needed at once.
     Again,
-    /// It is not confirmed. An earlier confirmation stays valid until it expires.
+    /// This confirmation failed. An earlier one stays valid until it expires.
     Failed(Unconfirmed),
 }
 
@@ -125,7 +126,8 @@ impl fmt::Display for Unconfirmed {
     }
 }
 
-/// Proof that a majority followed the primary, with the waits of its term. All times are on the client's clock.
+/// Proof that a majority followed the primary, and the times from which the primary's replies count. All times are on
+/// the client's clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Confirmation {
     /// Replies count if they are read before this time (G2). The default confirms nothing.
@@ -178,15 +180,16 @@ pub struct Confirmer {
 }
 
 impl Confirmer {
-    /// `confirm` replicas must acknowledge. It comes from the address and never from the server, because an isolated
-    /// primary reports no replicas. Without a restart `delay`, which is meant for tests, a new term is not waited out
-    /// either.
+    /// `confirm` is the number of replicas that must acknowledge. It comes from the node's configured address and never
+    /// from the server, because an isolated primary reports no replicas.
+    ///
+    /// A `delay` of `None` is meant for tests. It also disables the wait at the start of a new term.
     pub fn new(confirm: u8, quorum: Quorum, delay: Option<RestartDelay>) -> Self {
         let handover = delay.map_or(Duration::ZERO, |delay| predecessor_wait(delay.drift()));
         let grant_wait = handover.saturating_add(delay.map_or(Duration::ZERO, RestartDelay::min_age));
-        // G5: with several nodes, a lock can stay valid on the others while the old primary expires its key and grants
-        // it to another client. The new primary's stale copy of the key must not confirm an extension until that grant
-        // has expired.
+        // G5: with several nodes, a lock can stay valid on the other nodes while this group's old primary expires the
+        // key and grants it to another client. The new primary's stale copy of the key must not confirm an extension
+        // until that grant has expired.
         let extension_wait = if quorum.all().len() == 1 { handover } else { grant_wait };
         let drift = delay.map(RestartDelay::drift).unwrap_or_default();
         Self { confirm: confirm.into(), drift, grant_wait, extension_wait, step: Step::Read }
@@ -227,8 +230,10 @@ impl Confirmer {
         }
         // G3: `new_links` replicas have connected since the record was written, and each may have followed another
         // primary meanwhile. If `confirm + new_links` replicas acknowledge a write, at least `confirm` never left, so
-        // the term continues. That takes another round trip: a replica can connect while `WAIT` blocks, so the
-        // connections must be counted before the write.
+        // the term continues.
+        //
+        // This check needs another round trip, because the connections must be counted before the write: a replica can
+        // connect while `WAIT` blocks.
         let needed = confirm.saturating_add(new_links);
         let is_verifying =
             matches!(step, Step::Verify { history: h, links: l, .. } if (h, l) == (history, links));
@@ -242,8 +247,8 @@ impl Confirmer {
 
     fn confirmation(&self, term: Term, reading: &Reading) -> Confirmation {
         let age = Duration::from_micros(reading.time - term.since);
-        // `wait` includes its own drift allowance. Any age beyond it was also measured on the server's clock, so allow
-        // for drift.
+        // `age` was measured on the server's clock. `wait` already includes a drift allowance, so only the part of
+        // `age` beyond `wait` needs one.
         let end_of = |wait: Duration| {
             reading.received.after(wait).before(age - self.drift.share(age.saturating_sub(wait)).min(age))
         };
@@ -272,12 +277,14 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// For a connection whose first confirmation was sent at `sent`. An idle one is confirmed every `idle_interval`.
+    /// The schedule of a connection whose first confirmation was sent at `sent`. While the connection is idle, it is
+    /// confirmed every `idle_interval`.
     pub fn new(idle_interval: Duration, sent: Instant) -> Self {
         Self { idle_interval, last_sent: sent, last_request: None, is_in_flight: true, failing_since: None }
     }
 
-    /// Requests are about to be sent. Poll before sending them, so that a due confirmation is answered first.
+    /// Records that requests are about to be sent. Call `poll_due` before sending them, so that a due confirmation is
+    /// answered first.
     pub fn handle_requests(&mut self, now: Instant) {
         self.last_request = Some(now);
     }
@@ -288,8 +295,8 @@ impl Schedule {
         self.failing_since = (!is_confirmed).then(|| self.failing_since.unwrap_or(now));
     }
 
-    /// Whether to send a confirmation now. It replaces one in flight that has already expired, as after a pause of the
-    /// client.
+    /// Whether to send a confirmation now. If one is in flight, the next is due only once that one has expired, for
+    /// example after a pause of the client.
     pub fn poll_due(&mut self, now: Instant) -> bool {
         let is_in_use = self.last_request.is_some_and(|last| now.since(last) < IN_USE_FOR);
         let interval = match () {

@@ -12,8 +12,8 @@ use super::Doubt;
 /// How long a cleanup outlasts the latest expiry of its key, to allow for the command's time in transit.
 pub const TRANSIT_MARGIN: Duration = Duration::from_secs(1);
 
-/// How long a cleanup for an unanswered set waits for an unresponsive node. A paused node executes the set when it
-/// resumes, so the TTL is no bound; this one is for nodes that never return.
+/// How long a cleanup for an unanswered set waits for an unresponsive node. The key's TTL does not bound the wait,
+/// because a paused node executes the set whenever it resumes. This limit exists for nodes that never return.
 pub const LONGEST_SILENCE: Duration = Duration::from_secs(600);
 
 /// A pending deletion of one owner on one node.
@@ -33,7 +33,7 @@ pub struct Cleanup {
     ends: Instant,
     /// The latest expiry of a key created by an unanswered write that is executed late.
     late_until: Instant,
-    /// The longest lifetime of such a key: its TTL, the drift allowance and [`TRANSIT_MARGIN`].
+    /// The longest lifetime of a key that is created late: its TTL, the drift allowance and [`TRANSIT_MARGIN`].
     key_lifetime: Duration,
     /// Whether the node has replied to a release of this cleanup.
     has_replied: bool,
@@ -64,7 +64,8 @@ impl Cleanup {
         }
     }
 
-    /// Makes the cleanup a hand-over, for a node that may keep the key's queue. That also removes the owner's entry.
+    /// Makes the cleanup send a hand-over, for a node that may keep the key's queue. The hand-over also removes the
+    /// owner's queue entry.
     pub fn in_queue(mut self, client: ClientId, hand_over: Ttl) -> Self {
         self.queue = Some((client, hand_over));
         self
@@ -80,7 +81,7 @@ impl Cleanup {
     }
 
     /// Records that by `now` the server had closed this client's connections older than `before`, so their writes are
-    /// no longer in flight. If no other write is, the next reply settles the cleanup.
+    /// no longer in flight. If no other write is in flight, the next reply settles the cleanup.
     pub fn handle_connections_closed(&mut self, before: ConnectionId, now: Instant) {
         let was_answered = self.doubt.is_answered();
         self.doubt.handle_connections_closed(before);
@@ -115,13 +116,14 @@ impl Cleanup {
         self.ends.max(self.late_until).max(self.doubt.queued_until.after(TRANSIT_MARGIN))
     }
 
-    /// Applies a reply to the compare-and-delete; `None` if it settles the cleanup.
+    /// Applies a reply to the compare-and-delete. Returns the cleanup that remains, or `None` if the reply settles it.
     ///
-    /// Any definite reply shows that the owner has left the queue. The first one also shows that the node is running,
-    /// so the key of an unanswered set expires within one [`key_lifetime`](Self::key_lifetime).
+    /// A reply that shows that the release was executed also shows that the owner has left the queue. The first such
+    /// reply proves that the node is running, so the key of an unanswered set expires within one
+    /// [`key_lifetime`](Self::key_lifetime).
     ///
-    /// A poll from a dead connection may still be executed later. It can give the owner one reservation, or queue it
-    /// again; then the client receives at most one wake-up, and passes the key on.
+    /// A poll from a dead connection may still be executed later, and give the owner one reservation or queue it again.
+    /// The client then receives at most one wake-up, and passes the key on to the next waiter.
     pub fn after(mut self, connection: ConnectionId, reply: &Reply, now: Instant) -> Option<Self> {
         if self.doubt.is_settled_by(connection, reply) {
             return None;

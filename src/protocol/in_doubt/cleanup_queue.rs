@@ -49,8 +49,8 @@ pub struct Settled {
 pub struct CleanupCounts {
     /// The number of pending cleanups.
     pub open: usize,
-    /// Until when `close` should wait. After that, each node with pending cleanups has been silent for longer than its
-    /// keys last.
+    /// Until when `close` should wait for the pending cleanups. After this time, each of their nodes has been silent
+    /// for longer than the lifetime of the keys to be deleted.
     pub worth_waiting: Instant,
     pub settled: Settled,
 }
@@ -73,8 +73,8 @@ struct OpenCleanup {
     /// When the next attempt is due; `None` while one is in flight.
     due: Option<Instant>,
     repetitions: u32,
-    /// The server closed old connections after the attempt in flight was sent, so its reply may predate their last
-    /// writes.
+    /// The server closed old connections after the attempt in flight was sent. That attempt may have been executed
+    /// before the last writes on those connections.
     forgotten: bool,
 }
 
@@ -129,7 +129,7 @@ impl CleanupQueue {
             node.last_activity = now;
         }
         let blocked = match reply {
-            // Nothing signals that a full backlog has drained, and that takes only a few round trips, so retry soon.
+            // A full backlog drains within a few round trips, and no event signals it, so retry soon.
             Reply::NotSent(NotSent::Backlog) => Some(FIRST_PAUSE),
             Reply::NotSent(_) => Some(LONGEST_PAUSE),
             _ => None,
@@ -184,13 +184,15 @@ impl CleanupQueue {
         self.nodes.entry(node).or_default().forgotten = (before, now);
         self.change_all(node, |entry| match entry.due {
             Some(_) => entry.cleanup.handle_connections_closed(before, now),
-            // The reply to the attempt in flight may predate those writes, so apply the change after that reply.
+            // The attempt in flight may have been executed before the closed connections' last writes, so apply the
+            // change only after its reply.
             None => entry.forgotten = true,
         });
         self.handle_usable(node, now);
     }
 
-    /// Nothing listens at the node's address, so writes that the old process had not executed never will be.
+    /// Records that nothing listens at the node's address. The old server process is gone, so it can no longer execute
+    /// any pending write.
     pub fn handle_gone(&mut self, node: NodeId, now: Instant) {
         let since = *self.nodes.entry(node).or_default().gone.get_or_insert(now);
         if since == now {

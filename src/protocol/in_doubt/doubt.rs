@@ -24,7 +24,8 @@ pub struct Doubt {
     written: bool,
     /// The latest expiry of the key, if unanswered commands are executed promptly.
     pub(super) expires_by: Instant,
-    /// The longest TTL requested so far. A `Duration` would take twice the space, for each node of each lease.
+    /// The longest TTL requested so far. It is not a `Duration`, which would take twice the space for every node of
+    /// every lease.
     longest_millis: u64,
     /// Until when the owner may be in the node's queue and be handed the key, unless a reply shows that it has left.
     pub(super) queued_until: Instant,
@@ -54,8 +55,8 @@ impl Doubt {
         self.lengthened(now, ttl);
     }
 
-    /// Records a queue poll that was handed to a connection. The owner may get a reservation with the TTL `hand_over`,
-    /// immediately or at any time within `life`, the TTL of its queue entry.
+    /// Records a queue poll that was handed to a connection. `life` is the TTL of the queue entry. At any time while
+    /// the entry exists, the owner may get a reservation with the TTL `hand_over`.
     pub fn polled(&mut self, connection: ConnectionId, now: Instant, hand_over: Ttl, life: Duration) {
         self.wrote(connection, now, hand_over);
         self.queued_until = self.queued_until.max(now.after(life));
@@ -128,13 +129,13 @@ impl Doubt {
         self.granted |= std::mem::take(&mut self.unanswered_earlier) > 0 || unanswered_here > 0;
     }
 
-    /// Whether all unanswered writes are on this connection, so that the node executes them before any later command on
-    /// it.
+    /// Whether all unanswered writes are on this connection. If so, the node executes them before any later command on
+    /// the same connection.
     pub fn is_all_on(&self, connection: ConnectionId) -> bool {
         self.connection == connection && self.unanswered_elsewhere() == 0
     }
 
-    /// Clears the unanswered writes after a deletion that settles them.
+    /// Forgets the unanswered writes. Call it after a deletion has proved that none of them can recreate the key.
     pub(super) fn handle_deleted(&mut self) {
         (self.unanswered_here, self.unanswered_earlier, self.handed_on) = (0, 0, false);
     }
@@ -158,7 +159,7 @@ impl Doubt {
         self.written
     }
 
-    /// Whether the node certainly has nothing of this owner, now and later.
+    /// Whether the node certainly does not have this owner's key, and no write in flight can create it.
     pub fn is_clear(&self) -> bool {
         !self.granted && self.is_answered()
     }
@@ -167,8 +168,8 @@ impl Doubt {
     /// 4).
     ///
     /// A node executes one connection's commands in order, so "deleted" or "not ours" covers all writes on the same
-    /// connection. An unanswered write on another connection may still arrive. Then only "deleted" is proof, and only
-    /// if no other write can have created the key.
+    /// connection. An unanswered write on another connection may still arrive. In that case only "deleted" is proof,
+    /// and only if that write alone can have created the deleted key.
     pub fn is_settled_by(&self, connection: ConnectionId, reply: &Reply) -> bool {
         let elsewhere = self.unanswered_elsewhere();
         let unanswered = elsewhere.saturating_add(self.unanswered_here);

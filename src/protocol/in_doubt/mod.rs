@@ -1,8 +1,8 @@
 //! Tracks which keys this client may have left on a node, and deletes them. Upholds rules 3 and 4.
 //!
-//! A lease keeps a [`Doubt`] per node: the writes whose outcome is unknown. A release or undo turns it into a
-//! [`Cleanup`], which travels with the command. If the reply does not prove the key gone, the [`CleanupQueue`] retries
-//! the command.
+//! A lease keeps a [`Doubt`] per node: the writes whose outcome is unknown. A release or undo turns the doubt into a
+//! [`Cleanup`], which is attached to the command. If the reply does not prove that the key is gone, the
+//! [`CleanupQueue`] retries the command.
 
 mod cleanup;
 mod cleanup_queue;

@@ -9,8 +9,9 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::{Ttl, Validity};
 
 impl Lease {
-    /// Starts resuming a lease from another process, with an extension on all nodes. It is held if Q nodes confirm the
-    /// owner before the original deadline. [`Event::Held`] or [`Event::Failed`] follows; a failure releases nothing.
+    /// Starts resuming a lease from another process, with an extension on all nodes. The lease is held if Q nodes
+    /// confirm the owner before the original deadline. [`Event::Held`] or [`Event::Failed`] follows; a failure releases
+    /// nothing.
     pub fn resume(
         terms: Terms,
         key: Key,
@@ -25,7 +26,7 @@ impl Lease {
         lease.longest = longest.max(terms.ttl);
         let doubt = if owed { Doubt::transferred } else { Doubt::known };
         lease.doubts.fill(doubt(now, lease.longest));
-        // The other process does not transfer which grants counted, so assume that all did.
+        // The other process does not say which nodes' grants counted, so assume that all did.
         lease.voters = terms.quorum.all();
         lease
     }
@@ -42,7 +43,7 @@ impl Lease {
         self.longest
     }
 
-    /// Whether every write of this owner has had its reply, so that none is in flight.
+    /// Whether every command that can create this owner's key has had its reply.
     pub fn is_answered(&self) -> bool {
         self.doubts.iter().all(Doubt::is_answered)
     }
@@ -50,8 +51,8 @@ impl Lease {
     /// Starts an extension on all nodes; [`Event::Extended`] or [`Event::NotExtended`] follows. An undecided earlier
     /// extension is abandoned, and its replies are ignored.
     ///
-    /// The TTL that is sent covers at least the remaining validity, even if `ttl` is shorter. So a node without
-    /// scripts, which overwrites the TTL, cannot expire the key while the holder relies on it.
+    /// The TTL that is sent covers at least the remaining validity, even if `ttl` is shorter. A node without scripts
+    /// overwrites the key's TTL, so a shorter one could expire the key while the holder relies on it.
     ///
     /// An expired lease is never revived (rule 7); it is released instead.
     pub fn extend(&mut self, ttl: Ttl, now: Instant) {
@@ -68,8 +69,8 @@ impl Lease {
 
     pub(super) fn extended(&mut self, asked: Ttl, sent: Ttl, now: Instant) {
         let Phase::Held(old) = self.phase else { return };
-        // The Q-th reply must be read before the old deadline. After it, another client may hold the lock on the nodes
-        // that replied earlier.
+        // The Q-th reply must be read before the old deadline. After that deadline, another client may hold the lock on
+        // the nodes that replied earlier.
         if !old.holds_at(now) {
             return self.lose(NotExtended::Expired);
         }
@@ -104,8 +105,8 @@ impl Lease {
         self.unsent = missing;
     }
 
-    /// Handles a reply that arrives after the verdict. After a confirmed extension, a missing key is healed. After an
-    /// unconfirmed one, the reply may prove that the lock is lost.
+    /// Handles a reply that arrives after the verdict. If the extension was confirmed, a node that reports a missing
+    /// key is healed. If it was not confirmed, the reply may prove that the lock is lost.
     pub(super) fn straggler(&mut self, node: NodeId, absent: bool, now: Instant) {
         if !self.validity().is_some_and(|validity| validity.holds_at(now)) {
             return;

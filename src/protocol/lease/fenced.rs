@@ -19,8 +19,8 @@ impl Lease {
         self.fencing.as_ref().map(|fencing| fencing.carry())
     }
 
-    /// Lets the counter in a reply raise the token, whether or not its grant counts. Counters that arrive after the
-    /// verdict are ignored, since Q nodes with the token suffice.
+    /// Takes the counter in a reply into account for the token, whether or not the grant counts as a vote. Counters
+    /// that arrive after the verdict are ignored, because only Q nodes need to have the token.
     pub(super) fn see_number(&mut self, call: CallId, reply: &Reply) {
         if let (true, Reply::Fenced(number)) = (self.collects_counters(call), reply)
             && let Some(fencing) = &mut self.fencing
@@ -37,8 +37,10 @@ impl Lease {
         }
     }
 
-    /// Whether the reply has no counter or an acceptable one. If its counter corroborates another node's implausible
-    /// one, that node's grant is counted now.
+    /// Returns `false` if the reply has an implausibly high counter that no other node has corroborated.
+    ///
+    /// This reply may itself corroborate an earlier grant that was held back for such a counter. The earlier grant is
+    /// then recorded as a vote.
     pub(super) fn accepts_counter(&mut self, answer: &Answer, reply: &Reply, now: Instant) -> bool {
         let (true, Reply::Fenced(number)) = (self.collects_counters(answer.call), &answer.reply) else {
             return true;
@@ -73,7 +75,8 @@ impl Lease {
         }
     }
 
-    /// Ignores a raise on a node that granted no claim: its key may be a short-lived reservation of the queue.
+    /// Discards a successful raise from a node that granted no claim. That node may have the key only as a queue
+    /// reservation, which expires before the lease does.
     pub(super) fn weigh_raise(&self, node: NodeId, reply: Reply) -> Reply {
         let raising = matches!(self.request, Purpose::Raise(_)) && reply.is_granted();
         match &self.fencing {
@@ -87,7 +90,7 @@ impl Lease {
         acquiring && call == self.call && self.round.verdict() == Verdict::Pending
     }
 
-    /// Whether the acquire needs no raise round.
+    /// Whether the acquire can skip the raise round: it is unfenced, or Q nodes already have the highest counter.
     pub(super) fn is_agreed(&self) -> bool {
         self.fencing.as_ref().is_none_or(|fencing| fencing.is_agreed(self.terms.quorum))
     }

@@ -51,8 +51,8 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Adapts the timeouts to the slowest node's round trip. They are capped where a grant would leave less than the
-    /// minimum validity.
+    /// Adapts the timeouts to the slowest node's round trip. The adapted timeouts are capped, because a grant that
+    /// leaves less than the minimum validity is not worth waiting for.
     #[must_use]
     pub fn adapted(self, slowest: RoundTrip) -> Self {
         let Timeouts { reply, limit: Some(limit) } = self.timeouts.adapted(slowest) else { return self };
@@ -78,8 +78,8 @@ pub struct ToSend {
     /// Identifies the round within the lease. The reply must carry it back.
     pub call: CallId,
     pub operation: Operation,
-    /// For a release: the cleanup to queue if its reply leaves the key in doubt. It travels with the command so that it
-    /// outlives the lease.
+    /// For a release: the cleanup to queue if the reply does not prove that the key is gone. The cleanup is attached to
+    /// the command because the lease may be dropped before the reply arrives.
     pub cleanup: Option<Cleanup>,
 }
 
@@ -92,8 +92,8 @@ pub struct Options {
     pub queues: Option<QueueNodes>,
     /// The key has or recently had waiters, so the release starts with a hand-over instead of checking first.
     pub contended: bool,
-    /// The queue node's reservation, if this is a waiter's claim. After a failure the undo skips that node, so that the
-    /// waiter can keep the reservation: see [`Lease::surrender`].
+    /// The queue node's reservation, if this acquire is a waiter's claim. If the claim fails, the undo skips that node
+    /// so that the waiter can keep the reservation: see [`Lease::surrender`].
     pub reservation: Option<Reservation>,
     /// Makes the lease fenced, with a new token ([`Fence::Advance`]) or a resumed one ([`Fence::Carry`]). If the
     /// granting nodes' counters disagree, the acquire takes a second round; validity still counts from before the
@@ -111,15 +111,17 @@ pub struct Options {
 pub struct Resumed {
     /// The longest TTL ever requested for the key.
     pub longest: Ttl,
-    /// The original deadline. It may be [`Instant::FAR_FUTURE`] only if no write of the owner is in flight: then a node
-    /// that has the owner has had it since the acquire, with no other holder in between.
+    /// The original deadline, before which the resume must succeed.
+    ///
+    /// [`Instant::FAR_FUTURE`] is allowed only if no write of the owner is in flight. In that case a node that still
+    /// has the owner has had it since the acquire, with no other holder in between.
     pub before: Instant,
     /// Whether a write from the other process may still be in flight. This process will never see its reply.
     pub owed: bool,
 }
 
-/// The call ID of an undo. An undo starts no round, so that the report keeps the votes of the failed one; its cleanups
-/// track the outcome.
+/// The call ID of an undo. An undo has no round of its own, so that the report keeps the votes of the failed round. Its
+/// outcome is tracked by cleanups instead.
 pub const UNDO: CallId = CallId(u64::MAX);
 
 /// The result of an acquire, extension or release.
@@ -163,7 +165,7 @@ impl fmt::Display for Failure {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotExtended {
-    /// Too few nodes confirmed. The old validity stays. Try again within it.
+    /// Too few nodes confirmed. The old validity still applies, and the extension can be retried until it ends.
     Unconfirmed,
     /// Too few nodes still have this owner. The lease is over.
     Lost,
@@ -177,7 +179,7 @@ pub enum Released {
     Confirmed,
     /// The key had already expired or been lost.
     Gone,
-    /// The lock was lost, and most of the nodes that deny this owner have another one.
+    /// The lock was lost, and most of the nodes that no longer have this owner have another owner.
     TakenOver,
     /// Too few nodes replied. Cleanups keep retrying.
     Unconfirmed,
@@ -194,7 +196,7 @@ pub enum End {
     Expired,
     /// Too few nodes still have this owner.
     Lost,
-    /// Too few nodes still have this owner, and most of those that deny it have another owner.
+    /// Too few nodes still have this owner, and most of the nodes that reported the loss have another owner.
     TakenOver,
     /// It reached `max_hold`.
     MaxHoldReached,
@@ -208,7 +210,7 @@ enum Purpose {
     Acquire(Asking),
     /// Second fenced round: raises the granting nodes' counters to the token.
     Raise(Carry),
-    /// Confirms a transferred lease, which must succeed before this deadline.
+    /// Confirms a transferred lease. The round must succeed before the deadline `before`.
     Resume {
         before: Instant,
     },
@@ -245,7 +247,7 @@ pub struct Lease {
     /// The longest TTL ever sent, which bounds how long a cleanup must be retried.
     longest: Ttl,
     doubts: PerNode<Doubt>,
-    /// The nodes that, as far as known, have had the key continuously since a grant that counted.
+    /// The nodes whose grant counted and that, as far as the client knows, have had the key ever since.
     voters: NodeSet,
     event: Option<Event>,
     /// The deadline set by `max_hold`.
@@ -258,8 +260,8 @@ pub struct Lease {
     round_trip: Duration,
     /// The queue node that reserved the key for this claim.
     reserved_by: Option<NodeId>,
-    /// The waiter's polls that were unanswered when its claim began: their connection, and how many. Their replies
-    /// never reach the lease, but the first reply to a claim on that connection proves that they were executed.
+    /// The connection and number of the waiter's polls that were unanswered when its claim began. The lease never sees
+    /// their replies. A reply to a claim on the same connection proves that the node has executed them.
     unanswered_polls: (ConnectionId, u8),
     /// Whether the claim failed and the waiter has not yet taken back its reservation with [`Lease::surrender`].
     can_surrender: bool,
@@ -327,8 +329,8 @@ impl Lease {
         lease
     }
 
-    /// Makes the acquire retry refusing nodes within its round, as a claim after a wake-up does. Call it before the
-    /// first send.
+    /// Makes the acquire retry, within the same round, the nodes that refuse it. A woken waiter's claim uses this. Call
+    /// it before the first send.
     pub fn retry_refusals(&mut self) {
         let started = self.round.started();
         let budget = RetryBudget::new(self.terms.quorum, started, started.after(self.terms.timeouts.reply));
@@ -391,15 +393,15 @@ impl Lease {
     }
 
     /// Whether this is the first request to the node in a round that retries refusals. The previous holder has just
-    /// released there, so a plain set is likely to succeed, and is cheaper than a script. If it fails, the retry is a
-    /// claim.
+    /// released the key, so a plain set is likely to succeed, and is cheaper than a script. If the set is refused, the
+    /// retry is a claim.
     fn is_expected_free(&self, node: NodeId) -> bool {
         self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
     }
 
     fn next_unsent(&mut self) -> Option<NodeId> {
-        // Releases and claims after a hand-over visit the nodes in the same order, so that a claim does not overtake
-        // the release that frees its key. For other requests the order does not matter.
+        // A release and the next waiter's claim visit the nodes in the same order, so that the claim does not overtake
+        // the release. For other requests the order does not matter.
         let ordered = self.reserved_by.is_some() || matches!(self.request, Purpose::Release | Purpose::Undo);
         let Some(queues) = self.queues.filter(|_| ordered) else { return self.unsent.pop() };
         let node = queues.next(self.unsent)?;
@@ -432,17 +434,17 @@ impl Lease {
 
     /// The reply as it counts in the current round, given the node's vote eligibility.
     ///
-    /// A node in its restart delay cannot grant a lock. It can confirm an extension if it has had the key since a grant
-    /// that counted. If it lost the key and was healed, it cannot: another client may still rely on a vote that the
-    /// node lost.
+    /// A node in its restart delay cannot grant a lock. It can confirm an extension, but only if it has had the key
+    /// since a grant that counted. A key that was restored by healing does not qualify, because the node may also have
+    /// lost a grant on which another client still relies.
     pub fn weighed(&self, answer: &Answer) -> Reply {
         let (reply, eligibility) = (answer.reply.clone(), answer.eligibility);
         // A raise needs an eligible node just as a grant does.
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
-            // G5: without the old deadline, a key that a new primary got by replication does not prove that the lock
-            // never expired.
+            // G5: a new primary may have received the key by replication, which does not prove that the lock never
+            // expired. Without the old deadline to check, weigh the reply like a new grant.
             Purpose::Resume { before: Instant::FAR_FUTURE }
                 if matches!(eligibility, Eligibility::Confirmed { .. }) =>
             {
@@ -458,8 +460,8 @@ impl Lease {
     /// Processes a reply to a call of this or an earlier round.
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
         let reply = self.weighed(&answer);
-        // The mailbox may have held this grant without waking the driver. Record the time at which it was read, so that
-        // the report shows the node's real latency.
+        // A deferrable grant may have waited in the mailbox without waking the driver. Record the time at which it was
+        // read from the socket, so that the report shows the node's real latency.
         let may_have_waited =
             answer.reply.is_granted() && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let Answer { node, call, connection, creates, .. } = answer;
@@ -529,8 +531,8 @@ impl Lease {
         }
         let (started, timeouts) = (self.round.started(), self.terms.timeouts);
         Some(match self.phase {
-            // An extension may succeed until the validity ends, so wait that long. If a node has failed in this round,
-            // a new round could do better, so leave half of the time for it.
+            // An extension can succeed until the validity ends, so wait that long. But once a node has failed in this
+            // round, a new round could do better, so keep half of the remaining validity for a retry.
             Phase::Held(validity) if timeouts.limit.is_some() => match self.round.is_unanimous() {
                 true => validity.until(),
                 false => started.after((validity.remaining(started) / 2).max(timeouts.reply)),
@@ -539,8 +541,9 @@ impl Lease {
         })
     }
 
-    /// How many more grants in the current round cannot cause a send, an event or a new timeout, so that the driver
-    /// need not be woken for them. The same holds for all grants of earlier rounds. `None` if any reply may matter.
+    /// The grants for which the driver need not be woken, because they cannot cause a send, an event or a new timeout.
+    /// These are the next `count` grants of the current round, and all grants of earlier rounds. `None` if the driver
+    /// must see every reply at once.
     pub fn deferrable_grants(&self) -> Option<DeferrableGrants> {
         let is_plain = matches!(self.request, Purpose::Acquire(_) | Purpose::Release)
             && self.retry_budget.is_none()
@@ -678,7 +681,7 @@ impl Lease {
         self.event = Some(Event::Held(validity));
     }
 
-    /// The validity of an acquire, counted from before its first command.
+    /// The validity of an acquire, counted from before its first command. Fails if too little is left at `now`.
     fn fresh_validity(&self, now: Instant) -> Result<Validity, Failure> {
         let started = self.fencing.as_ref().map_or(self.round.started(), |fencing| fencing.started());
         let granted = Validity::new(started, self.terms.ttl, self.terms.drift);

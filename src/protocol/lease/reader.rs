@@ -1,5 +1,5 @@
-//! A lease that shares its key with other readers. Rounds, validity and cleanup are those of any lease; only the
-//! commands differ.
+//! A lease that shares its key with other readers. Rounds, validity and cleanup work as for an exclusive lease; only
+//! the commands differ.
 
 use super::{Lease, Purpose};
 use crate::protocol::message::{Key, Operation, ReaderAction};

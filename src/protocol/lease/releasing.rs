@@ -10,15 +10,15 @@ use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{self, QueueNodes};
 
 impl Lease {
-    /// After a failed claim, hands the queue node's [`Doubt`] back to the waiter, which keeps its reservation there. If
-    /// this is not called, [`Lease::abandon`] releases on that node too.
+    /// After a failed claim, returns the [`Doubt`] for the queue node, so that the waiter can keep its reservation on
+    /// that node. Without this call, [`Lease::abandon`] releases the reservation.
     pub fn surrender(&mut self) -> Option<Doubt> {
         let node = self.reserved_by.filter(|_| std::mem::take(&mut self.can_surrender))?;
         self.doubts.get(node.index()).copied()
     }
 
-    /// Updates the queue nodes before a release. If a node's marker has changed since the acquire, so has the ranking,
-    /// and waiters may be on the old or the new nodes.
+    /// Adds the current queue nodes before a release. The earlier ones are kept: a marker change since the acquire
+    /// alters the ranking of the nodes, so waiters may be on either set.
     pub fn note_queues(&mut self, queues: QueueNodes) {
         self.queues = self.queues.map(|earlier| queues.and_earlier(earlier));
     }
@@ -42,21 +42,21 @@ impl Lease {
         }
     }
 
-    /// The release as a bare deletion, for sending it again. Any hand-over is left to the pending cleanups.
+    /// The operation for repeating a release. It only deletes the key; any hand-over is left to the pending cleanups.
     pub fn plain_release(&self) -> Operation {
         let release = Operation::Release { key: self.key.clone(), owner: self.owner, asks: false };
         self.reader.iter().fold(release, |release, reader| self.for_reader(reader, release))
     }
 
-    /// Whether every node that is known to have set the key has replied to its release. Nodes that never replied to the
-    /// acquire are not waited for, so a hung one costs nothing.
+    /// Whether the release has been answered by every node whose earlier reply showed that it may have set the key.
+    /// Nodes that never replied to the acquire are left out, so a hung node causes no delay.
     pub fn is_undone(&self) -> bool {
         let may_have_set = self.round.may_have_set() | self.voters;
         !{ self.releasing }.any(|node| may_have_set.contains(node) || self.doubts[node.index()].is_granted())
     }
 
-    /// Whether an unanswered release is for a node that has not replied in this round. It may still be in the client's
-    /// send queue.
+    /// Whether a release may still be in the client's send queue: it is unanswered, and its node has not replied in the
+    /// current round either.
     pub fn has_unwritten_undo(&self) -> bool {
         !(self.releasing & (self.round.pending() | self.round.timed_out())).is_empty()
     }
@@ -71,7 +71,8 @@ impl Lease {
         (now < self.hold_until && self.end().is_none()).then_some(self.hold_until)
     }
 
-    /// Fails the acquire. The undo follows the sets on the same connections, so it cannot overtake them.
+    /// Fails the acquire and starts the undo. The undo is sent on the same connections as the sets, so it cannot
+    /// overtake them.
     pub(super) fn fail(&mut self, failure: Failure) {
         self.start_undo(End::NotAcquired);
         if let Some(node) = self.reserved_by {
@@ -124,17 +125,17 @@ impl Lease {
         })
     }
 
-    /// Whether the release on queue nodes is a hand-over from the start.
+    /// Whether queue nodes are sent a hand-over instead of a plain release.
     ///
-    /// Without known waiters, a release only deletes the key and checks for them, which is much cheaper. If it finds
-    /// one, its cleanup stays pending and sends the hand-over.
+    /// If no waiters are known, a plain release is much cheaper: it deletes the key and only checks for waiters. If the
+    /// check finds a waiter, the release's cleanup stays pending and sends the hand-over.
     pub(super) fn hands_over_at_once(&self) -> bool {
         self.contended || self.end() != Some(End::Released)
     }
 
-    /// Whether the release checks this node for waiters. Waiters queue on the best-ranked node of their list while it
-    /// is healthy, so other nodes are checked only if that one did not grant. A waiter that is missed polls within a
-    /// second.
+    /// Whether the release checks this node for waiters. Waiters queue on the best-ranked node of their list while that
+    /// node is healthy, so the other nodes are checked only if a best-ranked node did not grant. A waiter that the
+    /// check misses polls within a second anyway.
     pub(super) fn asks(&self, node: NodeId, queues: QueueNodes) -> bool {
         let has_granted = |best: NodeId| self.doubts.get(best.index()).is_some_and(Doubt::is_granted);
         queues.asked.contains(node) || !{ queues.asked }.all(has_granted)
@@ -154,21 +155,21 @@ impl Lease {
         }
     }
 
-    /// Whether too few nodes still have this owner. With two lists, denial by either suffices, because a client with
-    /// only that list may now hold the lock.
+    /// Whether too few nodes still have this owner. With two lists, losing the majority of either list is enough,
+    /// because a client that knows only that list may now hold the lock.
     pub(super) fn is_denied(&self) -> bool {
         !self.terms.quorum.is_reached_without(self.round.denied())
     }
 
-    /// Whether every list denies this owner. This is the test for a resume: a lock taken on one list never existed on
-    /// the other, and a client with the right list can still resume it.
+    /// Whether this owner has lost its majority in every list. A resume uses this stricter test: a lock that was taken
+    /// on one list never existed on the other, and a client with the right list can still resume it.
     pub(super) fn is_denied_by_each_list(&self) -> bool {
         let denied = self.round.denied();
         self.terms.quorum.lists().all(|list| (list - denied).len() < majority(list))
     }
 
-    /// Whether most of the denying nodes have another holder. A quorum cannot be required, because the round ends with
-    /// the deciding vote.
+    /// Whether most of the nodes that do not have this owner report another holder. Requiring a quorum of such reports
+    /// would not work, because the round is decided before all nodes have replied.
     pub(super) fn looks_taken_over(&self) -> bool {
         2 * self.round.held().len() > self.round.denied().len()
     }

@@ -1,7 +1,8 @@
 //! Retrying nodes that refuse a waiter's claim, within the same round.
 //!
-//! The previous holder's release may reach some nodes after the claim, and newcomers that are about to fail briefly
-//! occupy a minority. So a refusal becomes final only after two more round trips.
+//! A refusal is often temporary. The previous holder's release may reach a node after the claim, or a newcomer's
+//! failing attempt may hold a minority of the nodes for a moment. A refusal therefore becomes final only after two more
+//! round trips.
 
 use std::time::Duration;
 
@@ -9,17 +10,17 @@ use crate::protocol::message::Reply;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 
-/// Retries per node without a pause. The round trip is a pause in itself, and timers are coarse.
+/// How many retries per node are sent without a pause. Each already takes a round trip, and timers are coarse.
 const IMMEDIATE_RETRIES: u8 = 2;
 
-/// The first pause is the time since the round began divided by this. Each further pause doubles.
+/// The first pause is the round's elapsed time divided by this number. Each further pause doubles.
 const FIRST_PAUSE_DIVISOR: u32 = 8;
 
 /// About the time that a server needs for a command or two.
 const MIN_PAUSE: Duration = Duration::from_micros(50);
 
-/// How long refusals are retried, as a multiple of the time until a quorum first replied: the first request and two
-/// retries.
+/// How long refusals are retried, as a multiple of the time that a quorum took to reply. This allows for the first
+/// request and two retries.
 const BUDGET_ROUND_TRIPS: u32 = 3;
 
 /// The smallest budget. On a busy machine, round trips vary by more than their own length.
@@ -91,8 +92,8 @@ impl RetryBudget {
         Some(NodeId::new(index))
     }
 
-    /// Once the budget has ended, the next held-back refusal. Retries in flight are not included; their replies are
-    /// final.
+    /// Takes the next held-back refusal, once the budget has ended. Nodes with a retry in flight are skipped, because
+    /// the reply to that retry will be their vote.
     pub(super) fn poll_final(&mut self, now: Instant) -> Option<(NodeId, Reply)> {
         if now < self.until {
             return None;

@@ -1,5 +1,5 @@
-//! Auxiliary keys, and operations outside any lease. None of them can grant a lock, or free one that has not been
-//! revoked.
+//! Auxiliary keys, and operations outside any lease. These operations never grant a lock, and they free a lock only if
+//! it has been revoked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::protocol::validity::Ttl;
 /// The value of a key that readers share.
 pub const READERS: &[u8] = b"redquorum:readers";
 
-/// Precedes the former value of a revoked key.
+/// The prefix that a revocation puts in front of the key's value.
 pub const TOMBSTONE: &[u8] = b"revoked:";
 
 pub const MAX_READERS: usize = 10_000;
@@ -29,7 +29,7 @@ pub enum Auxiliary {
     WriteRecord { value: Arc<[u8]>, ttl: Ttl },
     /// Store a record unless one exists. Either way it exists afterwards, and the reply is a grant.
     RestoreRecord { value: Arc<[u8]>, ttl: Ttl },
-    /// Store a decimal number as a record. A higher number or a longer TTL that the record already has is kept.
+    /// Store a decimal number as a record. Neither the number nor the TTL of an existing record is ever lowered.
     RaiseCount { count: u32, ttl: Ttl },
     /// Read a record.
     ReadRecord,
@@ -101,13 +101,14 @@ pub fn auxiliary_key(key: &Key, prefix: &[u8], suffix: &[u8]) -> Key {
     Key::new(name)
 }
 
-/// Writes the name of an auxiliary key in pieces, without allocating. The name begins with the client's prefix, so that
-/// an ACL pattern covers it. It shares the cluster slot of `key`, unless that has a `}` but no hash tag. `scan.lua`
-/// derives the same names.
+/// Writes the name of an auxiliary key in pieces, without allocating. `scan.lua` derives the same names.
+///
+/// The name begins with the client's prefix, so that an ACL pattern for the prefix covers it. The name is in the same
+/// cluster slot as `key`, unless `key` contains a `}` but no hash tag.
 pub fn write_auxiliary_key(key: &[u8], prefix: &[u8], suffix: &[u8], mut write: impl FnMut(&[u8])) {
     if has_tag(key) {
         write(key);
-        // Otherwise `{k}` and `k` would share their auxiliary keys.
+        // Without the extra colon, the keys `{k}` and `k` would have the same auxiliary keys.
         if key.iter().rfind(|byte| **byte != b':') == Some(&b'}') {
             write(b":");
         }

@@ -9,8 +9,8 @@ macro_rules! helper_keys {
     ($($(#[$doc:meta])* $name:ident = $suffix:literal;)*) => {
         $($(#[$doc])* pub const $name: &[u8] = $suffix.as_bytes();)*
 
-        /// The suffixes of the client's own keys. A lock with such a name could be overwritten or deleted while it is
-        /// held.
+        /// The suffixes of the client's own keys. A lock whose name ends in one of them could be overwritten or deleted
+        /// while it is held.
         pub const RESERVED_SUFFIXES: &[&str] = &[$($suffix),*];
     };
 }
@@ -37,15 +37,15 @@ helper_keys! {
     ATTEMPTS_SUFFIX = ":redquorum:attempts";
     /// The record of a job's latest periods.
     HISTORY_SUFFIX = ":redquorum:history";
-    /// After the prefix: the node's marker.
+    /// The key of the node's marker, without the client's prefix.
     MARKER_KEY = "redquorum:node";
-    /// After the prefix: the hash of probe counters, one for each run of the server.
+    /// The key of the hash of probe counters, without the client's prefix. The hash has one field per server run.
     PROBE_COUNTERS_KEY = "redquorum:beat";
-    /// After the prefix: the sorted set of the node lists in use.
+    /// The key of the sorted set of node lists in use, without the client's prefix.
     LISTS_KEY = "redquorum:lists";
-    /// After the prefix: the term record of a replicated group.
+    /// The key of a replicated group's term record, without the client's prefix.
     TERM_KEY = "redquorum:term";
-    /// After the prefix: a key that never exists, on which permissions are tested.
+    /// The key on which ACL permissions are tested, without the client's prefix. It never exists.
     ABSENT_KEY = "redquorum:none";
 }
 
@@ -138,8 +138,8 @@ impl fmt::Display for Key {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Owner([u8; 16]);
 
-/// An owner on the wire: 32 upper-case hex digits. Several other libraries use lower case, so a waiter can tell whether
-/// the holder will hand the lock over.
+/// An owner on the wire: 32 upper-case hex digits. Several other libraries use lower case, so the format tells a waiter
+/// whether the holder is a redquorum client, which will hand the lock over.
 pub type OwnerHex = [u8; 32];
 
 impl Owner {
@@ -209,7 +209,7 @@ impl ClientId {
         Self(bytes)
     }
 
-    /// The client on the server: 32 upper-case hex digits.
+    /// The ID as stored on the server: 32 upper-case hex digits.
     pub fn to_hex(self) -> OwnerHex {
         Owner(self.0).to_hex()
     }

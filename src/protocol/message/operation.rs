@@ -8,7 +8,7 @@ use super::{Auxiliary, ClientId, Key, Owner};
 /// What a reader does with the key that it shares.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReaderAction {
-    /// Join the readers, unless the key has another value. The key is created or lengthened.
+    /// Join the readers, unless the key has another value. This creates the key or extends its TTL.
     Claim {
         ttl: Ttl,
         /// Refuse if a writer holds this gate.
@@ -23,14 +23,15 @@ pub enum ReaderAction {
     },
 }
 
-/// One operation on one node. A TTL counts from its execution, and `client` is the one that `owner` belongs to.
+/// One operation on one node. Each TTL counts from when the node executes the operation. Each `client` field names the
+/// client that `owner` belongs to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
     /// Set the key to this owner if it is absent.
     Set { key: Key, owner: Owner, ttl: Ttl },
-    /// `SET NX`, and raise the fencing counter to the candidate. These are separate plain commands, so the counter rises
-    /// even if the set is refused. If the set succeeds but the counter did not rise, the node layer follows up with a claim.
-    /// A grant is a [`Reply::Fenced`](super::Reply::Fenced).
+    /// `SET NX`, and raise the fencing counter to the candidate. These are separate plain commands, so the counter
+    /// rises even if the set is refused. If the set succeeds but the counter did not rise, the node layer follows up
+    /// with a claim. A grant is a [`Reply::Fenced`](super::Reply::Fenced).
     SetFenced {
         key: Key,
         owner: Owner,
@@ -68,13 +69,13 @@ pub enum Operation {
         /// [`Reply::Awaited`](super::Reply::Awaited), and an [`Operation::HandOver`] must follow.
         asks: bool,
     },
-    /// Release on a queue node: remove the owner's queue entry and, if the key is this owner's or absent, reserve it
-    /// for the first live waiter. With no waiter, delete it.
+    /// Release on a queue node. Remove the owner's queue entry. Then, if the key is this owner's or absent, reserve the
+    /// key for the first live waiter, or delete the key if there is no waiter.
     HandOver {
         key: Key,
         owner: Owner,
         client: ClientId,
-        /// The TTL of the next waiter's reservation, within which it must claim.
+        /// The TTL of the next waiter's reservation. The waiter must claim the key within this time.
         hand_over: Ttl,
     },
     /// Enter or poll the key's queue. If the key is free and no live waiter is ahead, reserve it for the owner.
@@ -112,7 +113,7 @@ impl Operation {
         ) || matches!(self, Self::Auxiliary { request, .. } if request.writes_record())
     }
 
-    /// Whether it extends one lease.
+    /// Whether the operation extends an exclusive or a reader's lease.
     pub fn extends(&self) -> bool {
         matches!(self, Self::Extend { .. } | Self::Reader { action: ReaderAction::Extend { .. }, .. })
     }

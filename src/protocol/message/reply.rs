@@ -36,9 +36,10 @@ pub enum Reply {
     HandedOver,
     /// The queue node reserved the key for this waiter. This is not a grant: the waiter must still claim it (rule 1).
     Reserved,
-    /// It is this waiter's turn to try a semaphore's slot. The slot's key is untouched.
+    /// It is this waiter's turn to try the semaphore slot with this number. The node has not reserved the slot's key.
     Offered(u8),
-    /// The semaphore's queue takes no waiters now, because others wait in the queues of single slots.
+    /// The semaphore's queue accepts no waiters now, because other clients are waiting in the queues of individual
+    /// slots.
     SlotQueuesInUse,
     /// The waiter is in the queue.
     Queued(Place),
@@ -122,7 +123,7 @@ pub enum Uncounted {
     SeveralServers,
     /// The node is a replicated group whose primary is not confirmed by a majority.
     Unconfirmed,
-    /// The key's fencing counter there is ahead of every clock, and of the other nodes' counters.
+    /// The node's fencing counter for the key is ahead of every clock, and of the other nodes' counters.
     Implausible,
 }
 
@@ -150,7 +151,7 @@ pub struct Place {
     pub ahead: Option<Owner>,
     /// The entry's sort key, which is its arrival time. Sending it again restores the position.
     pub score: u64,
-    /// Whether this poll created the entry, because it is new or the node had dropped it.
+    /// Whether this poll created the entry, because the waiter is new or the node had dropped its entry.
     pub entered: bool,
     /// The node's own time, in milliseconds since 1970.
     pub time: u64,

@@ -6,23 +6,23 @@ use super::MarkerSeen;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 
-/// How long after the first node was adopted (treated as new) others can be too. A node that connects later may have
-/// been used and restarted in the meantime.
+/// How long after the first adoption other nodes can still be adopted (treated as new). A node that connects later may
+/// have been used and restarted in the meantime.
 const ADOPTION_WINDOW: Duration = Duration::from_secs(1);
 
 /// How to date the marker of a node that has none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Adoption {
-    /// No client has used any of the nodes: date it from the server's start.
+    /// No client has used any of the nodes: date the marker from the server's start.
     Adopt,
-    /// The nodes may have been used, so this one may have lost data: date it now.
+    /// The nodes may have been used, so this node may have lost data: date the marker now.
     Renew,
     /// Too few nodes have been probed to decide.
     Undecided,
 }
 
 impl Adoption {
-    /// The age that the new marker gives to the data of a server with this uptime; `None` if none may be set yet.
+    /// How far to backdate the new marker of a server with this uptime; `None` if no marker may be set yet.
     pub fn age(self, uptime: Duration) -> Option<Duration> {
         match self {
             Self::Adopt => Some(uptime),
@@ -53,7 +53,7 @@ impl FirstUse {
         }
     }
 
-    /// Applies a probe. The canary survives a flush, so it proves earlier use even if the marker is gone.
+    /// Applies a probe. The canary script survives a flush, so it proves earlier use even if the marker is gone.
     pub fn handle_probe(&mut self, node: NodeId, marker: MarkerSeen, has_canary: bool) {
         if marker != MarkerSeen::Unread {
             self.probed.insert(node);
@@ -62,9 +62,11 @@ impl FirstUse {
             (has_canary || matches!(marker, MarkerSeen::Found(_))) && !self.adopted.contains(node);
     }
 
-    /// Decides how to date a node's marker. A node is adopted at most once, and only after all nodes were probed,
-    /// because a marker on any of them shows that the others lost theirs. If the caller cannot wait for all nodes, a
-    /// probed quorum gets markers dated now.
+    /// Decides how to date a node's marker.
+    ///
+    /// A node is adopted at most once, and only after all nodes were probed: a marker on any node would show that the
+    /// others have lost theirs. If `can_wait` is false, probing a quorum is enough for a decision, but the marker is
+    /// then dated now.
     pub fn decide(&mut self, node: NodeId, can_wait: bool, now: Instant) -> Adoption {
         let is_late = self.first_adopted_at.is_some_and(|first| now.since(first) >= ADOPTION_WINDOW);
         if self.was_used || self.adopted.contains(node) || is_late {

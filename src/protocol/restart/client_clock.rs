@@ -23,9 +23,9 @@ pub struct Jump {
     pub by: Duration,
     /// The uncertainty from the probes' round trips: the jump may be smaller by this much.
     pub within: Duration,
-    /// It happened after this time on the client's clock.
+    /// The jump happened after this time on the client's clock.
     pub after: Instant,
-    /// It happened before this time on the client's clock.
+    /// The jump happened before this time on the client's clock.
     pub before: Instant,
 }
 
@@ -45,7 +45,7 @@ pub struct Paused {
 }
 
 impl Paused {
-    /// The upper bound of its length.
+    /// The upper bound of the pause's length.
     pub fn by(self) -> Duration {
         self.jump.by
     }
@@ -55,8 +55,8 @@ impl Paused {
         self.jump.within
     }
 
-    /// Converts a time that was read from the uncorrected clock to the corrected one. `None` if it may lie on either
-    /// side of the pause.
+    /// Converts a time that was read from the uncorrected clock to the corrected clock. `None` if it is unknown whether
+    /// `moment` was before or after the pause.
     pub fn on_corrected(self, moment: Instant) -> Option<Instant> {
         if moment <= self.jump.after {
             Some(moment)
@@ -67,18 +67,19 @@ impl Paused {
         }
     }
 
-    /// Whether a node's jump can be this pause.
+    /// Whether this pause can have caused a node's jump.
     pub fn matches(self, jump: Jump) -> bool {
         self.jump.is_same(jump)
     }
 
-    /// Whether several nodes confirm it. With a single node, either clock may be at fault.
+    /// Whether several nodes confirm the pause. With a single node, the fault may be in its clock or in the client's.
     pub fn is_certain(self) -> bool {
         self.is_certain
     }
 
-    /// Whether the pause fully explains a node's jump. A node that jumped further than the others was also stepped. If
-    /// clock rates differ more than assumed, the only cost is an unnecessary restart delay.
+    /// Whether the pause fully explains a node's jump. If the node jumped further than the others, its own clock was
+    /// stepped as well. Clock rates that differ more than assumed look the same, but only cause an unnecessary restart
+    /// delay.
     pub fn clears(self, jump: Jump) -> bool {
         let limit = self
             .smallest_jump
@@ -127,7 +128,8 @@ impl ClientClock {
         self.last_pause
     }
 
-    /// Records a pause that another node list of this client has already corrected.
+    /// Records a pause for which the client's clock is already corrected, because another node list of this client
+    /// detected the pause.
     pub fn handle_pause(&mut self, pause: Paused) {
         self.last_pause = Some(pause);
     }

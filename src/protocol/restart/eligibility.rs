@@ -9,7 +9,8 @@ use crate::protocol::time::Instant;
 /// How often a client probes each node.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a probe stays valid, including time in suspend. Two intervals, so that one late probe suspends no vote.
+/// How long a probe stays valid, including time in which the client is suspended. It spans two probe intervals, so that
+/// one late probe does not cost the node its vote.
 pub const PROBE_VALIDITY: Duration = Duration::from_secs(10);
 
 /// Whether a node's grants count towards a quorum.
@@ -57,8 +58,8 @@ impl Eligibility {
             .map(|from| from.since(now))
     }
 
-    /// The eligibility at `now`, given a last probe that was sent at `probed` and is valid for `lasts`. An older probe
-    /// is no evidence: the node may have lost data while the client was paused.
+    /// The eligibility at `now`, given that the last probe was sent at `probed` and is valid for `lasts`. Once that
+    /// probe has expired, grants do not count: the node may have lost data while the client was paused.
     pub fn as_seen(self, probed: Instant, lasts: Duration, now: Instant) -> Self {
         match self {
             Self::CountsFrom(_) if now.since(probed) > lasts => Self::UNSEEN,
@@ -66,8 +67,8 @@ impl Eligibility {
         }
     }
 
-    /// Why a grant does not count in a round that began at `started`, or `None` if it counts. The start is the earliest
-    /// time at which the node can have executed the request.
+    /// Why a grant does not count in a round that began at `started`, or `None` if it counts. The round's start is used
+    /// because the node may have executed the request that early.
     pub fn objection(self, started: Instant) -> Option<Uncounted> {
         match self {
             Self::CountsFrom(from) | Self::Confirmed { from, .. } => {

@@ -1,8 +1,8 @@
 //! Detects nodes that are the same server, or that inherited another node's marker through replication.
 //!
-//! Equal run IDs prove that two addresses lead to one server. Equal markers suggest it, but a replica has its primary's
-//! marker and keeps it after promotion. Markers are therefore compared only between primaries, and the promoted node is
-//! the one that loses its vote until it has its own marker.
+//! Equal run IDs prove that two addresses lead to one server. Equal markers only suggest it, because a replica has its
+//! primary's marker and keeps it after promotion. Markers are therefore compared only between primaries. If one of the
+//! two is a promoted replica, it loses its vote until it has a marker of its own.
 
 use super::{Id, Role};
 
@@ -22,9 +22,9 @@ pub struct Identity {
 /// How a node duplicates another. A duplicate does not vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Double {
-    /// It is the same server as this earlier node, or cannot be distinguished from it.
+    /// The node is the same server as the earlier node at this index, or cannot be distinguished from it.
     SameAs(usize),
-    /// It is another server, but has the marker of this node, from the time when it was a replica.
+    /// The node is a different server, but it copied the marker of the node at this index while it was a replica.
     CopyOf(usize),
 }
 

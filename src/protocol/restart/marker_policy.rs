@@ -9,8 +9,8 @@ use super::{MarkerSeen, Reading};
 /// How far a marker's date may be ahead of the node's time. This tolerates small backward clock corrections.
 const MAX_FUTURE_MICROS: u64 = 60_000_000;
 
-/// How far ahead a replacement marker is dated. Other clients that detected the same loss then see that it is newer
-/// than their probe, and leave it alone.
+/// How far into the future a replacement marker is dated. Other clients that detected the same loss then see a marker
+/// that is newer than their probe, and do not replace it again.
 const REPLACEMENT_LEAD_MICROS: u64 = 200_000;
 
 /// The date of a new marker for data of this `age`. `now` is the node's time, in microseconds.
@@ -21,8 +21,8 @@ pub fn marker_date(now: u64, age: Duration, replaces: bool) -> u64 {
 
 /// Decides when to write one node's marker.
 ///
-/// The methods' `shares_server` argument is true if another node in the list is the same server or has the same marker.
-/// An outdated marker is then ignored, because the apparent data loss is not real.
+/// The methods take `shares_server`, which is true if another node in the list is the same server or has the same
+/// marker. In that case an outdated marker is not replaced, because the apparent data loss is not real.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MarkerPolicy {
     /// Whether the marker exists; `None` if it cannot be read.
@@ -43,16 +43,20 @@ impl MarkerPolicy {
         self.is_forbidden = was_refused || (self.is_forbidden && !is_new_connection);
     }
 
-    /// Whether the marker is missing, undated, or older than a loss that new clients cannot detect. An existing marker
-    /// must be replaced atomically, because a new client might take a node without one for unused.
+    /// Whether a new marker must be written: the present one is missing, undated, or older than a loss that new clients
+    /// cannot detect.
+    ///
+    /// An existing marker must be replaced atomically, because a new client might treat a node without a marker as
+    /// unused.
     pub fn needs_marker(&self, memory: &Memory, shares_server: bool) -> bool {
         let is_unusable = self.is_undated || (memory.is_marker_outdated() && !shares_server);
         self.is_present == Some(false)
             || (is_unusable && !self.is_forbidden && memory.eligibility() != Eligibility::Replica)
     }
 
-    /// Whether the canary may be loaded. On a replica it would hide a later promotion, and with an outdated marker it
-    /// would make new clients trust that marker.
+    /// Whether the canary script may be loaded. The canary tells new clients that the server has already been used as a
+    /// primary. On a replica it would hide a later promotion. Next to an outdated marker it would make new clients
+    /// trust that marker.
     pub fn may_leave_canary(&self, memory: &Memory, shares_server: bool) -> bool {
         self.is_present == Some(true)
             && memory.eligibility() != Eligibility::Replica

@@ -16,8 +16,8 @@ const CLOCK_STEP_THRESHOLD: Duration = Duration::from_secs(1);
 /// After a node's clock jumps, the other nodes get this long to show that it was really the client's clock that paused.
 pub const CLOCK_SETTLES: Duration = Duration::from_secs(1);
 
-/// A durable restart is trusted only if it happened this soon after the last probe. The probe counter cannot reveal the
-/// loss of writes made after that probe.
+/// A restart of a server that fsyncs every write is trusted only if it happened this soon after the last probe. The
+/// probe counter cannot reveal the loss of writes made after that probe.
 const MAX_RESTART_GAP: Duration = Duration::from_secs(60);
 
 /// How many earlier run IDs are kept to recognise servers that alternate behind one address.
@@ -32,8 +32,8 @@ const ALTERNATION_HOLDOFF: Duration = Duration::from_secs(60);
 /// client detected a possible loss. A restart, a changed role, marker or replication history, a rollback and a clock
 /// step each count as a possible loss.
 ///
-/// A restart is exempt if both runs fsync every write, the marker is unchanged, the probe counter is intact, and the
-/// new run began within a minute after the last probe.
+/// A restart does not count as a loss if both runs fsync every write, the marker is unchanged, the probe counter is
+/// intact, and the new run began within a minute after the last probe.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Memory {
     delay: Option<RestartDelay>,
@@ -63,13 +63,14 @@ pub struct Memory {
     jump: Option<Jump>,
     /// The most recent forward jump that no pause of the client has explained.
     unexplained_jump: Option<Jump>,
-    /// `clock_delay_until` and `pending_step` as they were before that jump, to restore if a pause explains it.
+    /// The values of `clock_delay_until` and `pending_step` before `unexplained_jump`. They are restored if a pause of
+    /// the client explains the jump.
     before_jump: (Instant, Option<(Id, Instant)>),
     /// The last pause of the client's clock that has been applied to the fields above.
     applied_pause: Option<Paused>,
-    /// A marker that predates a loss which new clients cannot detect. It must be replaced to warn them.
+    /// A marker that predates a loss which new clients cannot detect. Replacing the marker tells them about the loss.
     outdated_marker: Option<Id>,
-    /// The marker at the time of a forward jump, and when the jump was seen. It becomes outdated after
+    /// The marker at the time of a forward jump, and when the jump was seen. The marker becomes outdated after
     /// [`CLOCK_SETTLES`], unless a pause of the client explains the jump.
     pending_step: Option<(Id, Instant)>,
 }
@@ -80,8 +81,8 @@ impl Memory {
         Self { delay, ..Self::default() }
     }
 
-    /// Declares the node a replicated group. A run ID that returns is then a failback, and does not indicate a load
-    /// balancer.
+    /// Declares the node a replicated group. If an earlier run ID then reappears, it indicates a failback and not a
+    /// load balancer.
     pub fn expect_failovers(&mut self) {
         self.expects_failovers = true;
     }
@@ -117,15 +118,16 @@ impl Memory {
         self.postpone_vote(&bound, now)
     }
 
-    /// The node refused the increment. The last known value no longer tracks its writes, so it is discarded.
+    /// Handles a refused increment of the probe counter. The remembered value no longer tracks the node's writes, so it
+    /// is discarded.
     pub fn handle_refused_count(&mut self) {
         self.probe_counter = ProbeCounter::default();
     }
 
     fn postpone_vote(&mut self, bound: &AgeBound, now: Instant) -> Option<Evidence> {
         let (delay, age) = (self.delay?, bound.age?);
-        // If the restart delay has already ended, `from` is in the past. So the node also votes in a round that began
-        // before this probe, while the client was connecting.
+        // If the restart delay has already ended, `from` lies in the past. That lets the node vote in a round that
+        // began before this probe, while the client was still connecting.
         let excess = age.saturating_sub(delay.min_age);
         let from = now
             .after(delay.min_age.saturating_sub(age))
@@ -156,11 +158,12 @@ impl Memory {
         self.unexplained_jump.is_some()
     }
 
-    /// Applies a pause of the client's clock, which has been advanced to make up for it: converts the stored times to
-    /// the corrected clock. Returns whether the pause fully explains a jump that was attributed to this node.
+    /// Converts the stored times after the client's clock was advanced to make up for a pause. Returns whether the
+    /// pause fully explains a jump that was attributed to this node.
     pub fn handle_pause(&mut self, pause: Paused) -> bool {
         if self.applied_pause.replace(pause) != Some(pause) {
-            // The correction may be too large by this much, which must not shorten a running delay.
+            // The clock may have been advanced too far, by up to `pause.within()`. That error must not shorten a
+            // running delay.
             self.votes_from = self.votes_from.after(pause.within());
             self.clock_delay_until = self.clock_delay_until.after(pause.within());
             self.before_jump.0 = self.before_jump.0.after(pause.within());
@@ -284,7 +287,8 @@ impl Memory {
         self.role = reading.role.or(self.role);
     }
 
-    /// Detects a restart of a server without a run ID: its uptime must have grown by the time between the two probes.
+    /// Detects a restart of a server without a run ID. Without a restart, the uptime grows by the time between the two
+    /// probes.
     fn uptime_shows_restart(&self, reading: &Reading) -> bool {
         let (Some(before), Some(run)) = (self.run, reading.run) else { return false };
         let (Some(earlier), Some(uptime), None) = (before.uptime, run.uptime, before.id.and(run.id)) else {
@@ -298,9 +302,11 @@ impl Memory {
             || uptime.saturating_sub(tolerance) > earlier.saturating_add(longest)
     }
 
-    /// Whether the new run is a different server and not a restart: it was already running at the last probe, or it has
-    /// a previous replication ID, as a promoted replica does. Any previous ID counts, because the known ID may have
-    /// changed since the last probe. A replica's marker and counters are copies and prove nothing.
+    /// Whether the new run is a different server rather than a restart. That is so if it was already running at the
+    /// last probe, or if it reports a previous replication ID, as a promoted replica does.
+    ///
+    /// The previous ID is not compared with the known one, which may have changed since the last probe. A matching
+    /// marker or probe counter proves nothing, because a replica has copies of both.
     fn is_replaced(&self, run: Run, reading: &Reading) -> bool {
         let ran_before = run.uptime.is_some()
             && self.last_probe_sent.is_some_and(|probed| run.latest_start(reading.received) < probed);
@@ -313,8 +319,8 @@ impl Memory {
         self.last_probe_sent.is_some_and(|probed| start.since(probed) <= MAX_RESTART_GAP)
     }
 
-    /// Remembers the previous run ID. A restart never reuses one, so if `run` was seen before, several servers share
-    /// the address.
+    /// Remembers the previous run ID. A restart never reuses a run ID, so if `run` was seen before, several servers
+    /// share the address.
     fn record_run_change(&mut self, before: Option<Id>, run: Option<Id>, now: Instant) {
         if !self.expects_failovers && run.is_some() && self.earlier_runs.contains(&run) {
             let min_age = self.delay.map(RestartDelay::min_age).unwrap_or_default();
@@ -324,7 +330,7 @@ impl Memory {
         self.run_changes += 1;
     }
 
-    /// Returns whether the node's clock jumped forward, which may also be a pause of the client's clock.
+    /// Returns whether the node's clock jumped forward. A pause of the client's clock looks the same.
     fn check_clock(&mut self, reading: &Reading, bound: &mut AgeBound) -> bool {
         self.jump = None;
         let Some(time) = reading.time else { return false };
@@ -349,8 +355,8 @@ impl Memory {
         ahead
     }
 
-    /// Flags the marker as outdated after a loss that a new client could not detect, that is, anything but a restart or
-    /// a missing marker.
+    /// Flags the marker as outdated after a loss that a new client could not detect, such as a rollback, a role change
+    /// or a forward clock step. New clients detect a restart or a missing marker by themselves.
     ///
     /// `before` holds the marker and the node's time from the previous probe. `ahead` is true if the node's clock has
     /// jumped forward since then.
@@ -361,8 +367,8 @@ impl Memory {
         bound: &AgeBound,
         reading: &Reading,
     ) {
-        // Alternating servers are a fault of this client's route. Replacing their markers would stall clients that
-        // reach them directly.
+        // If servers alternate behind the address, the fault is in this client's route to them. Replacing their markers
+        // would stall the clients that reach them directly.
         let Some(marker) = self.marker.filter(|_| !self.is_alternating) else { return };
         let (known, time) = before;
         // A marker that was created after the previous probe already accounts for this loss.

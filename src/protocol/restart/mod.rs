@@ -1,8 +1,10 @@
 //! The restart delay: detects that a node may have lost data, and decides when its grants count again.
 //!
 //! A node that lost a key may grant a lock that another client still holds. Its grants therefore count only once every
-//! lock that it may have lost has expired: when its *memory age*, the time for which it has certainly lost nothing,
-//! exceeds the longest TTL in use. The node layer sends the probes; this module interprets them.
+//! lock that it may have lost has expired.
+//!
+//! A node's *memory age* is the time for which it has certainly lost nothing. Its grants count once that age exceeds
+//! the longest TTL in use. The node layer sends the probes; this module interprets them.
 //!
 //! | File | Decides |
 //! | --- | --- |
@@ -84,7 +86,7 @@ pub enum Role {
     Replica,
 }
 
-/// The marker: a key that identifies a node's data and records since when it has been complete.
+/// A key that identifies a node's data set and records since when none of the data has been lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Marker {
     /// Random, so that a recreated marker differs from the old one.
@@ -96,9 +98,9 @@ pub struct Marker {
 /// The result of reading the marker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MarkerSeen {
-    /// The client may not read or write it, so only the other evidence applies.
+    /// The client is not permitted to read or write the marker, so only the other evidence applies.
     Unread,
-    /// It does not exist. The memory age is unknown until a client creates it.
+    /// The marker does not exist. The memory age is unknown until a client creates one.
     Absent,
     Found(Marker),
 }

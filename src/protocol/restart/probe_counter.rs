@@ -1,8 +1,10 @@
 //! Detects rollbacks with a counter that every probe increments.
 //!
 //! A node has one counter per run ID, and no client increments the counter of a finished run. After a restart, the
-//! previous run's counter therefore shows whether the writes up to the last probe survived. A single counter would not:
-//! other clients could push it past the remembered value first.
+//! previous run's counter therefore shows whether the writes up to the last probe survived.
+//!
+//! One counter for all runs would not work: after a rollback, other clients could raise it past the remembered value
+//! before this client reads it.
 
 use super::Id;
 
