@@ -21,8 +21,8 @@ pub(crate) enum Notice {
     Gone(NodeId),
 }
 
-/// Sends notices to the janitor. It counts those in transit, because the client would otherwise seem idle while a
-/// cleanup is still in the channel.
+/// Sends notices to the janitor, and counts the notices in transit. Without that count, the client would seem idle
+/// while a cleanup is still in the channel.
 #[derive(Debug)]
 pub(crate) struct CleanupChannel {
     notices: mpsc::UnboundedSender<Notice>,
@@ -49,7 +49,8 @@ impl CleanupChannel {
         self.has_discarded.load(Ordering::SeqCst)
     }
 
-    /// Called by the janitor once the cleanup queue accounts for these notices.
+    /// Stops counting `count` notices as in transit. The janitor calls this once its published cleanup counts include
+    /// them.
     pub(crate) fn arrived(&self, count: usize) {
         self.under_way.fetch_sub(count, Ordering::SeqCst);
     }

@@ -1,4 +1,4 @@
-//! A client's contended keys, behind a mutex that is never taken while there are none.
+//! A client's contended keys, behind a mutex. Lookups skip the mutex while no key is contended.
 
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,7 +23,7 @@ impl Default for ContendedKeys {
     }
 }
 
-/// An attempt that counts as in flight until this is dropped.
+/// A guard that counts one attempt as in flight until the guard is dropped.
 pub(crate) struct Attempt<'a>(&'a AtomicU32);
 
 impl Drop for Attempt<'_> {

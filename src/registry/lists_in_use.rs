@@ -1,4 +1,4 @@
-//! Each node's record of the node lists in use, as this client last read it.
+//! This client's latest copy of each node's *record*, in which clients register the node lists that they use.
 //!
 //! The node tasks store their readings here. The decisions are in [`lists_in_use`](crate::protocol::lists_in_use).
 
@@ -16,14 +16,14 @@ use crate::protocol::wait_queue::rank::NodeName;
 pub(crate) struct ListsInUse {
     quorum: Quorum,
     addresses: Box<[Arc<str>]>,
-    /// Whether this client records that it has started. With `allow_other_lists` it does not, so that it cannot lock
-    /// out the other clients.
+    /// Whether this client writes a start entry to the nodes' records. A client with `allow_other_lists` does not, so
+    /// that it cannot lock out the other clients.
     announces: bool,
-    /// Whether the client has tried to take a lock. One that only inspects the nodes cannot conflict with others.
+    /// Whether the client has tried to take a lock. A client that only inspects the nodes cannot conflict with others.
     takes_locks: AtomicBool,
     /// Whether the warning about conflicting lists has been logged.
     has_warned: AtomicBool,
-    /// Whether clients with only the next list are running.
+    /// During a change of nodes: whether clients that know only the next node list are running.
     next_in_use: AtomicBool,
     seen: Mutex<Box<[Seen]>>,
 }
@@ -58,8 +58,8 @@ impl ListsInUse {
         })
     }
 
-    /// The lists in the order in which their queues are preferred. A client with two lists waits where the clients with
-    /// one list do, because their releases hand over only there.
+    /// The quorum with its node lists ordered for ranking queue nodes. During a change of nodes, this client has two
+    /// lists and puts first the one that single-list clients use. Their releases hand over only on that list's nodes.
     pub(crate) fn for_queues(&self) -> Quorum {
         if self.next_in_use.load(Ordering::Relaxed) { self.quorum.reversed() } else { self.quorum }
     }
@@ -101,7 +101,7 @@ impl ListsInUse {
         }
     }
 
-    /// The update to write to a node whose record was just read.
+    /// The update to write to the record of `node`, if any. Call it right after the record was read.
     pub(crate) fn change(&self, node: NodeId, now: Instant) -> Option<Change> {
         if !self.takes_locks.load(Ordering::Relaxed) {
             return None;
@@ -109,8 +109,8 @@ impl ListsInUse {
         let mut seen = self.lock();
         let mine = self.mine(&seen, now);
         let place = seen.get_mut(node.index())?;
-        // A client with `allow_other_lists`, such as a health check of one node, is recorded only if it still runs at
-        // the probe after its first lock.
+        // A client with `allow_other_lists` may be short-lived, such as a health check of one node. Record it only once
+        // a probe has reread the record after the client's first lock attempt.
         if !self.announces && !place.reread {
             return None;
         }
@@ -124,8 +124,8 @@ impl ListsInUse {
         self.lock().iter().map(|seen| seen.record.clone()).collect()
     }
 
-    /// Decides whether this client may start. `first` are its first readings. A majority of the nodes must agree on a
-    /// conflict, so that one hostile node cannot lock clients out.
+    /// Decides whether this client may start. `first` is the result of `records` when the check began. A majority of
+    /// the nodes must agree on a conflict, so that one hostile node cannot lock clients out.
     pub(crate) fn compatibility(&self, first: &Records, now: Instant) -> Compatibility {
         let seen = self.lock();
         let mine = self.mine(&seen, now);
@@ -148,7 +148,7 @@ impl ListsInUse {
         }
     }
 
-    /// The lists of a reconfiguration that this client may have missed entirely.
+    /// The old and new node lists of a reconfiguration that may have finished before this client started.
     pub(crate) fn gone_on(&self, now: Instant) -> Option<NodeLists> {
         let seen = self.lock();
         let mine = self.mine(&seen, now);

@@ -1,7 +1,7 @@
 //! The mailbox that collects the replies to all calls of one driver.
 //!
-//! One allocation and one wake-up serve a whole lease, for any number of nodes. A channel per call would cost both once per
-//! node and command.
+//! With one mailbox, a lease needs one allocation and one task wake-up for any number of nodes. A channel per call
+//! would need an allocation and a wake-up for every node and command.
 
 use std::mem::{replace, take};
 use std::sync::atomic::Ordering;
@@ -32,7 +32,7 @@ struct State {
     news: News,
     /// `None` once the driver has been woken.
     waker: Option<Waker>,
-    /// The grants that need no wake-up.
+    /// The grants that cannot decide the current round, so that the driver need not be woken for them.
     deferrable: Option<DeferrableGrants>,
 }
 
@@ -44,7 +44,8 @@ pub(crate) struct News {
 }
 
 impl News {
-    /// A buffer of the usual size stays for the next round, because freeing it on another thread is slow.
+    /// Takes the replies. A buffer of the usual size is kept for the next round, because freeing it on another thread
+    /// than the one that allocated it is slow.
     fn take_answers(&mut self) -> Answers {
         if self.answers.len() > USUAL_NODES {
             take(&mut self.answers).into()
@@ -59,7 +60,7 @@ impl Mailbox {
         Arc::default()
     }
 
-    /// Adds a reply, and wakes the driver unless it is a deferrable grant.
+    /// Adds a reply, and wakes the driver unless the reply is a grant that cannot decide the current round.
     pub(crate) fn deliver(&self, answer: Answer) {
         let mut state = self.lock();
         let wakes = match state.deferrable.as_mut().filter(|_| answer.reply.is_granted()) {
@@ -116,7 +117,7 @@ impl Mailbox {
         let ready = ready(&mut state.news);
         state.deferrable = deferrable;
         let earlier = replace(&mut state.waker, ready.is_none().then(|| cx.waker().clone()));
-        // Dropping a waker may drop a task, whose drivers lock their mailboxes.
+        // Unlock first: dropping a waker may drop a task, whose drivers then lock their mailboxes.
         drop(state);
         drop(earlier);
         ready.map_or(Poll::Pending, Poll::Ready)
@@ -132,8 +133,9 @@ impl Mailbox {
         self.lock().news.answers.iter().for_each(&mut visit);
     }
 
-    /// Forbids further writes for this driver; call it before its first release is handed to a node. A node task that
-    /// falls back to another form of a command checks this, so that no set follows the release (rule 2).
+    /// Forbids resending this driver's writes. Call it before the driver's first release is handed to a node. A node
+    /// task checks the flag before it resends a command in a fallback form, so that no set follows the release (rule
+    /// 2).
     pub(crate) fn end(&self) {
         self.over.store(true, Ordering::SeqCst);
     }

@@ -1,4 +1,4 @@
-//! Drives a [`Request`]: waits for its next reply, signal or timer, and feeds that in.
+//! Drives a [`Request`]: waits for the next reply, signal or timeout, and passes it to the request.
 
 use std::future::poll_fn;
 use std::sync::Arc;

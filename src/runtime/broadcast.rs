@@ -17,7 +17,7 @@ pub(crate) struct Broadcast<'a> {
     shared: &'a Shared,
     mailbox: std::sync::Arc<Mailbox>,
     pending: NodeSet,
-    /// One per node, initialised to a timeout that the node's reply replaces.
+    /// One reply per node. Each starts as a timeout, and is replaced when the node replies.
     replies: Vec<Reply>,
     timeouts: Timeouts,
     /// Whether replies from replicas, duplicate servers and unconfirmed primaries count as refusals.
@@ -27,14 +27,15 @@ pub(crate) struct Broadcast<'a> {
 impl<'a> Broadcast<'a> {
     /// Sends an auxiliary request to these nodes.
     pub(crate) fn send(shared: &'a Shared, nodes: NodeSet, key: &Key, request: Auxiliary) -> Self {
-        // A scan step takes a server longer than a lock does, and no validity depends on it.
+        // Give a scan step at least 2 s: it takes a server longer than a lock command does, and no validity depends on
+        // it.
         let least = Duration::from_secs(if matches!(request, Auxiliary::Scan { .. }) { 2 } else { 0 });
         let Timeouts { reply, limit } = shared.timeouts();
         let timeouts = Timeouts { reply: reply.max(least), limit: limit.map(|limit| limit.max(least)) };
         Self::start(shared, nodes, &Operation::Auxiliary { key: key.clone(), request }, timeouts)
     }
 
-    /// Sends any other operation that needs no cleanup.
+    /// Sends a non-auxiliary operation to these nodes. The operation must need no cleanup.
     pub(crate) fn operation(shared: &'a Shared, nodes: NodeSet, operation: &Operation) -> Self {
         Self::start(shared, nodes, operation, shared.timeouts())
     }

@@ -1,8 +1,8 @@
 //! Carries one lease's calls and replies between the protocol and the nodes. It makes no decisions.
 //!
-//! A driver has one owner at a time, and moves from the request to the guard or the renewal task. Dropping it releases
-//! everything that may have been written. That is all cancellation needs, because the nodes own the calls that they
-//! admitted, and cleanups travel with the releases.
+//! A driver is never shared: it moves from the request to the guard or the renewal task. Dropping it releases
+//! everything that may have been written. Cancellation needs nothing more, because the node tasks finish the calls that
+//! they admitted, and each release carries its own cleanup.
 
 mod expiry;
 mod extras;
@@ -41,7 +41,8 @@ pub(crate) struct Driver {
     /// Whether the lease's guard renews it automatically; `None` until it has a guard.
     pub(crate) is_renewed: Option<bool>,
     shared: Arc<Shared>,
-    /// Makes `close` wait for the lease. As a field, it is dropped after the releases have been handed to the nodes.
+    /// Makes `close` wait for the lease. Fields are dropped after `Drop::drop` has run, so `close` keeps waiting until
+    /// the releases have been handed to the nodes.
     pub(super) counted: Option<Counted>,
 }
 
@@ -81,7 +82,8 @@ impl Driver {
         self.mailbox.get_or_insert_with(Mailbox::new).clone()
     }
 
-    /// Frees the mailbox if no call is in flight. Rule 2 still holds: no call remains that could be resent after a release.
+    /// Frees the mailbox if no call is in flight. The mailbox is what stops a write from being resent after a release
+    /// (rule 2), but without calls in flight there is nothing to resend.
     pub(crate) fn free_mailbox(&mut self) {
         self.mailbox.take_if(|_| self.open_calls == 0);
     }
@@ -168,7 +170,8 @@ impl Driver {
     /// Processes replies; pending if there were none.
     pub(crate) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mailbox) = &self.mailbox else { return Poll::Pending };
-        // Defer grants only until the verdict. After it, any reply may complete an undo.
+        // Grants may arrive without waking the task only while the round is undecided. Afterwards, any reply may
+        // complete an undo.
         let deferrable = self.lease.deferrable_grants().filter(|_| self.lease.poll_timeout().is_some());
         mailbox.poll_replies(cx, deferrable).map(|answers| self.handle(answers))
     }
@@ -243,11 +246,13 @@ impl Driver {
         self.pump();
     }
 
-    /// Publishes the lease's state, and then hands its pending calls to the nodes. The order matters (rule 8).
+    /// Publishes the lease's state, and then hands its pending calls to the nodes. In this order, the holder learns
+    /// that the lock has ended before any release is sent (rule 8).
     fn pump(&mut self) {
         self.watched.tell(&self.lease);
         self.hold.see(&self.lease, LOSS_LEAD_TIME, || self.shared.clock.now());
-        // Read the clock once for all calls. The error for the last of them is far below a cleanup's margin.
+        // Read the clock once for all calls. The send time of the later calls is then slightly early, by far less than
+        // a cleanup's margin.
         let mut now = None;
         while let Some(send) = self.lease.poll_send() {
             let mailbox = self.mailbox();

@@ -6,8 +6,8 @@ use tokio::runtime::Handle;
 
 use crate::runtime::renewal::RenewalHandle;
 
-/// A writer's hold on the gate. It is renewed until it is dropped or the writer's lock ends, so a writer that hangs
-/// with an expired or revoked guard blocks nobody.
+/// A writer's hold on the gate. The gate is renewed until this value is dropped or the writer's lock ends. So a writer
+/// that hangs with an expired or revoked guard blocks nobody.
 pub(crate) struct Gate(Arc<Mutex<Option<RenewalHandle>>>);
 
 impl Gate {
@@ -28,8 +28,8 @@ impl Gate {
 
 impl Drop for Gate {
     fn drop(&mut self) {
-        // Release while holding the mutex, so that neither the guard's nor the watcher's drop returns before the
-        // release is sent.
+        // The guard and the watcher task may drop their `Gate`s concurrently. Release while holding the mutex, so that
+        // neither drop returns before the release is sent.
         let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         drop(slot.take().and_then(RenewalHandle::take_back));
     }

@@ -42,7 +42,7 @@ pub(crate) type Leases = SmallVec<[Driver; 1]>;
 /// Why a request ended without the lock.
 #[derive(Debug)]
 pub(crate) enum NotAcquired {
-    /// The client is closing, or `change_nodes` has replaced this epoch.
+    /// The client is closing, or `change_nodes` has replaced the nodes on which the request ran.
     Closed,
     /// The client's tasks have ended with their runtime.
     RuntimeEnded,
@@ -56,7 +56,8 @@ pub(super) struct RequestHost<'a> {
     shared: &'a Arc<Shared>,
     metrics_kind: metrics::Kind,
     leases: SmallVec<[Option<Running<'a>>; 1]>,
-    /// Created with each new owner so that `close` waits for it, and then moved to that owner's lease or waiter.
+    /// Makes `close` wait for the newest owner. It is created with that owner, and then moves to the owner's lease or
+    /// waiter.
     counted: Option<Counted>,
     waiting: Option<Box<Waiting>>,
     probe: Option<BoxFuture<'a, Vec<Reply>>>,
@@ -70,8 +71,8 @@ struct Running<'a> {
 
 /// The resources of a request while it is in a queue.
 struct Waiting {
-    /// Each owner gets a new mailbox, because releasing an owner ends its mailbox, and an ended mailbox blocks fallback
-    /// writes (rule 2).
+    /// Each owner gets a new mailbox. Releasing an owner ends its mailbox, which stops node tasks from resending that
+    /// mailbox's writes in a fallback form (rule 2). A reused mailbox would block the next owner's writes too.
     mailbox: Arc<Mailbox>,
     listening: Option<Listening>,
     /// When the wait began; `None` after the message about [`LONG_WAIT_FOR_OWN_LOCK`] has been logged.
@@ -116,8 +117,8 @@ impl<'a> RequestHost<'a> {
         self.leases.drain(..).flatten().map(|running| running.driver).collect()
     }
 
-    /// Builds the error of a failed request. The caller may exit on it, so first let the node tasks write any unsent
-    /// undos.
+    /// Builds the error of a failed request. The caller may exit the process on an error, so this first lets the node
+    /// tasks write any unsent undos.
     pub(super) async fn error(&mut self, spec: &Spec, index: usize, end: End) -> NotAcquired {
         if self.leases.iter().flatten().any(|running| running.driver.lease().has_unwritten_undo()) {
             self.shared.clock.yield_to_io().await;
@@ -231,7 +232,8 @@ impl Host for RequestHost<'_> {
         rand::random()
     }
 
-    /// The bits come from the operating system, because `fork` would copy a generator in this process.
+    /// The random bits come from the operating system. A user-space generator would be copied by `fork`, and both
+    /// processes would draw the same owners.
     fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner> {
         // Count before checking `closing`, so that either `close` sees this owner or the check sees `close`.
         self.counted = Some(Counted::new(self.shared.clone()));

@@ -39,7 +39,8 @@ pub(crate) async fn run(
         }
         settle(&mut queue, &nodes, &mailbox, clock.now());
         publish(&balance, &queue);
-        // Only after publishing, so that a cleanup is always counted in the channel or in the queue.
+        // Mark the notices as arrived only after publishing, so that a cleanup is always counted in the channel or in
+        // the queue.
         cleanups.arrived(std::mem::take(&mut taken));
 
         let wake = queue.poll_timeout().unwrap_or(Instant::FAR_FUTURE);

@@ -15,8 +15,8 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::Validity;
 use crate::sync::{Mutex, MutexGuard, watch};
 
-/// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine takes milliseconds; with
-/// 2 ms, 1 % of them were late.
+/// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine takes milliseconds: with
+/// a lead time of 2 ms, 1 % of them woke too late.
 pub(crate) const LOSS_LEAD_TIME: Duration = Duration::from_millis(4);
 
 /// The published term of one lease. The channel is created for the first watcher, since most leases have none.
@@ -43,8 +43,8 @@ impl Watched {
         self.change(|term| term.end(lost));
     }
 
-    /// Whether the lock has been lost by `now`, as opposed to released or transferred. An expiry seen here becomes
-    /// final.
+    /// Whether the lock has been lost by `now`, as opposed to released or transferred. If the validity has run out,
+    /// this call makes the loss final, so that a late extension cannot undo it.
     pub(crate) fn has_ended(&self, now: Instant) -> bool {
         self.change(|term| term.expire_by(now)).is_some_and(|lost| lost != Lost::Released)
     }

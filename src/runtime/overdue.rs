@@ -1,5 +1,6 @@
-//! One task per client that runs the timers of its waiters, which would otherwise need one each. It replaces a group's
-//! leader that has stopped polling, and paces waiters into the queue. It sleeps while no waiter depends on another.
+//! One task per client that runs the timers of its waiter groups, so that the waiters need no such timers themselves.
+//! The task replaces a group's leader that has stopped polling, and paces waiters into the queue. It sleeps while no
+//! leader can be replaced and no paced request is pending.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +10,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::clock::Clock;
 use crate::registry::Wakeups;
 
-/// A wake-up can make a leader overdue earlier than expected, so the groups are checked this often.
+/// The longest time between two checks of the groups while a timeout is pending.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Runs until the client shuts down. Dropping `_alive` tells the waiters that this task has ended.
+/// Runs until the client shuts down. `_alive` is dropped with this task, which tells the waiters that the task has
+/// ended.
 pub(crate) async fn run(wakeups: Arc<Wakeups>, clock: Clock, shutdown: CancellationToken, _alive: DropGuard) {
     let watch = async {
         loop {

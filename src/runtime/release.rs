@@ -6,7 +6,8 @@ use super::shared::Shared;
 use crate::protocol::message::{Auxiliary, Key, Owner, Reply};
 use crate::protocol::quorum::NodeSet;
 
-/// Sends a release once more if closed connections kept it from a quorum. Returns whether it is confirmed now.
+/// Sends a release once more if closed connections kept it from reaching a quorum. Returns whether the release is
+/// confirmed now.
 pub(crate) async fn repeat(shared: &Shared, driver: &Driver, was_valid: bool) -> bool {
     let (round, now) = (driver.round(), shared.clock.now());
     if round.cut_off().is_none() {

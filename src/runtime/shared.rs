@@ -1,4 +1,5 @@
-//! The state that a client's clones and guards share during one epoch.
+//! The state that a client's clones and guards share during one *epoch*: the time in which the client uses one set of
+//! nodes. `change_nodes` starts a new epoch.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -58,10 +59,11 @@ pub(crate) struct Shared {
     pub(crate) shutdown: CancellationToken,
     /// Leases that are being acquired or held.
     pub(crate) leases: AtomicUsize,
-    /// The locks that this client's guards hold, in all epochs, so that an error can say that a client waits for
-    /// itself.
+    /// The locks that this client's guards hold, in all epochs. Errors use this to report that the client waits for a
+    /// lock that it holds itself.
     pub(crate) held: Held,
-    /// The latest deadline, in nanoseconds, of a lock that has outlived its guard: transferred, or in a minimum hold.
+    /// The latest deadline, in nanoseconds, of any lock that has outlived its guard because it was transferred or is in
+    /// a minimum hold.
     pub(crate) handed_on: AtomicU64,
     pub(crate) cleanups: Arc<CleanupChannel>,
     pub(crate) balance: watch::Receiver<CleanupCounts>,
@@ -130,8 +132,8 @@ impl Shared {
         fencing::max_plausible(wall, self.node_table.all_times(wall, self.clock.now()), self.quorum)
     }
 
-    /// Whether the client is closing, so that a lock that was just acquired must be undone. If the epoch was only
-    /// replaced, that lock is kept.
+    /// Whether the client is closing, so that a lock that was just acquired must be undone. Returns false if
+    /// `change_nodes` has only replaced this epoch, because such a lock may then be kept.
     pub(crate) fn closes(&self) -> bool {
         self.closing.is_cancelled() && !self.replaced.load(Ordering::SeqCst)
     }
@@ -161,10 +163,11 @@ impl Shared {
             let held = self.held();
             let here = held.values().filter(|lock| lock.epoch == self.id()).map(|lock| &lock.watched);
             let over: Vec<_> = here.filter(|watched| watched.lost_by(now).is_some()).cloned().collect();
-            // Read while holding the mutex, because a lease leaves the map before the count falls.
+            // Read the count while holding the mutex. A lease is removed from the map before the count is decremented,
+            // so every lease in `over` is still counted.
             (self.leases.load(Ordering::SeqCst), over)
         };
-        // After unlocking, because `has_ended` wakes watchers.
+        // Call `has_ended` only after unlocking, because it wakes watchers.
         let ended = over.iter().filter(|watched| watched.has_ended(now)).count();
         leases > ended || now < self.handed_on_until()
     }
@@ -182,8 +185,8 @@ impl Shared {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Warns once if another holder's remaining TTL exceeds the restart delay. That is the only evidence that a client
-    /// gets of other clients' TTLs.
+    /// Warns once if another holder's remaining TTL exceeds the restart delay. A remaining TTL is the only evidence
+    /// that a client gets of the TTLs that other clients use.
     pub(crate) fn check_holder_ttl(&self, key: &Key, holder: Option<&Holder>) {
         let (Some(delay), Some(remaining)) = (self.delay, holder.and_then(|holder| holder.remaining)) else {
             return;
@@ -213,8 +216,10 @@ impl Shared {
         tracing::info!(%remaining, "locks wait until enough nodes may vote: after a restart that takes one restart delay");
     }
 
-    /// Whether no lease, call or cleanup is open, and no cleanup was discarded. A lease can leave a call behind, and a
-    /// call a cleanup. Each is counted before its predecessor ends, so they must be checked in that order.
+    /// Whether no lease, call or cleanup is open, and no cleanup was discarded.
+    ///
+    /// The checks must run in the order leases, calls, cleanups. A lease can leave a call behind, and a call can leave
+    /// a cleanup. Each is counted before its predecessor ends, so this order misses nothing.
     pub(crate) fn is_idle(&self) -> bool {
         self.only_cleanups_remain() && !self.cleanups.were_left() && self.balance.borrow().open == 0
     }

@@ -26,8 +26,9 @@ use crate::runtime::renewal::{self, Renewal};
 use crate::runtime::shared::{Held, Shared};
 use crate::runtime::worst_round_trip::WorstRoundTrip;
 
-/// Spawns a background task, and closes the client if it panics. Tasks call foreign code (log subscribers, metrics
-/// recorders and wakers), and a client without one of them would look healthy while failing to acquire or renew.
+/// Spawns a background task, and closes the client if the task panics. Tasks can panic in foreign code: log
+/// subscribers, metrics recorders and wakers. A client that had lost a task would look healthy, yet fail to acquire or
+/// renew.
 fn spawn(
     (closing, shutdown): &(CancellationToken, CancellationToken),
     task: impl Future<Output = ()> + Send + 'static,

@@ -6,8 +6,8 @@ use crate::protocol::time::Instant;
 pub(super) struct Timer {
     due: Instant,
     ends_a_round: bool,
-    /// Whether to reread the clock only rarely. Thousands of requests may be queued, and they need not notice a suspend
-    /// at once.
+    /// Whether to reread the clock only every few seconds while waiting. This saves work when thousands of requests are
+    /// queued, which need not notice a system suspend at once.
     pub(super) dozes: bool,
 }
 

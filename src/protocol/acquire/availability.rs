@@ -7,7 +7,8 @@ use crate::protocol::time::Instant;
 /// When a quorum of nodes can vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Availability {
-    /// A quorum can vote now, or too few nodes are connected to tell. In that case the next attempt reports the outage.
+    /// A quorum can vote now, or too few nodes are connected to tell. If too few are connected, the next attempt
+    /// reports the outage.
     Open,
     /// A quorum can vote from this time on. All nodes are connected, so it cannot be sooner.
     Surely(Instant),

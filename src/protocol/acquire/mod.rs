@@ -91,7 +91,8 @@ pub struct Failed {
 /// Why an acquisition gave up.
 #[derive(Clone, Debug)]
 pub struct End {
-    /// The last failure. If it only ever waited in the queue, this is contention with an empty round.
+    /// The last failure. If the acquisition only ever waited in the queue, this is `Failure::Contended` with an empty
+    /// round.
     pub last: Box<Failed>,
     /// The time waited, if the wait limit ended it.
     pub waited: Option<Duration>,
@@ -106,7 +107,8 @@ enum State {
     Pausing {
         until: Instant,
     },
-    /// The restart delay caused the last failure. `again` marks a recheck, and `queued` a failure in the queue.
+    /// The restart delay caused the last failure. `again` is set if this is a repeated check, and `queued` if the
+    /// failure was a claim from the queue.
     CheckingAvailability {
         again: bool,
         queued: bool,
@@ -134,7 +136,7 @@ pub struct Acquisition {
     deadline: Instant,
     backoff: Backoff,
     asking: Asking,
-    /// From when it may use the queue; `None` if never.
+    /// The time from which the acquisition may use the queue; `None` if never.
     queues_from: Option<Instant>,
     state: State,
     last: Option<Box<Failed>>,
@@ -200,7 +202,7 @@ impl Acquisition {
         self.queues(now) && now < self.deadline
     }
 
-    /// Whether it was allowed to wait, and its deadline has passed.
+    /// Whether the acquisition was allowed to wait, and its deadline has passed.
     pub fn is_overdue(&self, now: Instant) -> bool {
         self.started < self.deadline && self.deadline <= now
     }
@@ -210,7 +212,7 @@ impl Acquisition {
         self.last.is_none()
     }
 
-    /// An attempt failed. `random` is uniform over all its values.
+    /// Handles a failed attempt. `random` is a uniformly distributed number for the backoff's jitter.
     pub fn handle_failure(&mut self, failed: Failed, random: u64, now: Instant) {
         if self.state != State::Attempting {
             return;
@@ -235,8 +237,9 @@ impl Acquisition {
         }
     }
 
-    /// A claim from the queue failed. The waiter stays queued unless the wait is over or the failure is final. During a
-    /// restart delay no claim can succeed, so it leaves the queue and re-enters afterwards.
+    /// Handles a failed claim from the queue. The waiter stays queued unless the wait is over or the failure is final.
+    /// If a restart delay caused the failure, no claim can succeed for now, so the waiter leaves the queue and
+    /// re-enters after the delay.
     pub fn handle_claim_failed(&mut self, failed: Failed, now: Instant) {
         if self.state != State::Queueing {
             return;
@@ -252,8 +255,8 @@ impl Acquisition {
         }
     }
 
-    /// No queue is usable; `reply` is the last refusal. After a temporary failure the queue is tried again at the next
-    /// contention, and otherwise after 10 s.
+    /// Falls back to retries because no queue is usable. `reply` is the last queue node's refusal. If the refusal is
+    /// temporary, the queue is tried again as soon as an attempt finds the key held; otherwise not for 10 s.
     pub fn handle_unable(&mut self, reply: &Reply, random: u64, now: Instant) {
         if self.state != State::Queueing {
             return;
@@ -275,8 +278,8 @@ impl Acquisition {
         }
     }
 
-    /// Decides how to wait out a restart delay: no attempts, only rechecks, until a quorum votes. If the first check
-    /// shows that the delay will outlast the wait, it fails immediately.
+    /// Decides how to wait out a restart delay. Until a quorum can vote, the acquisition makes no attempts and only
+    /// rechecks the availability. It fails immediately if the first check shows that the delay will outlast the wait.
     pub fn handle_availability(&mut self, availability: Availability, random: u64, now: Instant) {
         let State::CheckingAvailability { again, queued } = self.state else { return };
         let until = match availability {
@@ -337,7 +340,8 @@ impl Acquisition {
         let cause = self.last.as_ref().map_or(RetryReason::Held(None), |last| last.cause());
         let pause = self.backoff.next(cause, random).max(MIN_PAUSE);
         self.state = State::Pausing { until: now.after(pause).min(self.deadline) };
-        // Without the queue, claim by script: only that returns the holder's remaining TTL, which bounds the backoff.
+        // Without the queue, use the claim script. Unlike a plain set, it returns the holder's remaining TTL, which
+        // bounds the backoff.
         self.asking = if self.queues(now) { Asking::Set } else { Asking::Claim };
     }
 

@@ -16,7 +16,7 @@ pub enum Occupancy {
     Held(HolderValue),
     /// No value can have a majority.
     Vacant,
-    /// It depends on nodes that did not reply.
+    /// Whether a value has a majority depends on nodes that did not reply.
     Unknown,
 }
 
@@ -54,12 +54,12 @@ pub fn value_in(reply: &Reply) -> Option<&HolderValue> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HolderRecord {
     pub token: Option<FencingToken>,
-    /// When it acquired the lock, in milliseconds since 1970 on its own clock.
+    /// When the holder acquired the lock, in milliseconds since 1970 on the holder's clock.
     pub acquired: u64,
     /// The text that the holder attached to the lock.
     pub metadata: String,
-    /// Whether the holder still waits for another key. Stored as the version `waiting`, which older client versions
-    /// ignore.
+    /// Whether the holder still waits for another key. Such a record has `waiting` in place of the format's version, so
+    /// that older client versions ignore it.
     pub is_waiting: bool,
 }
 
@@ -70,8 +70,8 @@ impl HolderRecord {
         format!("{version} {} {token} {} {}", owner.whole(), self.acquired, self.metadata).into_bytes()
     }
 
-    /// Parses a stored record. Returns `None` if it is malformed or not that of `owner`, since records outlive their
-    /// locks.
+    /// Parses a stored record. Returns `None` if it is malformed or belongs to another owner than `owner`. Records
+    /// outlive their locks, so the stored one may be an earlier holder's.
     pub fn decode(stored: &[u8], owner: Owner) -> Option<Self> {
         let mut fields = str::from_utf8(stored).ok()?.splitn(5, ' ');
         let version = fields.next()?;

@@ -15,7 +15,7 @@ const SPLIT_RETRIES: u32 = 8;
 /// Why an acquire failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cause {
-    /// Other clients held some of the nodes. This is the result of the inspection that followed.
+    /// Other clients held the key on some nodes. The value is the result of inspecting the key afterwards.
     Contention(Occupancy),
     /// No quorum is expected for this long; zero if the duration is unknown.
     Outage(Duration),

@@ -1,11 +1,11 @@
-//! Marks in an owner's leading bits, which tell the scripts what a queue entry waits for. Because they are part of the
-//! owner, older client versions store and pass them on unchanged.
+//! Marks in an owner's leading bits, which tell the scripts what a queue entry waits for. Because the marks are part of
+//! the owner, older client versions store them and pass them on unchanged.
 //!
 //! Marks affect only the order of waiters. A random owner may bear one by chance, which is harmless.
 
 use crate::protocol::message::Owner;
 
-/// `wake_readers.lua` tests this prefix. Its first bit is clear, so it cannot be mistaken for a writer.
+/// `wake_readers.lua` tests this prefix. [`WRITER_BIT`] is clear in it, so a reader cannot be mistaken for a writer.
 const READER_MARK: [u8; 2] = [0x7e, 0xad];
 
 /// `slot_queue.lua` tests this prefix, and `offer.lua` the byte after it.
@@ -17,10 +17,10 @@ const WRITER_BIT: u8 = 0x80;
 /// What an owner is used for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OwnerKind {
-    /// Anything else. All 128 bits are random.
+    /// An owner without a mark. All 128 bits are random.
     Plain,
-    /// A writer at the gate of a read-write lock. Half of all plain owners have this bit too, so it is meaningful only
-    /// on a gate's key.
+    /// A writer at the gate of a read-write lock. The mark is a single bit that half of all plain owners have too, so
+    /// it is meaningful only on a gate's key.
     Writer,
     /// A reader in the queue of the gate.
     QueuedReader,

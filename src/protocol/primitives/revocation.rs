@@ -1,7 +1,8 @@
 //! Revokes a lock without ever allowing two holders.
 //!
-//! Deleting the key would admit the next holder while the first guard is valid. Instead its value becomes a tombstone
-//! with the same expiry: the holder's extensions fail, but the key outlasts its validity.
+//! Deleting the key would admit the next holder while the revoked holder's guard is still valid. Instead, the key's
+//! value is replaced by a tombstone with the same expiry. The holder's extensions then fail, but the key blocks others
+//! until the holder's validity has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +12,15 @@ use super::nodes_where;
 use crate::protocol::message::{Data, Found, HolderValue, READERS, Reply, TOMBSTONE};
 use crate::protocol::quorum::{NodeSet, Quorum, majority};
 
-/// The longest value that can be revoked. An inspection truncates long values, and must show the whole tombstone.
+/// The longest value that can be revoked, in bytes. The value's tombstone must be short enough for an inspection to
+/// show it without truncation.
 const MAX_VALUE: usize = 63 - TOMBSTONE.len();
 
 /// Why a revocation does not begin.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Obstacle {
     NotHeld,
-    /// Another value holds it.
+    /// The key has another holder than the expected one.
     HolderChanged,
     /// The key cannot be revoked, for this reason.
     NotRevocable(&'static str),
@@ -52,9 +54,10 @@ pub fn target(quorum: Quorum, replies: &[Reply], shown: &str) -> Result<Arc<[u8]
     Err(Obstacle::NotRevocable(reason))
 }
 
-/// The time until the last tombstone expires; `None` unless these replies confirm the revocation. They do if the nodes
-/// without a tombstone cannot form a quorum. Otherwise the holder could keep extending, and heal the keys once the
-/// tombstones expire.
+/// The time until the last tombstone expires; `None` unless these replies confirm the revocation.
+///
+/// A revocation is confirmed if the nodes without a tombstone cannot form a quorum. Otherwise the holder could keep
+/// extending on those nodes, and restore its other keys once the tombstones expire.
 pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
     let remaining = |reply: &Reply| match reply {
         Reply::Data(Data::Revoked(remaining)) => Some(*remaining),
@@ -64,10 +67,10 @@ pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
         nodes_where(replies, |reply| remaining(reply).is_some()),
         nodes_where(replies, Reply::denies_ownership),
     );
-    // During a change of nodes the holder may know only one list. The other one never had its key, and cannot keep it
-    // alive.
+    // During a change of nodes, the holder may know only one of the two node lists. Skip a list in which too many nodes
+    // deny having the holder's key: the holder cannot extend through that list.
     let used: Vec<_> = quorum.lists().filter(|list| (*list - denied).len() >= majority(*list)).collect();
-    // Healing can restore a missing key, so only tombstones count against the holder.
+    // The holder can restore a missing key, so only a tombstone rules a node out.
     let is_stopped = |list: &NodeSet| (*list - revoked).len() < majority(*list);
     replies.iter().filter_map(remaining).max().filter(|_| match used[..] {
         [] => quorum.lists().any(|list| is_stopped(&list)),

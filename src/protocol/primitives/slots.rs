@@ -72,13 +72,13 @@ impl Semaphore {
         (random % (u64::from(self.last_slot) + 1)) as u8
     }
 
-    /// The kind of its waiters' owners.
+    /// The kind of owner with which waiters enter the semaphore's queue.
     pub fn waiter_kind(&self) -> OwnerKind {
         OwnerKind::QueuedForPermit { last_slot: self.last_slot }
     }
 
-    /// The slots that may be free, according to the nodes' replies to a probe of all slots. The most promising is last.
-    /// Nodes that refuse probes rule out no slot.
+    /// The slots that may be free, according to the nodes' replies to a probe of all slots. The most promising slot is
+    /// last. A node that refuses the probe is assumed to have all slots free.
     pub fn candidates(&self, quorum: Quorum, replies: &[Reply], random: u32) -> Vec<u8> {
         let ranked = self.slots().filter_map(|slot| {
             let taken = nodes_where(replies, |reply| {

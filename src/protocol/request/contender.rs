@@ -65,8 +65,8 @@ impl Contender {
         let contended = match role {
             // Concurrent readers do not contend with each other; they queue only behind a writer.
             Role::Reader { .. } => false,
-            // Allow one direct attempt per slot: each may be free, and entering a large semaphore's queue costs far
-            // more.
+            // Allow at least one direct attempt per slot: every slot may be free, and entering a large semaphore's
+            // queue costs far more than an attempt.
             Role::Permit(semaphore) => is_busy(MAX_DIRECT_ATTEMPTS.max(semaphore.slots().len() as u32)),
             Role::Lock(_) | Role::Gate(_) => is_busy(MAX_DIRECT_ATTEMPTS),
         };
@@ -207,7 +207,8 @@ impl Contender {
         self.advance(spec, host);
     }
 
-    /// Leaves the queue, if it is in one. Returns the waiter's position.
+    /// Leaves the queue, if the contender is in one. Returns the waiter's score, which restores its position in another
+    /// queue.
     pub(super) fn leave_queue(&mut self, host: &mut impl Host) -> Option<u64> {
         self.queued.take()?.leave(host)
     }
@@ -216,7 +217,8 @@ impl Contender {
     fn advance(&mut self, spec: &Spec, host: &mut impl Host) {
         while matches!(self.activity, Activity::Idle) {
             let step = self.acquisition.step();
-            // A reservation occupies the key, so a failing request waits for its release as it does for an undo.
+            // A reservation blocks the key on the queue node. So a failing request keeps its waiter until the node has
+            // replied to the reservation's release, just as it waits for the undo of an attempt.
             let is_releasing =
                 step == Step::Fail && self.queued.as_mut().is_some_and(|queued| queued.give_up(host));
             if !is_releasing && !matches!(step, Step::Queue { .. }) {
@@ -238,7 +240,7 @@ impl Contender {
                     host.observe(Observation::Availability(availability));
                     self.acquisition.handle_availability(availability, host.random(), now);
                 }
-                // The failed lease stays, so that the request can wait for its undo.
+                // Keep the failed lease, so that the request can wait for the lease's undo.
                 Step::Fail => return,
             }
         }
@@ -295,8 +297,9 @@ impl Contender {
         self.acquisition.handle_failure(failed, host.random(), now);
     }
 
-    /// Whether to probe for a free slot. That is unnecessary if the request will queue. The first attempt is followed
-    /// by a probe even after the deadline, so that a very short wait never does worse than no wait.
+    /// Whether to probe for a free slot after a failed attempt. A request that will queue needs no probe. After the
+    /// deadline, only the first attempt is followed by a probe, so that a very short wait never does worse than no
+    /// wait.
     fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
         let acquisition = &self.acquisition;
         semaphore.slots().len() > 1

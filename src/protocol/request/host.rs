@@ -28,7 +28,7 @@ pub trait NodeStates {
 /// A host reports its state and carries out commands. No method waits, and none calls back into the request: results
 /// arrive later through the request's `handle_*` methods.
 ///
-/// The host keeps the leases and carries their messages, because they outlive the request. It keeps one for each
+/// The leases outlive the request, so the host keeps them and carries their messages. Each lease is identified by an
 /// `index`, which numbers the request's keys from zero.
 pub trait Host: NodeStates {
     fn now(&self) -> Instant;
@@ -36,7 +36,8 @@ pub trait Host: NodeStates {
     /// A uniform random number.
     fn random(&mut self) -> u64;
 
-    /// An owner that was never sent before (rule 2). After `None` the request stops, and the host reports why.
+    /// An owner that was never sent before (rule 2). If the host returns `None`, the request stops and the host reports
+    /// why.
     fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner>;
 
     fn client(&self) -> ClientId;
@@ -59,15 +60,17 @@ pub trait Host: NodeStates {
     /// Whether the client has recently seen waiters for the key.
     fn is_contended(&self, key: &Key) -> bool;
 
-    /// The number of the client's undecided attempts that were started with this `queue`.
+    /// The number of the client's undecided attempts for which [`Host::start_lease`] was given this `queue` key.
     fn attempts_in_flight(&self, queue: &Key) -> u32;
 
     /// The fencing options for a lease that starts now.
     fn fencing(&mut self) -> Options;
 
-    /// Starts a lease, replacing any earlier one at `index`. For a direct attempt, `queue` is the key under which
-    /// [`Host::attempts_in_flight`] counts it. If the lease has the owner that was passed to [`Host::listen`], that
-    /// owner stays registered for wake-ups until the lease's release is sent.
+    /// Starts a lease, replacing any earlier one at `index`.
+    ///
+    /// `queue` is the key under which [`Host::attempts_in_flight`] counts a direct attempt, and `None` for a claim from
+    /// a queue. If the lease's owner is the one that was passed to [`Host::listen`], that owner stays registered for
+    /// wake-ups until the lease's release is sent.
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>);
 
     /// A lease that was started and not dropped.
@@ -79,8 +82,8 @@ pub trait Host: NodeStates {
     /// Abandons and forgets a lease, if there is one. None of its events is reported any more.
     fn drop_lease(&mut self, index: usize);
 
-    /// Routes the replies and signals for this owner, which waits for `key` at `node`, to the request. Those for an
-    /// earlier owner are discarded from now on.
+    /// Routes the replies and signals for `owner`, which waits for `key` at `node`, to the request. From now on,
+    /// replies and signals for the request's earlier waiting owners are discarded.
     fn listen(&mut self, owner: Owner, key: &Key, node: NodeId);
 
     /// Ends [`Host::listen`], so that a later wake-up is passed on to the next waiter.

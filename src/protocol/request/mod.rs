@@ -31,12 +31,13 @@ use crate::protocol::validity::Validity;
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::Waiter;
 
-/// Before the request succeeds, it extends each key whose validity ends more than TTL / `MAX_LAG_DIVISOR` before that
-/// of the last key. So the caller gets nearly a whole TTL.
+/// Before a request for several keys succeeds, it extends each key whose validity ends more than TTL /
+/// `MAX_LAG_DIVISOR` earlier than the last key's. The caller thus gets nearly a whole TTL on every key.
 const MAX_LAG_DIVISOR: u32 = 10;
 
-/// The budget for trying keys in parallel: this many attempts per key at the start, and as many again for each key that
-/// is acquired. It keeps the work linear in the number of keys, in whatever order they become free.
+/// Sizes the budget for trying keys in parallel. A request starts with this many attempts per key, and gains this many
+/// more for each key that it acquires. The budget keeps the work linear in the number of keys, in whatever order they
+/// become free.
 const ATTEMPTS_PER_KEY: usize = 2;
 
 /// One request.
@@ -49,7 +50,7 @@ const ATTEMPTS_PER_KEY: usize = 2;
 pub struct Request {
     spec: Spec,
     started: Instant,
-    /// One for each key that has been asked for, in order.
+    /// The state of each key that has been asked for so far, in key order.
     parts: Vec<Part>,
     /// The number of leading parts that are held.
     held: usize,
@@ -87,7 +88,8 @@ enum Phase {
     Acquiring,
     /// All keys are held, and the early ones are being extended.
     Refreshing,
-    /// The caller may exit on an error, so the request waits until its keys are deleted.
+    /// The request has failed. It reports the error only once its keys are deleted or `until` has passed, because the
+    /// caller may exit the process on an error.
     Undoing {
         until: Instant,
         outcome: Box<Outcome>,
@@ -131,8 +133,8 @@ impl Request {
         }
     }
 
-    /// Whether the request waits for something other than its own attempts, so that a closing client has to interrupt
-    /// it.
+    /// Whether the request waits for something other than the replies to its own attempt, for example in a queue or a
+    /// backoff. A closing client has to interrupt such a wait.
     pub fn is_waiting(&self) -> bool {
         matches!(self.phase, Phase::Acquiring) && self.head().is_some_and(|head| !head.is_attempting())
     }
@@ -142,7 +144,7 @@ impl Request {
         self.held > self.spec.target.first_guarded() && self.is_waiting()
     }
 
-    /// Its waiter, while it is in a queue or claims from there.
+    /// The request's waiter, while the request is in a queue or claims from there.
     pub fn waiter(&self) -> Option<&Waiter> {
         self.head()?.waiter()
     }
@@ -209,15 +211,16 @@ impl Request {
         self.spec.wait.deadline(self.started)
     }
 
-    /// The part's next timeout. The request renews its held keys itself, so they expire within a TTL if it is no longer
-    /// driven.
+    /// The next timeout of part `index`. The request renews its held keys itself, so they expire within a TTL if the
+    /// caller stops driving the request.
     fn due(&self, index: usize, host: &impl Host) -> Option<Instant> {
         match &self.parts[index] {
             Part::Trying(contender) | Part::Waiting(contender) => contender.poll_timeout(),
             Part::Held { extending: true, .. } => None,
             Part::Held { renewal, .. } => match renewal.due(host.lease(index)?) {
                 Due::Extension(at) | Due::Verdict(at) => Some(at),
-                // A late reply has shown that the key is lost. Extend at once, which reports the loss as an event.
+                // A late reply has shown that the key is lost. Return a time in the past, so that an extension starts
+                // at once and reports the loss as an event.
                 Due::Nothing => Some(self.started),
             },
         }
@@ -327,8 +330,8 @@ impl Request {
         true
     }
 
-    /// Tries up to `limit` further keys in parallel, and returns whether it tried any. While the request may still
-    /// wait, it stops before a key that is known to have waiters, so as not to overtake them.
+    /// Tries up to `limit` further keys in parallel, and returns whether it tried any. Before the request's deadline,
+    /// it stops at the first key that is known to have waiters, so as not to overtake them.
     fn try_next(&mut self, limit: usize, host: &mut impl Host) -> bool {
         let (first, now) = (self.parts.len(), host.now());
         for index in (first..self.spec.target.leases()).take(limit) {
@@ -379,7 +382,8 @@ impl Request {
         if self.parts.iter().any(|part| matches!(part, Part::Held { extending: true, .. })) {
             return false;
         }
-        // Require the minimum validity, but no more than the last key has: that one passed the check in its own lease.
+        // Require the minimum validity of every key, but no more than the last key has left: the last key's lease has
+        // already checked the minimum.
         let now = host.now();
         let needed = now.after(self.spec.terms.min_validity).min(valid_until(self.held - 1, host));
         match self

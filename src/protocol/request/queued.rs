@@ -39,8 +39,8 @@ impl Queued {
         Some(Self { waiter, slot_queue_until: None, is_releasing: false })
     }
 
-    /// Prepares to enter the queue of one slot. Plain locks and older client versions wait there, and hand over only to
-    /// that queue.
+    /// Prepares to enter the queue of a single slot instead of the semaphore's queue. Plain locks and older client
+    /// versions wait in a slot's own queue, and their releases hand over only to waiters there.
     pub(super) fn for_slot(
         spec: &Spec,
         role: Role<'_>,
@@ -141,7 +141,8 @@ impl Queued {
         self.waiter.handle_timeout(host.now());
     }
 
-    /// Reports a poll's result to the client's groups, which add the waiter to one and decide whether it leads.
+    /// Reports a poll's result to the client's `Groups`, which adds the waiter to its group and decides whether the
+    /// waiter leads.
     pub(super) fn join_group(&mut self, place: &Place, dropped: bool, host: &mut impl Host) {
         host.observe(Observation::Queued { waiter: &self.waiter, place, dropped });
         let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();
@@ -204,7 +205,7 @@ impl Queued {
         self.is_releasing
     }
 
-    /// Leaves the queue. Returns the waiter's position.
+    /// Leaves the queue. Returns the waiter's score, which restores its position in another queue.
     pub(super) fn leave(mut self, host: &mut impl Host) -> Option<u64> {
         self.give_up(host);
         host.stop_listening();

@@ -8,7 +8,8 @@ use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::Timeouts;
 
-/// Two, because a round can end before the client has noticed all its broken connections.
+/// The most immediate retries. One is not enough, because a round can end before the client has noticed all its broken
+/// connections.
 const MAX_RETRIES: u8 = 2;
 
 /// The bounds of the pause between two checks of a suspect node. Within them, the pause is an eighth of the time
@@ -19,7 +20,8 @@ const MAX_RECHECK: Duration = Duration::from_millis(50);
 /// What follows a failed round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retry {
-    /// Another round. An acquire uses a new owner for it, so no write with an unknown outcome is repeated.
+    /// Start another round now. An acquire uses a new owner for the round, so no write with an unknown outcome is
+    /// repeated.
     Now,
     /// Call [`Retries::after`] again at this time: suspect nodes may only be slow.
     CheckAt(Instant),
@@ -31,7 +33,8 @@ pub enum Retry {
 pub struct Retries(u8);
 
 impl Retries {
-    /// Decides whether to repeat a failed round. Only adaptive `timeouts` wait for suspect nodes, up to their limit.
+    /// Decides whether to repeat a failed round. If a quorum needs suspect nodes, the decision is postponed for up to
+    /// `timeouts.limit` from the round's start. Fixed timeouts have no such limit, and never wait for suspect nodes.
     pub fn after(
         &mut self,
         round: &Round,

@@ -13,10 +13,10 @@ use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{QueueNodes, Ranks, SILENT_AFTER};
 
-/// The most keys of one request. Their commands fill an eighth of a node's backlog limit.
+/// The most keys of one request. The commands for that many keys fill an eighth of a node's backlog limit.
 pub const MAX_KEYS: usize = 256;
 
-/// On slow links a waiting writer's gate lasts this many round-trip timeouts, so that there is time to renew it.
+/// The lower bound of a gate's shortened TTL, in round-trip timeouts. It leaves time to renew the gate on slow links.
 const GATE_ROUND_TRIPS: u32 = 6;
 
 /// A validated request.
@@ -41,10 +41,10 @@ pub struct Spec {
 
 /// The primitive of a request.
 ///
-/// A queue lives on one node, which cannot stop readers from winning the others. So a read-write lock has a second
-/// ordinary lock, the *gate*. A writer holds it from before it waits for the key until it has released the key. Nodes
-/// on which a writer has the gate refuse new readers, who then wait in the gate's queue. The gate affects order, never
-/// exclusion.
+/// A queue alone cannot make readers wait for a writer: it lives on one node, and readers could still win a quorum on
+/// the other nodes. So a read-write lock has a second ordinary lock, the *gate*. A writer acquires the gate before it
+/// waits for the key, and holds the gate until it has released the key. Nodes on which a writer has the gate refuse new
+/// readers, who then wait in the gate's queue. The gate affects order, never exclusion.
 #[derive(Clone, Debug)]
 pub enum Target {
     /// One key.
@@ -78,8 +78,8 @@ impl Target {
         }
     }
 
-    /// The index of the first lease that provides exclusion. A writer's gate comes before it, and affects only the
-    /// order.
+    /// The index of the first lease that provides exclusion: 1 for a writer, whose lease 0 is the gate, and otherwise
+    /// 0.
     pub fn first_guarded(&self) -> usize {
         usize::from(matches!(self, Self::Write { .. }))
     }
@@ -143,7 +143,8 @@ impl Spec {
     pub(super) fn terms(&self, role: Role<'_>, host: &impl Host) -> Terms {
         let (mut terms, slowest) = (self.terms, host.slowest());
         if let Role::Gate(_) = role {
-            // A writer that dies while it waits must not block the others for longer than any silent waiter does.
+            // Shorten the gate's TTL, so that a writer that dies while waiting blocks others no longer than a waiter
+            // that has stopped polling does.
             let ttl = SILENT_AFTER.max(slowest.timeout().saturating_mul(GATE_ROUND_TRIPS));
             if ttl < terms.ttl.duration() {
                 terms.ttl = Ttl::unchecked(ttl);
@@ -161,13 +162,14 @@ impl Spec {
         };
         let queues = queues.map(|ranks| ranks.queues(host.client(), self.terms.quorum));
         let (queues, contended) = match role {
-            // Only the hand-over script sees both the semaphore's queue and the slot's own, which may be on any node.
+            // Always release with the hand-over script, and on all nodes. Only that script checks both the semaphore's
+            // queue and the slot's own queue, which may be on any node.
             Role::Permit(_) => {
                 (queues.map(|queues| QueueNodes { nodes: self.terms.quorum.all(), ..queues }), true)
             }
             Role::Reader { key, .. } => (queues, host.is_contended(key)),
-            // Readers may have queued without the writer knowing. Checking for waiters before the hand-over would cost
-            // them a round trip.
+            // Always release with a hand-over, because readers may have queued without the writer knowing. Checking for
+            // waiters first would delay those readers by a round trip.
             Role::Gate(_) => (queues, true),
             Role::Lock(_) => (queues, self.is_contended(role, host)),
         };

@@ -17,11 +17,11 @@ const MAX_KEYS: usize = 4_096;
 /// a burst of requests would exceed the nodes' admission limit, and retry instead of waiting.
 pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 
-/// Maps a queue node's reply to a release to the hint for [`ContendedKeys::released`].
+/// Converts a release's reply from a queue node into the reply to pass to [`ContendedKeys::released`].
 ///
-/// If a holder finds another owner there, it has probably overtaken a waiter with a reservation, and could do so
-/// indefinitely unless it queues next time. So that reply counts as "has waiters". An undo is exempt: a failed attempt
-/// expects another owner.
+/// If the release finds another owner on the queue node, the releasing client has probably overtaken a waiter that has
+/// a reservation there. The client could keep overtaking unless it queues next time, so the reply counts as "has
+/// waiters". This does not apply to the undo of a failed attempt, which is expected to find another owner.
 pub fn as_hint(call: CallId, reply: &Reply) -> &Reply {
     match reply {
         Reply::Held(_) | Reply::NotOurs if call != UNDO => &Reply::Awaited,
@@ -58,7 +58,8 @@ impl ContendedKeys {
         if !matches!(reply, Reply::Awaited | Reply::HandedOver | Reply::Granted) {
             return;
         }
-        // Mark both keys: requests for a permit check the semaphore's queue key, and plain locks the slot's key.
+        // For a semaphore's slot, update two keys: requests for a permit look up the semaphore's queue key, and plain
+        // locks look up the slot's key.
         let semaphore = Semaphore::of_slot(key).map(|(queue, _)| queue);
         for key in semaphore.iter().chain([key]) {
             if *reply != Reply::Granted {

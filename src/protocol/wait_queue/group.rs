@@ -1,8 +1,9 @@
 //! Coordinates the waiters of one client: which of them polls, and which a wake-up is for.
 //!
-//! A client's waiters for one key on one node form a *group*. The member nearest the front is the *leader*. It polls
-//! once a second for all of them, which is also the client's heartbeat, so the others need no timer. A leader that
-//! misses its poll is replaced, since its future may no longer be polled.
+//! A client's waiters for one key on one node form a *group*. The member nearest the front of the queue is the
+//! *leader*. The leader polls once a second for the whole group, so the other members need no timer. Its polls are also
+//! the client's heartbeat. A leader that misses a poll is replaced, since the application may have stopped driving its
+//! future.
 //!
 //! If the leader fails over to a worse node, the others follow. When a better node recovers, the leader moves first,
 //! and the others follow once it has an entry there. They move at the rate of the
@@ -25,7 +26,8 @@ use crate::protocol::wait_queue::rank::QUEUE_TTL;
 use crate::protocol::wait_queue::signal::Signal;
 use crate::protocol::wait_queue::waiter::{POLL_INTERVAL, Waiter};
 
-/// The TTL of the next reservation when the client passes on a wake-up for a waiter that has left.
+/// When a wake-up arrives for a waiter that has left, the client hands the key to the next waiter. This is the TTL of
+/// that waiter's reservation.
 const PASSED_ON_RESERVATION: Duration = Duration::from_millis(500);
 
 /// Repeated wake-ups for one owner are ignored for this long, since each causes work for the client and a node.
@@ -34,7 +36,7 @@ const WAKE_UP_REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// The most former owners that are remembered. The oldest are forgotten first.
 const MAX_RETIRED_OWNERS: usize = 16_384;
 
-/// The most wake-ups accepted from one node per second.
+/// The rate limit for wake-ups from one node. Wake-ups that the client expects are exempt.
 const MAX_WAKE_UPS_PER_SECOND: u32 = 4_096;
 
 /// The shortest interval over which a node's clock is checked, a little below the poll interval.
@@ -43,8 +45,9 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 /// A leader is replaced this long after it should have polled or claimed.
 const LEADER_GRACE: Duration = Duration::from_millis(400);
 
-/// The most consecutive hand-overs within the client without a wake-up from the queue node. Without a limit, a client
-/// would never notice that the node has reserved the key for someone who re-entered ahead of its waiters.
+/// The most consecutive times that a release may wake this client's next waiter directly, with no wake-up from the
+/// queue node in between. Without a limit, the client would never notice that the node has reserved the key for a
+/// waiter that re-entered further ahead.
 const MAX_UNCONFIRMED_HAND_OVERS: u8 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -85,7 +88,7 @@ pub struct Groups {
     owners: HashMap<Owner, OwnerState>,
     /// The non-empty groups, ordered so that the same events produce the same signals.
     groups: BTreeMap<GroupName, Group>,
-    /// One for each node that had a waiter.
+    /// A pacer for each node on which this client has had a waiter.
     pacers: BTreeMap<NodeId, EnqueuePacer>,
     burst: u32,
     clocks: BTreeMap<NodeId, NodeClock>,
@@ -102,7 +105,7 @@ type GroupName = (NodeId, Key);
 
 #[derive(Clone, Debug, Default)]
 struct OwnerState {
-    /// The key that it waits for, until its last release has been handed to the nodes.
+    /// The key that the owner waits for. `None` once the owner's last release has been handed to the nodes.
     listens: Option<Key>,
     /// When it was last woken.
     woken: Option<Instant>,
@@ -112,8 +115,7 @@ struct OwnerState {
     unconfirmed: bool,
     /// See [`PollResult::predecessor`].
     predecessor: Option<Owner>,
-    /// Whether the client woke this owner itself, when it released the previous lock. The node's wake-up is still to
-    /// come.
+    /// Whether the client woke this owner directly on releasing the previous lock, ahead of the node's wake-up.
     woken_early: bool,
 }
 
@@ -155,7 +157,8 @@ impl Retired {
         }
     }
 
-    /// Whether to pass on this node's reservation for a former owner.
+    /// Whether to hand the key to the next waiter, now that `node` has reserved it for a former owner. Repeated
+    /// wake-ups are rate-limited.
     fn passes_on(&mut self, node: NodeId, owner: Owner, key: &Key, now: Instant) -> bool {
         self.forget_before(now);
         let Some(former) =
@@ -259,9 +262,9 @@ impl Groups {
     /// Handles a node's message that it has reserved `key` for `owner`. If that owner has already left, returns a
     /// cleanup that hands the key to the next waiter.
     ///
-    /// Anyone who may publish can forge a wake-up. So it is accepted only for a current or recent owner of this client
-    /// and that owner's key, and is rate-limited per owner and per node. The rest are dropped and
-    /// [counted](Groups::dropped).
+    /// Anyone who may publish on the node can forge a wake-up. So a wake-up is accepted only if it names a current or
+    /// recent owner of this client, and the key that this owner waits for. Wake-ups are also rate-limited per owner and
+    /// per node. Rejected ones are dropped and [counted](Groups::dropped).
     #[must_use = "this cleanup passes the reservation on"]
     pub fn handle_wake_up(&mut self, node: NodeId, owner: Owner, key: Key, now: Instant) -> Option<Cleanup> {
         let (since, count) = self.wake_up_windows.entry(node).or_insert((now, 0));
@@ -318,7 +321,7 @@ impl Groups {
             && (is_one_of_many || state.woken_early || state.group.as_ref().is_some_and(leads))
     }
 
-    /// Signals a waiter. A leader that then does not claim is replaced.
+    /// Signals a waiter. If the waiter leads its group, it must claim within [`LEADER_GRACE`] or is replaced.
     fn wake(&mut self, owner: Owner, signal: Signal, now: Instant) {
         if let Some((name, _)) = self.owners.get(&owner).and_then(|state| state.group.clone())
             && let Some(group) = self.groups.get_mut(&name)
@@ -330,9 +333,9 @@ impl Groups {
         self.signals.push_back((owner, signal));
     }
 
-    /// Call this once the releases of one of this client's locks have been handed to the nodes. If the next waiter
-    /// belongs to this client, it claims at once: its commands follow the releases on the same connections, so it need
-    /// not await the wake-up.
+    /// Wakes the next waiter directly if it belongs to this client. Call this once the releases of the owner `released`
+    /// have been handed to the nodes. The waiter need not await the node's wake-up, because its claims follow the
+    /// releases on the same connections.
     pub fn handle_release(&mut self, released: Owner, key: &Key, now: Instant) {
         let next = self.pacers.keys().find_map(|node| {
             let group = self.groups.get_mut(&(*node, key.clone()))?;
@@ -356,9 +359,12 @@ impl Groups {
 
     /// Records a poll that found `waiter` in the queue: adds it to its group, and tells it whether it leads.
     ///
-    /// The client's waiters on worse nodes then follow it. A leader that has long been on a worse node retries the
-    /// better ones. If the leader's entry had been dropped, the others poll in order up to the first intact entry,
-    /// since a node drops entries from the front.
+    /// The poll can also make this client's waiters for the key move or poll:
+    ///
+    /// - Groups on lower-ranked nodes move to this node.
+    /// - A leader that has long been on a lower-ranked node retries the better nodes.
+    /// - If the node had dropped the leader's entry, the other members poll in order until one finds its entry intact.
+    ///   The entries behind that one are intact too, since a node drops entries from the front.
     pub fn handle_poll(&mut self, waiter: &mut Waiter, result: PollResult, now: Instant) {
         let (owner, better) = (waiter.owner(), waiter.better());
         let name = (waiter.node(), waiter.key().clone());
@@ -389,7 +395,7 @@ impl Groups {
         }
     }
 
-    /// Sets whether the members behind this one have to poll.
+    /// Sets whether the members behind `member` have to poll, because the node may have dropped their entries.
     fn set_unconfirmed(&mut self, name: &GroupName, member: (u64, Owner), unconfirmed: bool) {
         let behind =
             self.groups.get(name).into_iter().flat_map(|group| group.members.range(member..).skip(1));
@@ -399,10 +405,10 @@ impl Groups {
     }
 
     /// Whether a node's clock has stopped, judging by the `time` in its reply to a poll sent at `asked`. Reservations
-    /// would never expire there, so a hung client would block the queue.
+    /// never expire on such a node, so a hung client would block the queue.
     fn is_clock_stopped(&mut self, node: NodeId, time: u64, asked: Instant, now: Instant) -> bool {
         let clock = self.clocks.entry(node).or_insert(NodeClock { time, read: now, is_stopped: false });
-        // Measure up to the send, because the reply may have been read late.
+        // Measure up to when the poll was sent. A reply that was read late would make the node's clock seem slow.
         let passed = asked.since(clock.read);
         if passed >= CLOCK_CHECK_INTERVAL {
             let gained = Duration::from_millis(time.saturating_sub(clock.time));
@@ -458,7 +464,7 @@ impl Groups {
         at_once
     }
 
-    /// Call this for each queue command that a waiter sends. Unless the waiter gets no wake-ups, its poll is a
+    /// Call this for each queue command that a waiter sends. The poll of a waiter that gets wake-ups counts as a
     /// heartbeat for its whole group.
     pub fn handle_send(&mut self, operation: &Operation, now: Instant) {
         if let Operation::Queue { owner, polls: false, .. } = operation
@@ -530,8 +536,8 @@ impl Groups {
     /// Records that the waiter of `owner` continues with a new owner on the node `to`. If it was the leader and `to`
     /// ranks worse, its group follows.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
-        // This includes a leader that was replaced: waiting for a silent node makes every leader overdue before it
-        // moves.
+        // A leader that was already replaced counts too: a leader that waits for a silent node always becomes overdue
+        // before it moves on.
         if let Some((name, score)) = self.owners.get(&owner).and_then(|state| state.group.clone())
             && name.0 != to
             && let Some(group) = self.groups.get(&name)
@@ -553,8 +559,8 @@ impl Groups {
             && !state.woken_early
             && let Some(group) = self.groups.get_mut(&name)
         {
-            // It leaves without a wake-up, so the node may have dropped this client's entries. The next leader polls to
-            // find out.
+            // The owner leaves without having been woken, so the node may have dropped this client's entries. Forget
+            // the last heartbeat, so that the next leader does not postpone its poll.
             group.heartbeat = None;
         }
         self.remove(&name, (score, owner), now);
@@ -581,8 +587,8 @@ impl Groups {
         self.update_overdue(name);
     }
 
-    /// Removes overdue leaders from their groups until they poll again, makes their successors poll, and runs the
-    /// pacers.
+    /// Replaces overdue leaders and runs the pacers. A replaced leader is out of its group until it polls again, and
+    /// its successor polls at once.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.overdue_from <= now {
             self.replace_leaders(now);
@@ -617,8 +623,8 @@ impl Groups {
         self.overdue_from = overdue.map_or(self.overdue_from, |overdue| overdue.min(self.overdue_from));
     }
 
-    /// A node is usable again. Its leaders poll, since they may have missed wake-ups, and the leaders on worse nodes
-    /// move there.
+    /// Handles a node that is usable again. The leaders on that node poll, since they may have missed wake-ups. The
+    /// leaders on lower-ranked nodes move to it.
     pub fn handle_usable(&mut self, node: NodeId) {
         for ((at, _), group) in &self.groups {
             if *at == node || group.better.contains(node) {
@@ -633,8 +639,8 @@ impl Groups {
     }
 }
 
-/// The signal for a wake-up that names `key`, to a waiter in the queue of `awaited`. `None` if `key` is neither that
-/// key nor a slot of that semaphore.
+/// Converts a wake-up for `key` into a signal for a waiter in the queue of `awaited`. Returns `None` unless `key` is
+/// `awaited` itself or, if `awaited` is a semaphore's queue key, one of that semaphore's slots.
 fn wake_up_signal(awaited: &Key, key: &Key) -> Option<Signal> {
     if !awaited.ends_with(message::PERMITS_SUFFIX) {
         return (awaited == key).then_some(Signal::Woken);

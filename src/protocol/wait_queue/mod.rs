@@ -1,8 +1,8 @@
 //! The wait queue of a key: which node keeps it ([`rank`]), one waiter's state machine ([`waiter`]), and the
 //! coordination of a client's waiters ([`group`]).
 //!
-//! The queue only decides who tries next. The queue node *reserves* the key for that waiter (`Reply::Reserved`), which
-//! must still claim a quorum. So nothing here affects safety.
+//! The queue only decides who tries next. The node that keeps the queue (the *queue node*) *reserves* the key for that
+//! waiter (`Reply::Reserved`), and the waiter must still claim the key on a quorum. So nothing here affects safety.
 
 pub mod contended_keys;
 pub mod group;

@@ -3,8 +3,9 @@
 //! After a failover, all of a client's waiters move to another node. If they entered at once, that node would be busy
 //! for long enough to delay the extensions of held locks.
 //!
-//! By Little's law, requests that start a sixteenth of a round trip apart keep about sixteen in flight. Counting them
-//! instead would need each one to report its end, which a waiter whose future is not polled never does.
+//! The pacer starts requests a sixteenth of a round trip apart, which by Little's law keeps about sixteen in flight. It
+//! does not count the requests in flight, because a waiter whose future is no longer polled would never report that its
+//! request has ended.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::protocol::time::Instant;
 
 const TARGET_IN_FLIGHT: u32 = 16;
 
-/// After an idle period, this many requests plus one go immediately, so a client with few waiters is never paced.
+/// After an idle period, `MAX_BURST` + 1 requests may be sent immediately, so a client with few waiters is never paced.
 pub const MAX_BURST: u32 = 32;
 
 /// After this many requests without any reply, the pace drops to its minimum. Either the node is stalled, or the client
@@ -105,7 +106,8 @@ impl EnqueuePacer {
         (!self.keys.is_empty()).then_some(self.next)
     }
 
-    /// Adapts the pace to a round trip: immediately if it is longer, gradually if it is shorter.
+    /// Adapts the interval between requests to a measured round trip. The interval grows immediately, but shrinks
+    /// gradually.
     pub fn took(&mut self, took: Duration) {
         self.unanswered = 0;
         self.interval =

@@ -1,4 +1,5 @@
-//! Which nodes keep a key's queue, in an order on which all clients agree, and the queue's limits.
+//! Ranks the nodes that may keep a key's queue, in an order on which all clients agree. Also defines the queue's
+//! limits.
 
 use std::time::Duration;
 
@@ -15,11 +16,11 @@ pub const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// The most waiters in the queue of one key. At 150 bytes each, a queue costs its node 15 MB at most.
 pub const MAX_QUEUED_WAITERS: u64 = 100_000;
 
-/// The most dead entries that one poll or release skips. Each blocks the server for 10 to 25 µs. The next poll
-/// continues.
+/// The most dead entries that one poll or release skips, because each skip blocks the server for 10 to 25 µs. The next
+/// poll skips further ones.
 pub const MAX_SKIPPED_ENTRIES: u64 = 50;
 
-/// A hash of a node's marker, which identifies it to all clients however they spell its address.
+/// A hash of a node's marker. It identifies the node to all clients, however they spell its address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct NodeName(u64);
 
@@ -57,11 +58,11 @@ fn mix(mut hash: u64) -> u64 {
 /// Ranks the nodes for `key` by the hash of key and node name (rendezvous hashing), so that a change of nodes moves few
 /// queues.
 ///
-/// Only the top N − Q + 1 are returned: if a quorum is up, one of them is. Nodes whose name is unknown could be among
-/// them, and are appended.
+/// Only the top N − Q + 1 of the N nodes are returned, where Q is the quorum size: whenever a quorum is up, at least
+/// one of them is up. Nodes whose name is unknown are appended, since they could belong to the top ones.
 ///
-/// With two lists, the first list's nodes come first, so that clients with only that list use the same queue. The other
-/// list's top nodes follow, because a release must hand over there too.
+/// During a change of nodes, `quorum` has two node lists. The first list's nodes rank first, so that clients with only
+/// that list use the same queue. The other list's top nodes follow, because a release must hand over there too.
 pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
     let key = fnv(key);
     let mut ranks = Ranks::default();
@@ -128,7 +129,7 @@ impl Ranks {
         &self.nodes[..usize::from(self.count)]
     }
 
-    /// The information that a lease of `client` needs for its release.
+    /// The nodes on which a release by `client` must look for waiters, and the order in which to send the release.
     pub fn queues(&self, client: ClientId, quorum: Quorum) -> QueueNodes {
         let best = self.as_slice().first().copied().unwrap_or(NodeId::new(0));
         let mut first = NodeSet::EMPTY;
@@ -158,10 +159,11 @@ pub struct QueueNodes {
     pub nodes: NodeSet,
     /// The best of them.
     pub best: NodeId,
-    /// The best node of each list, where waiters queue while it is healthy.
+    /// The nodes on which a release always checks for waiters. They include the best node of each node list, where
+    /// waiters queue while that node is healthy.
     pub asked: NodeSet,
-    /// The nodes that complete a quorum with `best`. They get the release first, so that the woken waiter finds them
-    /// free.
+    /// The nodes that form a quorum together with `best`. They get the release first, so that the woken waiter finds
+    /// the key free on them.
     pub early: NodeSet,
 }
 
@@ -179,17 +181,17 @@ impl QueueNodes {
         self
     }
 
-    /// The next node to send to: those in `early`, then `best`, then the rest. Releasing on `best` last would delay the
-    /// wake-up; releasing there first would let the waiter's claims overtake the other releases. Claims use the same
-    /// order.
+    /// The next node to send a release or claim to: those in `early`, then `best`, then the rest. Releasing on `best`
+    /// last would delay the wake-up. Releasing there first would let the woken waiter's claims overtake the releases to
+    /// the other nodes.
     pub(crate) fn next(&self, unsent: NodeSet) -> Option<NodeId> {
         let early = unsent.filter(|node| self.early.contains(*node)).min();
         early.or_else(|| unsent.contains(self.best).then_some(self.best)).or_else(|| { unsent }.pop())
     }
 }
 
-/// The TTL of a reservation: four round trips plus 200 ms, at least 500 ms and at most half the TTL. A busy waiter has
-/// time to claim, and a hung one does not block the others for long.
+/// The TTL of a reservation: four round trips plus 200 ms, at least 500 ms and at most half the lock's `ttl`. That
+/// gives a busy waiter time to claim, while a hung waiter does not block the others for long.
 pub fn hand_over(worst_round_trip: Duration, ttl: Ttl) -> Ttl {
     let wanted = worst_round_trip.saturating_mul(4).saturating_add(Duration::from_millis(200));
     Ttl::unchecked(wanted.max(Duration::from_millis(500)).min(ttl.duration() / 2))

@@ -12,7 +12,7 @@ pub enum Signal {
     Offered(u8),
     /// Poll now: the node may have dropped the waiter's entry, or the group's leader was replaced.
     Nudged,
-    /// The waiter now leads its group and polls at this time; with `None`, it no longer leads.
+    /// `Some`: the waiter now leads its group, and polls at this time. `None`: it no longer leads.
     Leads(Option<Instant>),
     /// This node accepts calls again.
     Usable(NodeId),

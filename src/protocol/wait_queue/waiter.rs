@@ -1,8 +1,8 @@
 //! One waiter in a key's queue: entering, polling, being woken, moving to another node, and leaving.
 //!
-//! The waiter does not acquire the lock itself. When the queue node has reserved the key for it, it emits
-//! [`Event::Claim`], and the caller runs a lease and reports a failure back. It has no clock or connection, and its
-//! owners are supplied.
+//! The waiter does not acquire the lock itself. When the queue node has reserved the key, the waiter emits
+//! [`Event::Claim`]. The caller then runs a lease, and reports back if it fails. The waiter has no clock or connection,
+//! and the caller supplies its owners.
 //!
 //! # Contract
 //!
@@ -11,8 +11,8 @@
 //! call with [`Waiter::handle_sent`]. Then call [`Waiter::poll_event`], and wait for [`Waiter::poll_timeout`] or the
 //! next reply.
 //!
-//! Upholds rules 2 to 4: an owner that was released on any node is never queued again. So after a failed claim, a new
-//! owner takes over the entry and the reservation atomically (a *rename*).
+//! Upholds rules 2 to 4: an owner that was released on any node is never queued again. A failed claim releases its
+//! owner on the other nodes, so a new owner atomically takes over the queue entry and the reservation (a *rename*).
 
 mod claims;
 mod leaving;
@@ -32,14 +32,16 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::rank::{QUEUE_TTL, Ranks};
 
-/// The poll interval of a group's leader, less up to 40 ms of jitter. Its polls are also the client's heartbeat.
+/// The poll interval of a group's leader. Up to 40 ms of jitter is subtracted. The polls also serve as the client's
+/// heartbeat.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(1_050);
 
-/// The poll interval of a waiter that gets no wake-ups, multiplied by its position in the queue, up to 20.
+/// The poll interval of the first waiter if it gets no wake-ups. The n-th waiter uses n times this interval, with n
+/// capped at 20.
 const UNWOKEN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The pause after a poll that could not skip all dead entries, plus up to as much jitter. It lets the server run other
-/// commands.
+/// The pause after a poll that hit the limit for skipping dead entries, so that the server can run other commands. Up
+/// to 1 ms of jitter is added.
 const UNFINISHED_POLL_PAUSE: Duration = Duration::from_millis(1);
 
 /// The poll interval of the first waiter while another library holds the key, whose release wakes nobody.
@@ -49,8 +51,8 @@ const FOREIGN_HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// takes about 300 ms.
 const FAILOVER_GRACE: Duration = Duration::from_millis(400);
 
-/// After this long on a lower-ranked node, a waiter retries a better one that is usable. It may have left that node
-/// over a few lost replies, and no event announces that they have resumed.
+/// After this long on a lower-ranked node, a waiter retries a better node that is usable. A timer is needed because the
+/// waiter may have left over a few lost replies, and no event reports that the node replies again.
 const RETURN_AFTER: Duration = Duration::from_secs(2);
 
 /// The interval at which the first waiter claims while the holder's key has no TTL.
@@ -76,8 +78,8 @@ pub struct ToSend {
     pub operation: Operation,
     /// For a release: the cleanup to queue if its reply does not settle it.
     pub cleanup: Option<Cleanup>,
-    /// Whether this releases the waiter's current owner. The client must then stop listening for that owner, so that a
-    /// later wake-up is passed on.
+    /// Whether the operation releases the waiter's current owner. The client must then stop listening for that owner,
+    /// so that a later wake-up is passed on to the next waiter.
     pub leaves: bool,
 }
 
@@ -88,7 +90,8 @@ pub struct Reservation {
     pub node: NodeId,
     /// What the claiming owner may have written to that node.
     pub doubt: Doubt,
-    /// Whether the claim retries refusing nodes within its round.
+    /// Whether the claim asks refusing nodes again within its round, since the previous holder's release may not have
+    /// reached them yet.
     pub retries_refusals: bool,
 }
 
@@ -109,8 +112,8 @@ pub enum Event {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum State {
-    /// Waiting for the pacer to let it enter. There is no timeout, because all delayed waiters would then enter at
-    /// once.
+    /// Waiting for the pacer's permission to enter the queue. There is no timeout, because all delayed waiters would
+    /// then enter at once.
     Entering,
     /// A poll is in flight.
     Polling {
@@ -122,7 +125,7 @@ enum State {
     Queued {
         poll: Instant,
     },
-    /// A claim is in progress. Its lease now tracks the owner's writes to the queue node.
+    /// A claim is in progress. The claim's lease, not the waiter, now tracks the owner's writes to the queue node.
     Claiming,
     /// The claim failed. The waiter keeps its reservation, and claims again at this time.
     Reserved {
@@ -169,7 +172,8 @@ pub struct Waiter {
     /// When it moved to that node.
     since: Instant,
     own: Entry,
-    /// Its position: the arrival time, which it carries from node to node so that earlier waiters stay ahead.
+    /// The sort key of its queue entry, which is its arrival time. The waiter reuses the score on other nodes, so that
+    /// earlier waiters stay ahead.
     score: Option<u64>,
     /// Whether it has had an entry on this node.
     had_entry: bool,
@@ -189,7 +193,7 @@ pub struct Waiter {
     /// When it last polled.
     asked: Instant,
     call: CallId,
-    /// The first call with the current owner.
+    /// The ID of the current owner's first call. Lower IDs belong to earlier owners.
     first_call: CallId,
     misses: u32,
     failed_claims: u32,
@@ -252,8 +256,9 @@ impl Waiter {
         self.score
     }
 
-    /// Marks a waiter that queues under one key but locks another: a semaphore's slot, or the key behind a gate. Its
-    /// claim uses a separate owner, so it has to leave the queue explicitly even after a success.
+    /// Marks a waiter that queues under one key but locks another: a waiter for a semaphore's permit, or a reader in
+    /// the queue of a read-write lock's gate. Such a waiter claims with a separate owner, so it has to leave the queue
+    /// explicitly even after a successful claim.
     pub fn wait_for_turns(&mut self) {
         self.waits_for_turns = true;
     }
@@ -309,11 +314,11 @@ impl Waiter {
         self.ranks.as_slice().iter().take(self.rank).copied().collect()
     }
 
-    /// Replaces the ranking, which changes when a node connects for the first time or gets a new marker. If a better
-    /// node appears, the waiter moves there as after an outage.
+    /// Replaces the ranking, which changes when a node connects for the first time or gets a new marker. The waiter
+    /// stays on its node for now, and moves to a better one later, as it does after a failover.
     ///
-    /// Call it before [`Waiter::handle_signals`], [`Waiter::handle_timeout`] and [`Waiter::claim_failure`]. Only a
-    /// group's leader polls, so the others would otherwise keep a stale ranking indefinitely.
+    /// Call it before [`Waiter::handle_signals`], [`Waiter::handle_timeout`] and [`Waiter::claim_failure`]. Updating
+    /// the ranking only on polls is not enough, because only a group's leader polls.
     pub fn rank_anew(&mut self, ranks: Ranks) {
         let node = self.current_node();
         let ranks = ranks.and(node);
@@ -324,8 +329,8 @@ impl Waiter {
         }
     }
 
-    /// With `polls` set, the waiter relies on polling because the client gets no wake-ups from the node. That can
-    /// change with the client's ACL permissions.
+    /// Sets whether the waiter must rely on polling because the client gets no wake-ups from the node. This can change
+    /// during a wait, with the client's ACL permissions.
     pub fn set_polls(&mut self, polls: bool) {
         self.polls = polls;
     }
@@ -363,7 +368,7 @@ impl Waiter {
         matches!(self.state, State::Wanting(Want::Enter(_))) && !self.passed_pacer
     }
 
-    /// Supplies the new owner that it wants, which must already be registered for wake-ups.
+    /// Supplies the new owner that [`Waiter::wants_owner`] asks for. The owner must already be registered for wake-ups.
     ///
     /// `polls` means that the client gets no wake-ups from [`Waiter::node`]. Unless `at_once`, the waiter enters only
     /// on [`Signal::Enter`](crate::protocol::wait_queue::signal::Signal::Enter).
@@ -390,12 +395,14 @@ impl Waiter {
         }
     }
 
-    /// Takes the last poll timeout, for the pacer: the node, and how long the waiter waited.
+    /// If a poll has timed out since the last call, returns the node and how long the waiter waited. The pacer counts
+    /// that time as a round trip.
     pub fn poll_missed(&mut self) -> Option<(NodeId, Duration)> {
         self.missed.take()
     }
 
-    /// Sets whether this waiter leads its group. A leader polls at `poll` at the latest; the others have no timer.
+    /// Sets whether this waiter leads its group. A leader sends its next poll no later than `poll`; the other members
+    /// have no poll timer.
     pub fn set_leads(&mut self, leads: bool, poll: Instant) {
         self.leads = leads;
         if let State::Queued { poll: own } = &mut self.state {
@@ -491,8 +498,8 @@ impl Waiter {
             return;
         }
         match self.state.clone() {
-            // The client itself is running late, so the reply may be unread. Wait once more rather than blame the node;
-            // if it really is silent, its connection will be closed.
+            // This timeout is being handled late, so the client may have been too busy to read the reply. Wait once
+            // more rather than blame the node. If the node really is silent, its connection will be closed.
             State::Polling { renaming, since, until }
                 if now.since(until) >= self.settings.reply_timeout / 4 =>
             {
@@ -602,13 +609,14 @@ impl Waiter {
         if place.unfinished {
             pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));
         }
-        // Set the timer as if this waiter led its group; `Groups` removes it otherwise.
+        // Set the timer as if this waiter led its group. `Groups` removes the timer if another waiter leads.
         self.state = State::Queued { poll: now.after(pause) };
         self.event = Some(Event::Queued { place, dropped });
     }
 
-    /// Handles a timeout, a failure to send, or a temporary refusal. A waiter that had an entry on the node retries
-    /// once; otherwise it moves to the next node.
+    /// Handles a poll that timed out, could not be sent or was refused temporarily. A waiter that had an entry on the
+    /// node retries there once. Otherwise it moves to the next node in the ranking, or gives up queueing if there is
+    /// none.
     fn missed(&mut self, renaming: Option<Entry>, reply: Reply, now: Instant) {
         self.misses += 1;
         if let Reply::Unknown(Unknown::Timeout(waited)) = reply {
@@ -618,7 +626,8 @@ impl Waiter {
         self.release_renamed(renaming);
         if self.misses == 1 && self.had_entry {
             if loses_reservation {
-                // Both owners are released, which loses the reservation. The score will restore the position.
+                // A rename failed. Releasing both the old and the new owner loses the reservation, but the score
+                // restores the waiter's position when it re-enters.
                 self.leave();
                 self.state = State::BackingOff { until: now.after(FAILOVER_GRACE) };
             } else {

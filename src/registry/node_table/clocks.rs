@@ -1,4 +1,4 @@
-//! The nodes' clocks as last read, and the pauses of the client's own clock that they have shown.
+//! The nodes' clocks as last read, and the pauses of the client's own clock that these readings have revealed.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,8 @@ use crate::protocol::time::Instant;
 /// The offset of a node whose clock has not been read.
 const UNREAD: i64 = i64::MIN;
 
-/// The pauses of the client's clock. The node tables of all epochs share this, so that each pause is corrected once.
+/// The pauses of the client's clock. All node tables of a client share one value, even across `change_nodes`, so that
+/// each pause is corrected only once.
 #[derive(Debug, Default)]
 struct Pauses {
     /// Lets tasks notice a new pause without locking `last`.
@@ -67,9 +68,11 @@ impl NodeTable {
         read.map(move |ahead| (now.as_nanos() / 1_000).saturating_add_signed(ahead))
     }
 
-    /// [`times`](Self::times), plus the most advanced clock of the earlier tables, so that fencing tokens do not
-    /// decrease after a change to nodes with slower clocks. That value is capped at the client's `wall` clock: its node
-    /// may still be listed, and must not corroborate its own time.
+    /// [`times`](Self::times), plus the most advanced node clock from before `change_nodes`. The extra value keeps
+    /// fencing tokens from decreasing after a change to nodes with slower clocks.
+    ///
+    /// The extra value is capped at the client's `wall` clock. The node that it came from may still be in the list, and
+    /// would otherwise count as two clocks that agree.
     pub(crate) fn all_times(&self, wall: u64, now: Instant) -> impl Iterator<Item = u64> {
         let earlier = Some(self.clocks.earlier_offset).filter(|ahead| *ahead != UNREAD);
         self.times(now)
@@ -82,7 +85,7 @@ impl NodeTable {
         let mut client = lock(&self.clocks.client);
         let mut last = lock(&self.clocks.pauses.last);
         if let Some(pause) = *last {
-            // Another table of this client may already have corrected it.
+            // Tell this table about the last pause, which another table of this client may already have corrected.
             client.handle_pause(pause);
         }
         if let Some(pause) = client.handle_jump(node, jump) {

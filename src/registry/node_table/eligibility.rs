@@ -1,4 +1,5 @@
-//! Each node's vote eligibility, stored in atomics because every reply reads it, and the requests for probes.
+//! Each node's vote eligibility, and the requests to probe a node. The eligibility is stored in atomics, because it is
+//! read for every reply.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::Waker;
@@ -27,7 +28,7 @@ pub(super) struct Cell {
     task: AtomicWaker,
     /// The index of the node that this one duplicates.
     same_as: AtomicU8,
-    /// Whether its marker was replicated from that node and must be replaced.
+    /// Whether this node's marker was replicated from the node `same_as`, and must be replaced.
     has_copied_marker: AtomicBool,
 }
 
@@ -63,7 +64,8 @@ impl NodeTable {
         self.confirmation(node).map_or(server, |confirmation| confirmation.apply(server, now))
     }
 
-    /// The eligibility according to the server's probes alone, ignoring its group's confirmation.
+    /// The eligibility according to the server's probes alone. For a replicated group, this ignores whether the primary
+    /// is confirmed.
     pub(crate) fn server_eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
         let Some(cell) = self.cells.get(node.index()) else { return Eligibility::COUNTS };
         // Writers store `votes_from` before `checked_invalidations`, and this reads them in the opposite order. So a
@@ -127,7 +129,8 @@ impl NodeTable {
         })
     }
 
-    /// Records a finished probe that was sent at `began`, after `doubts` invalidations.
+    /// Records a finished probe that was sent at `began`. `doubts` is the number of invalidations at that time, which
+    /// now count as checked.
     pub(crate) fn probed(&self, node: NodeId, doubts: u64, began: Instant) {
         let Some(cell) = self.cells.get(node.index()) else { return };
         cell.last_probe_sent.store(began.as_nanos(), Ordering::Release);

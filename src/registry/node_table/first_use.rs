@@ -13,7 +13,7 @@ impl NodeTable {
         self.first_use.send_modify(|first_use| first_use.handle_probe(node, marker, has_canary));
     }
 
-    /// Decides how to date the marker of a node that has none.
+    /// Decides which age to give the new marker of a node that has none: the server's uptime, or zero.
     pub(crate) fn adopt(&self, node: NodeId, can_wait: bool, now: Instant) -> Adoption {
         let mut adoption = Adoption::Undecided;
         self.first_use.send_if_modified(|first_use| {

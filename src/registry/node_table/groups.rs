@@ -1,4 +1,5 @@
-//! Each node's replication: its primary and replicas for reports, and its confirmation for counting replies.
+//! Each node's replication state. The primary and replicas are kept for reports; the primary's confirmation decides
+//! whether the node's replies count.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -42,8 +43,8 @@ impl Replica {
     }
 }
 
-/// The atomic form of a node's [`Confirmation`]. Only the node's own task writes it and counts replies with it, so no
-/// vote sees a partial update.
+/// A node's [`Confirmation`], stored in atomics. No vote sees a partial update, because the node's own task is both the
+/// only writer and the only task that counts replies with it.
 #[derive(Debug, Default)]
 pub(super) struct ConfirmationCell {
     is_required: AtomicBool,
@@ -51,7 +52,8 @@ pub(super) struct ConfirmationCell {
 }
 
 impl NodeTable {
-    /// From now on the node's replies count only within this confirmation.
+    /// Stores the confirmation of the node's primary. From now on, the node's replies count only at the times that the
+    /// confirmation allows.
     pub(crate) fn set_confirmation(&self, node: NodeId, confirmation: Confirmation) {
         let Some(cell) = self.confirmations.get(node.index()) else { return };
         let Confirmation { until, grants_from, extends_from } = confirmation;

@@ -52,8 +52,8 @@ impl NodeTable {
         Self::with(quorum, Clocks::new(quorum))
     }
 
-    /// The table for a new set of nodes. `earlier` maps each new node to its place in this table, if it has one. Its
-    /// evidence of data loss carries over, so that changing the list or a password cannot end a restart delay.
+    /// Creates the table for a new set of nodes. `earlier` gives each new node's ID in this table, if it has one. Such
+    /// a node keeps its evidence of data loss, so that changing the node list or a password cannot end a restart delay.
     pub(crate) fn next(&self, quorum: Quorum, earlier: &[Option<NodeId>]) -> Arc<Self> {
         let next = Self::with(quorum, self.clocks.next(quorum));
         for (index, earlier) in earlier.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What each server reported about itself, and the duplicates that this reveals.
+//! What each server reported about itself, and the duplicate nodes that the reports reveal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(crate) enum ScriptUse {
     Missing,
 }
 
-/// The evidence about a node that carries over to the next table.
+/// A node's evidence of data loss, which carries over to the table that `change_nodes` creates.
 #[derive(Clone, Debug)]
 pub(crate) struct Remembered {
     pub(crate) memory: Memory,

@@ -10,11 +10,11 @@ use crate::runtime::loss::Lost;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Driver {
-    /// Why the guard's validity has ended, if the lease has not noticed yet.
+    /// Why the guard's validity has ended, if it ran out without the lease noticing.
     pub(super) fn unreported_lapse(&self) -> Option<Lost> {
         self.is_renewed.and(self.lease.validity())?;
         let lost = self.watched.lost_by(self.shared.clock.now());
-        // A subscriber that panics during unwinding would abort the process.
+        // Report nothing while unwinding: a log subscriber that panics then would abort the process.
         lost.filter(|why| matches!(why, Lost::Expired | Lost::MaxHoldReached) && !std::thread::panicking())
     }
 

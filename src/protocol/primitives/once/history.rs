@@ -98,7 +98,7 @@ impl History {
         self.0.first().map_or(1, |run| run.serial.saturating_add(1))
     }
 
-    /// The stored form, with one more run.
+    /// Encodes the history for storage, with `run` added.
     pub(super) fn encode_with(&self, run: &Run) -> String {
         let runs = Self::of([run].into_iter().chain(&self.0).cloned().collect()).0;
         runs.iter().map(Run::encode).collect::<Vec<_>>().join("\n")

@@ -1,8 +1,8 @@
 //! Running a job once per period: a lock, and for each period a count of its attempts and a record of its success.
 //!
-//! The count and the record are read and written under the lock. A write that a quorum confirmed while the lock was
-//! valid precedes the next holder's read of a quorum, and the two quorums share a node. Two facts may also be read
-//! without the lock, because they are final: that the period has succeeded, and that its attempts are used up.
+//! The count and the record are read and written under the lock. If a quorum confirms a write while the lock is valid,
+//! the next holder sees it: that holder reads from a quorum later, and any two quorums share a node. Two facts may also
+//! be read without the lock, because they are final: that the period has succeeded, and that its attempts are used up.
 
 mod history;
 mod records;
@@ -38,7 +38,7 @@ pub struct Terms {
 /// What the driver knows when it reports an event.
 #[derive(Clone, Copy, Debug)]
 pub struct Context {
-    /// The nodes of the lock, or of the client while it has none.
+    /// The lock's quorum, or the client's current quorum while no lock is held.
     pub quorum: Quorum,
     /// The client's monotonic time.
     pub now: Instant,
@@ -77,7 +77,7 @@ pub struct Batch {
 /// How long the driver waits for the replies to a [`Batch`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
-    /// It does not wait.
+    /// The driver does not wait.
     Sent,
     /// Until a quorum has confirmed each call.
     Confirmed,
@@ -108,7 +108,7 @@ pub enum End {
     StartUnrecorded(Vec<Reply>),
     /// The work has ended.
     Finished {
-        /// Whether it succeeded and a quorum confirmed that.
+        /// Whether the work succeeded and a quorum confirmed the success record.
         recorded: bool,
     },
 }
@@ -131,7 +131,7 @@ pub struct Job {
 /// What the current batch is for.
 #[derive(Clone, Debug)]
 enum State {
-    /// Checking for a success record without the lock. This step follows if there is none.
+    /// Checking for a success record without the lock. The contained step follows if none is found.
     Peeking(Step),
     Reading {
         is_retry: bool,
@@ -142,12 +142,12 @@ enum State {
     Recording {
         deadline: Instant,
     },
-    /// This step follows, whatever the replies.
+    /// Sending calls whose replies do not matter. The contained step follows.
     Before(Step),
 }
 
 impl Job {
-    /// A job under the lock `key`, of a client with this prefix.
+    /// A job that runs under the lock `key`. `prefix` is the client's key prefix.
     pub fn new(key: &Key, prefix: &[u8], terms: Terms) -> Self {
         Self {
             keys: Keys::new(key, prefix, &terms.period),
@@ -165,13 +165,13 @@ impl Job {
         self.run.attempt
     }
 
-    /// Starts with a read without the lock, so that a period that is already done does not wait for the run of another
-    /// period.
+    /// Begins by reading the records without the lock. If the period is already done, the caller then need not wait
+    /// while another period's run holds the lock.
     pub fn handle_connected(&mut self, context: Context) -> Step {
         self.peek(Step::Lock, context)
     }
 
-    /// The lock was acquired, or another client has it.
+    /// Handles the result of [`Step::Lock`]. `is_acquired` is false if another client has the lock.
     pub fn handle_lock(&mut self, is_acquired: bool, context: Context) -> Step {
         match is_acquired {
             true => self.read(State::Reading { is_retry: false }, Duration::ZERO, Until::Exhaustive, context),
@@ -217,7 +217,8 @@ impl Job {
             self.state = State::Recording { deadline: context.now.after(context.validity) };
             return self.record_success(Duration::ZERO, context);
         }
-        // The count is written again, so that its retention begins after the work, like that of a success.
+        // Write the count again, so that its retention starts when the work ends, as the retention of a success record
+        // does.
         let calls = self.under_lock([self.count(context), self.log(context)], context);
         self.send_before(Step::End(End::Finished { recorded: false }), calls, Until::Replied)
     }
@@ -240,8 +241,8 @@ impl Job {
         (!self.terms.again).then(|| self.send_before(Step::End(End::AlreadyDone), repair, Until::Replied))
     }
 
-    /// Detects used-up attempts without the lock. The last attempt must have failed or been followed by a later run;
-    /// otherwise it may still succeed.
+    /// Ends the job if a read without the lock shows that the period's attempts are used up. The last attempt must have
+    /// failed or been followed by a later run; otherwise it may still be running, and succeed.
     fn skip_if_exhausted(&self, reading: &Reading<'_>, context: Context) -> Option<Step> {
         let (limit, attempts, history) = (self.terms.max_attempts?, reading.attempts(), reading.history());
         let (position, last) =
@@ -296,7 +297,8 @@ impl Job {
         Step::Send(Batch { delay, calls: vec![self.count(context)], until: Until::Confirmed })
     }
 
-    /// Without a limit the count only serves the history, so the work does not wait for it.
+    /// Starts the work without waiting for any write. With an attempt limit, a quorum has already confirmed the count.
+    /// Without a limit, the count only serves the history and is sent here.
     fn start(&mut self, context: Context) -> Step {
         let count = self.terms.max_attempts.is_none().then(|| self.count(context));
         let calls = self.under_lock(count.into_iter().chain([self.log(context)]), context);
@@ -322,8 +324,9 @@ impl Job {
         calls.into_iter().filter(|_| !context.validity.is_zero()).collect()
     }
 
-    /// The write of the attempt count. With a limit, a late write must not lower it, which takes a script. Jobs without
-    /// a limit use a plain write, so that they work without scripts.
+    /// The call that writes the attempt count. With an attempt limit, a late write must not lower the count, so a
+    /// script is used that only raises it. Jobs without a limit use a plain write, so that they work on servers without
+    /// scripts.
     fn count(&self, context: Context) -> Call {
         let (count, ttl) = (self.run.attempt, self.terms.retention);
         let plain = self.write(&self.keys.attempts, &count.to_string(), context);

@@ -16,8 +16,8 @@ use crate::protocol::validity::Ttl;
 /// The longest period id, in bytes.
 pub const MAX_PERIOD: usize = 128;
 
-/// The key of a period's success record. Only its existence counts: an older client version stores `1` and ignores the
-/// value.
+/// The key of a period's success record. Only the record's existence marks the period as done, because an older client
+/// version stores just `1` and ignores the value.
 pub fn record_key(key: &Key, prefix: &[u8], period: &[u8]) -> Key {
     period_key(key, prefix, period, DONE_SUFFIX)
 }
@@ -197,8 +197,8 @@ impl<'a> Reading<'a> {
         (!nodes.is_empty()).then(|| Call { nodes, key: keys.attempts.clone(), request })
     }
 
-    /// The TTL for a copy, so that it expires with its original. With the full retention, copies would renew each other
-    /// forever.
+    /// The TTL for a copy of a record, given the reply with the original's TTL. The copy expires with the original: if
+    /// copies got the full retention, they could renew each other forever.
     fn left(&self, reply: &Reply) -> Option<Ttl> {
         let Reply::Data(Data::Ttl(ttl)) = reply else { return None };
         let millis = u64::try_from(ttl.saturating_sub(self.age).as_millis()).ok()?;

@@ -13,8 +13,8 @@ use crate::protocol::validity::Ttl;
 /// The TTL of a reservation that must outlast [`NO_TTL_CLAIM_INTERVAL`].
 const NO_TTL_RESERVATION: Duration = Duration::from_millis(2_500);
 
-/// After this many consecutive failed claims that show no holder, the waiter's own reservation may be the obstacle. It
-/// may block the first waiter of another node's queue, or waiters that reach more nodes.
+/// After this many consecutive failed claims that show no holder, the waiter considers giving up its reservation. The
+/// reservation may be what blocks the first waiter of another node's queue, or a waiter that can reach more nodes.
 const MAX_CLAIMS_WITHOUT_HOLDER: u32 = 8;
 
 /// The bounds of the backoff between failed claims.
@@ -28,7 +28,7 @@ pub struct ClaimFailure {
     pub best: bool,
     /// Some node has the key for another client.
     pub refused: bool,
-    /// One holder may have a quorum.
+    /// The replies suggest that a single owner holds the key on a quorum, as opposed to a split vote.
     pub holder: bool,
     /// The shortest remaining TTL on a refusing node.
     pub remaining: Option<Duration>,
@@ -49,16 +49,17 @@ impl Waiter {
         }
     }
 
-    /// Handles a failed claim. `doubt` is the queue node's state, as returned by the lease's `surrender`.
+    /// Handles a failed claim. `doubt` is what the owner may have written to the queue node, as returned by the lease's
+    /// `surrender`.
     ///
     /// - On the best reachable node, the waiter keeps its reservation and retries.
     /// - On any other node, it gives the reservation up without a hand-over, backs off, and re-enters on the best node.
-    /// - After many claims that show no holder, it gives the reservation up with probability ½. Otherwise two first
-    ///   waiters that each take their own node for the best would block each other forever. If no node refused, this
-    ///   client cannot reach a quorum, so it hands over to the next waiter.
+    /// - After many claims that show no holder, it gives the reservation up with probability ½, even on the best node.
+    ///   Two clients that disagree on the best node would otherwise block each other with their reservations forever.
+    ///   If no node refused the claim, this client cannot reach a quorum, so it hands over to the next waiter.
     ///
-    /// If the holder's keys have no TTL, the waiter claims once a second and keeps a longer reservation. Giving it up
-    /// would make every waiter in the queue claim in turn.
+    /// If the holder's keys have no TTL, the waiter claims once a second and asks for a longer reservation. Giving the
+    /// reservation up would make every waiter in the queue claim in turn.
     pub fn claim_failed(&mut self, doubt: Doubt, claim_failure: ClaimFailure, now: Instant) {
         self.own.doubt = doubt;
         self.failed_claims = self.failed_claims.saturating_add(1);
@@ -80,7 +81,8 @@ impl Waiter {
             self.leave();
         } else {
             let (key, owner) = (self.offered_key(), self.own.owner);
-            // This only frees the key. The hand-over after the backoff removes the queue entry and carries the cleanup.
+            // This release only frees the key. After the backoff, `leave_if_pending` sends a hand-over that removes the
+            // queue entry and carries the cleanup.
             self.push(Operation::Release { key, owner, asks: false }, None);
             self.must_leave = true;
         }
@@ -99,8 +101,8 @@ impl Waiter {
         }
     }
 
-    /// The pause before the next claim. It is at most half the reservation, whose expiry would mark the client as
-    /// unresponsive.
+    /// The pause before the next claim. It is at most half the reservation's TTL, because a node treats a client whose
+    /// reservation expires as unresponsive.
     pub(super) fn retry_pause(&self) -> Duration {
         if self.blocked_by_no_ttl {
             return NO_TTL_CLAIM_INTERVAL;

@@ -18,8 +18,8 @@ impl Waiter {
             self.claim(true);
         }
         match signals.leads {
-            // Send an overdue poll at once instead of skipping it. It is the client's heartbeat, and with quick
-            // hand-overs no leader stays long enough for the next one.
+            // If the group's poll is overdue, send it now instead of skipping it. The poll is the client's heartbeat,
+            // and with quick hand-overs no leader would stay long enough to send the next one.
             Some(Some(poll)) => self.set_leads(true, poll.max(now)),
             Some(None) => self.set_leads(false, now),
             None => {}
@@ -56,7 +56,8 @@ impl Waiter {
         }
     }
 
-    /// A node is usable again. The waiter moves there if it ranks better, and a leader that is already there polls.
+    /// Handles a node that is usable again. The waiter moves there if the node ranks better than its current one. A
+    /// leader that already queues there polls, since it may have missed a wake-up.
     pub(super) fn handle_usable(&mut self, node: NodeId, now: Instant) {
         let rank = self.ranks.as_slice().iter().position(|ranked| *ranked == node);
         match (rank, &self.state) {
@@ -70,7 +71,7 @@ impl Waiter {
         }
     }
 
-    /// The node's clock has stopped, so the waiter moves to the next one, if there is one.
+    /// Moves the waiter off a node whose clock has stopped, unless that node is the last in the ranking.
     fn handle_useless(&mut self, node: NodeId) {
         let (is_current, is_last) =
             (node == self.current_node(), self.rank + 1 >= self.ranks.as_slice().len());
