@@ -77,18 +77,18 @@ impl Renewal {
             (Some(validity), Some(deadline)) => Due::Verdict(deadline.min(validity.until())),
             // The lease has reached `max_hold`. Extending it at its deadline ends and releases it.
             (Some(validity), None) if validity.until() >= lease.limit() => Due::Extension(validity.until()),
-            (Some(validity), None) => Due::Extension(self.schedule.due().min(validity.until())),
+            (Some(validity), None) => Due::Extension(self.schedule.due.min(validity.until())),
         }
     }
 
-    /// Whether the extension may be sent now, in a batch with one that is due.
-    pub fn may_join(&self, now: Instant) -> bool {
-        self.schedule.may_join(now)
+    /// Whether an extension that is `due` at that time may already start `now`, in a batch with others.
+    pub fn may_join(&self, due: Instant, now: Instant) -> bool {
+        due.before(self.schedule.ttl.duration() / BATCH_WINDOW_DIVISOR) <= now
     }
 
     /// Starts an extension.
     pub fn extend(&mut self, lease: &mut Lease, now: Instant) {
-        let mut ttl = self.schedule.ttl();
+        let mut ttl = self.schedule.ttl;
         if let Some(Explicit::Wanted(wanted)) = self.explicit {
             (ttl, self.explicit) = (wanted, Some(Explicit::Started));
         }
@@ -100,7 +100,7 @@ impl Renewal {
         lease.handle_timeout(now);
         // The validity may end before the round does. Extending an expired lease ends and releases it.
         if lease.validity().is_some_and(|validity| !validity.holds_at(now)) {
-            lease.extend(self.schedule.ttl(), now);
+            lease.extend(self.schedule.ttl, now);
         }
     }
 
@@ -132,18 +132,6 @@ impl Schedule {
         let interval = interval(ttl);
         let earlier = share(interval / JITTER_DIVISOR, random);
         Self { ttl, due: started.after((interval - earlier).max(MIN_PAUSE)) }
-    }
-
-    fn ttl(&self) -> Ttl {
-        self.ttl
-    }
-
-    fn due(&self) -> Instant {
-        self.due
-    }
-
-    fn may_join(&self, now: Instant) -> bool {
-        self.due.before(self.ttl.duration() / BATCH_WINDOW_DIVISOR) <= now
     }
 
     /// Schedules the next extension. After an explicit extension to less than the TTL, it is brought forward so that
@@ -183,11 +171,11 @@ mod tests {
     /// Due at a third of the TTL from the start of the confirmed round, or earlier by up to a third of that.
     #[test]
     fn due_at_a_third_of_the_ttl() {
-        assert_eq!(Schedule::new(ttl(9_000), at(500), 0).due(), at(3_500));
-        assert_eq!(Schedule::new(ttl(9_000), at(500), u32::MAX).due(), at(2_500));
+        assert_eq!(Schedule::new(ttl(9_000), at(500), 0).due, at(3_500));
+        assert_eq!(Schedule::new(ttl(9_000), at(500), u32::MAX).due, at(2_500));
         let mut keep = Schedule::new(ttl(9_000), at(500), 0);
         keep.extended(at(3_400), at(12_400), u32::MAX / 2);
-        assert!(keep.due() > at(5_890) && keep.due() < at(5_910), "{:?}", keep.due());
+        assert!(keep.due > at(5_890) && keep.due < at(5_910), "{:?}", keep.due);
     }
 
     /// Repeated explicit extensions to less than the TTL do not postpone the automatic one.
@@ -197,10 +185,10 @@ mod tests {
         // The validity is a little shorter than the TTL.
         for second in 1..3 {
             keep.extended(at(second * 1_000), at(8_900), 0);
-            assert_eq!(keep.due(), at(3_000));
+            assert_eq!(keep.due, at(3_000));
         }
         keep.extended(at(3_000), at(3_000 + 8_900), 0);
-        assert_eq!(keep.due(), at(2_900 + 3_000));
+        assert_eq!(keep.due, at(2_900 + 3_000));
     }
 
     /// Leases acquired together drift apart: after ten intervals they are spread over most of one.
@@ -214,8 +202,8 @@ mod tests {
         let mut moments: Vec<_> = (0..1_000)
             .map(|_| {
                 let mut keep = Schedule::new(ttl(9_000), at(0), next());
-                (0..10).for_each(|_| keep.extended(keep.due(), Instant::FAR_FUTURE, next()));
-                keep.due()
+                (0..10).for_each(|_| keep.extended(keep.due, Instant::FAR_FUTURE, next()));
+                keep.due
             })
             .collect();
         moments.sort_unstable();
@@ -232,28 +220,30 @@ mod tests {
     fn failures_are_tried_again_soon() {
         let mut keep = Schedule::new(ttl(9_000), at(0), 0);
         keep.unconfirmed(at(3_200), 0);
-        assert_eq!(keep.due(), at(3_350));
+        assert_eq!(keep.due, at(3_350));
         keep.unconfirmed(at(3_200), u32::MAX);
-        assert_eq!(keep.due(), at(3_650));
+        assert_eq!(keep.due, at(3_650));
     }
 
     /// An extension may join a batch up to a hundredth of the TTL early.
     #[test]
     fn joins_others_a_little_early() {
-        let keep = Schedule::new(ttl(9_000), at(0), 0);
-        assert!(!keep.may_join(at(2_909)));
-        assert!(keep.may_join(at(2_910)) && keep.may_join(at(9_999)));
+        let keep = Renewal { schedule: Schedule::new(ttl(9_000), at(0), 0), explicit: None };
+        assert!(!keep.may_join(at(3_000), at(2_909)));
+        assert!(keep.may_join(at(3_000), at(2_910)) && keep.may_join(at(3_000), at(9_999)));
+        // At `max_hold` a lease is due only at its deadline, long after its schedule.
+        assert!(!keep.may_join(at(8_000), at(3_000)));
     }
 
     /// The shortest TTLs have pauses, and nothing wraps with the longest.
     #[test]
     fn extremes_have_pauses() {
         let mut keep = Schedule::new(ttl(4), at(0), u32::MAX);
-        assert!(keep.due() >= at(1));
+        assert!(keep.due >= at(1));
         keep.unconfirmed(at(5), 0);
-        assert_eq!(keep.due(), at(6));
+        assert_eq!(keep.due, at(6));
         let longest = Schedule::new(Ttl::unchecked(Duration::MAX), Instant::FAR_FUTURE, 7);
-        assert_eq!(longest.due(), Instant::FAR_FUTURE);
+        assert_eq!(longest.due, Instant::FAR_FUTURE);
     }
 
     /// A failed explicit extension takes 50 ms, but at most half of the remaining validity.

@@ -41,14 +41,14 @@ pub(crate) struct Driver {
     /// Whether the lease's guard renews it automatically; `None` until it has a guard.
     pub(crate) is_renewed: Option<bool>,
     shared: Arc<Shared>,
-    /// Makes `close` wait for the lease. Fields are dropped after `Drop::drop` has run, so `close` keeps waiting until
-    /// the releases have been handed to the nodes.
-    pub(super) counted: Option<Counted>,
+    /// Makes `close` wait for the lease.
+    counted: Option<Counted>,
+    is_registered: bool,
 }
 
 impl Driver {
     fn new(lease: Box<Lease>, hold: metrics::Hold, shared: Arc<Shared>) -> Self {
-        let (mailbox, listening, extras, is_renewed, counted) = Default::default();
+        let (mailbox, listening, extras, is_renewed, counted, is_registered) = Default::default();
         Self {
             lease,
             mailbox,
@@ -59,6 +59,7 @@ impl Driver {
             extras,
             is_renewed,
             counted,
+            is_registered,
             shared,
         }
     }
@@ -73,9 +74,16 @@ impl Driver {
 
     /// Registers the lock as one that this client holds.
     pub(crate) fn register(&mut self) {
-        if let Some(counted) = &mut self.counted {
-            counted.hold(self.lease.owner(), self.watched.clone());
+        self.is_registered = true;
+        self.shared.register(self.lease.owner(), self.watched.clone());
+    }
+
+    /// Lets `close` stop waiting for the lease. Call it only after the releases have been handed to the nodes.
+    pub(super) fn unregister(&mut self) {
+        if std::mem::take(&mut self.is_registered) {
+            self.shared.held().remove(&self.lease.owner());
         }
+        self.counted = None;
     }
 
     fn mailbox(&mut self) -> Arc<Mailbox> {
@@ -274,6 +282,7 @@ impl Drop for Driver {
         }
         let lapse = self.unreported_lapse();
         self.abandon();
+        self.unregister();
         lapse.inspect(|why| self.report_lapse(*why));
     }
 }

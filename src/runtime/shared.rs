@@ -181,7 +181,12 @@ impl Shared {
         matches!(value, HolderValue::Owner(owner) if self.held().contains_key(owner))
     }
 
-    fn held(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, HeldLock>> {
+    /// Records that this client holds the lock of `owner`, until its entry is removed from `held`.
+    pub(super) fn register(&self, owner: Owner, watched: Arc<Watched>) {
+        self.held().insert(owner, HeldLock { watched, epoch: self.id() });
+    }
+
+    pub(super) fn held(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, HeldLock>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -262,30 +267,17 @@ impl Drop for Shared {
 }
 
 /// Counts one lease as open, from before its first command to after its last, so that `close` waits for it.
-pub(crate) struct Counted {
-    shared: Arc<Shared>,
-    /// The owner, once the lock is held.
-    owner: Option<Owner>,
-}
+pub(crate) struct Counted(Arc<Shared>);
 
 impl Counted {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         shared.leases.fetch_add(1, Ordering::SeqCst);
-        Self { shared, owner: None }
-    }
-
-    /// Registers the lock as held by this owner.
-    pub(crate) fn hold(&mut self, owner: Owner, watched: Arc<Watched>) {
-        self.owner = Some(owner);
-        self.shared.held().insert(owner, HeldLock { watched, epoch: self.shared.id() });
+        Self(shared)
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        if let Some(owner) = &self.owner {
-            self.shared.held().remove(owner);
-        }
-        self.shared.leases.fetch_sub(1, Ordering::SeqCst);
+        self.0.leases.fetch_sub(1, Ordering::SeqCst);
     }
 }

@@ -4,7 +4,7 @@
 //! extensions that are due at about the same time together, so that each node's pipeline can batch them.
 //!
 //! The task sends a lease's extensions only while it holds that lease's mutex. So a guard can take the driver out and
-//! release the lock at any time: no extension follows, and it need not wait for the task.
+//! release the lock at any time, without waiting for the task: no extension starts after that.
 
 pub(crate) mod work;
 

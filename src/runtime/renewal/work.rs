@@ -156,7 +156,7 @@ impl Work {
         if let Some(driver) = entry.renewed.lock().as_mut() {
             driver.watched().over(Lost::Closed);
             driver.abandon();
-            driver.counted = None;
+            driver.unregister();
         }
     }
 
@@ -178,7 +178,7 @@ impl Work {
             return false;
         }
         let may_start = |(at, id): &&(Instant, LeaseId)| {
-            *at <= now || self.leases.get(id).is_some_and(|entry| entry.schedule.may_join(now))
+            self.leases.get(id).is_some_and(|entry| entry.schedule.may_join(*at, now))
         };
         let room = MAX_EXTENSIONS_IN_FLIGHT.saturating_sub(self.in_flight.len()).min(MAX_BATCH);
         let batch: Vec<LeaseId> =
