@@ -11,6 +11,7 @@ mod config;
 mod exit;
 mod output;
 mod peer_credentials;
+mod proxy;
 mod runtime;
 #[cfg(unix)]
 mod signals;

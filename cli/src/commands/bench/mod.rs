@@ -1,6 +1,5 @@
 //! `redquorum bench`: how fast locks are on these nodes.
 
-mod delay_proxy;
 mod html;
 mod load;
 mod measure;
@@ -30,6 +29,7 @@ use crate::output::format::{millis, time, wrap};
 use crate::output::style::{Tone, width};
 use crate::output::table::{Table, cell};
 use crate::output::{Output, json};
+use crate::proxy::{Mode, Proxy};
 use load::LoadArgs;
 use measure::{Pace, Uncontended};
 use results::{Measured, shortfalls};
@@ -191,7 +191,7 @@ async fn slowed(
     else {
         return Ok(None);
     };
-    let port = delay_proxy::start(target, args.slow).await?;
+    let port = Proxy::start(target, Mode::DelayReplies(args.slow)).await?.port();
     let slow = info.set_addr(ConnectionAddr::Tcp("127.0.0.1".to_owned(), port));
     let mut settings = config.settings();
     if let Some(timeout) = config.connect_timeout {

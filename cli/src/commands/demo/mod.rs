@@ -8,7 +8,6 @@ mod faults;
 mod locking;
 mod nodes;
 mod primitives;
-mod proxy;
 mod steps;
 
 use std::io::Write as _;

@@ -12,8 +12,8 @@ use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, RedisResult, 
 use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{Redlock, RedlockBuilder};
 
-use super::proxy::{Mode, Proxy};
 use crate::config::endpoint::Endpoint;
+use crate::proxy::{Mode, Proxy};
 
 /// The simulated latency of an in-memory node.
 const LATENCY: Duration = Duration::from_millis(1);
@@ -61,7 +61,7 @@ impl Nodes {
             let ConnectionAddr::Tcp(host, port) = info.addr() else {
                 return Err("its fault proxies support only plain redis:// addresses".into());
             };
-            let proxy = Proxy::start(format!("{host}:{port}")).await?;
+            let proxy = Proxy::start(format!("{host}:{port}"), Mode::Pass).await?;
             nodes.push(Node::Real(Box::new(Server { info, proxy, direct: Cell::default() })));
         }
         Ok(Self { nodes, cluster: None })

@@ -1,18 +1,26 @@
-//! A TCP proxy that injects faults.
+//! A TCP proxy that injects faults without touching the server.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 
 use crate::peer_credentials::admit;
+
+/// The most delayed reads per connection. Beyond that, reading pauses.
+const MAX_DELAYED: usize = 1024;
 
 /// What a proxy does with what passes through it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Pass,
+    /// Adds latency to replies, without limiting the bandwidth.
+    DelayReplies(Duration),
     /// Keeps everything back, in both directions, until the mode changes.
     Hold,
     /// Passes requests on and drops their replies.
@@ -29,10 +37,10 @@ pub struct Proxy {
 
 impl Proxy {
     /// A proxy on a free port of the loopback, in front of `target` (host and port).
-    pub async fn start(target: String) -> io::Result<Self> {
+    pub async fn start(target: String, mode: Mode) -> io::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let port = listener.local_addr()?.port();
-        let mode = watch::Sender::new(Mode::Pass);
+        let mode = watch::Sender::new(mode);
         tokio::spawn(listen(listener, target, mode.subscribe()));
         Ok(Self { port, mode })
     }
@@ -85,27 +93,32 @@ async fn carry(
 ) -> io::Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let (mut request, mut reply) = ([0; 4096], [0; 4096]);
-    let mut dropped = false;
+    let (mut request, mut reply) = (vec![0; 16 * 1024], vec![0; 16 * 1024]);
+    let (mut dropped, mut delayed) = (false, VecDeque::<(Instant, Vec<u8>)>::new());
     loop {
         let now = *mode.borrow_and_update();
         // After a dropped reply, the next one would be taken for it.
         if now == Mode::Refuse || (now != Mode::DropReplies && dropped) {
             return Ok(());
         }
+        let due = delayed.front().map(|(due, _)| *due);
         tokio::select! {
-            changed = mode.changed() => if changed.is_err() {
-                return Ok(());
-            },
+            Ok(()) = mode.changed() => {}
+            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                client.write_all(&delayed.pop_front().map(|(_, bytes)| bytes).unwrap_or_default()).await?;
+            }
             read = client.read(&mut request), if now != Mode::Hold => match read? {
                 0 => return Ok(()),
                 length => server.write_all(&request[..length]).await?,
             },
-            read = server.read(&mut reply), if now != Mode::Hold => match read? {
-                0 => return Ok(()),
-                _ if now == Mode::DropReplies => dropped = true,
-                length => client.write_all(&reply[..length]).await?,
+            read = server.read(&mut reply), if now != Mode::Hold && delayed.len() < MAX_DELAYED => match (read?, now) {
+                (0, _) => break,
+                (_, Mode::DropReplies) => dropped = true,
+                (length, Mode::DelayReplies(by)) => delayed.push_back((Instant::now() + by, reply[..length].to_vec())),
+                (length, _) => client.write_all(&reply[..length]).await?,
             },
+            else => break,
         }
     }
+    client.write_all(&delayed.into_iter().flat_map(|(_, bytes)| bytes).collect::<Vec<_>>()).await
 }
