@@ -263,10 +263,6 @@ impl Host for RequestHost<'_> {
         self.shared.slowest()
     }
 
-    fn slowest_poll(&self) -> Duration {
-        self.shared.worst_round_trip.worst()
-    }
-
     fn ranks(&self, key: &Key) -> Option<Ranks> {
         self.shared.ranks(key)
     }
@@ -358,7 +354,6 @@ impl Host for RequestHost<'_> {
     fn observe(&mut self, observation: Observation<'_>) {
         match observation {
             Observation::Queued { waiter, place, .. } => self.report_place(waiter.key(), place),
-            Observation::PollReplied(took) => self.shared.worst_round_trip.note(took),
             Observation::QueueUnavailable(key, reply) => {
                 tracing::debug!(%key, %reply, "no node keeps a queue, asking again at random moments");
             }

@@ -16,4 +16,3 @@ pub(crate) mod resume;
 pub(crate) mod shared;
 pub(crate) mod start;
 mod timer;
-pub(crate) mod worst_round_trip;

@@ -24,7 +24,6 @@ use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::loss::Watched;
-use crate::runtime::worst_round_trip::WorstRoundTrip;
 
 /// The locks that guards hold, by owner.
 pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
@@ -71,7 +70,6 @@ pub(crate) struct Shared {
     pub(crate) contended_keys: Arc<ContendedKeys>,
     pub(crate) node_table: Arc<NodeTable>,
     pub(crate) lists_in_use: Arc<ListsInUse>,
-    pub(crate) worst_round_trip: WorstRoundTrip,
 }
 
 impl Shared {

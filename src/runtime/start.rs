@@ -24,7 +24,6 @@ use crate::runtime::janitor;
 use crate::runtime::overdue;
 use crate::runtime::renewal::{self, Renewal};
 use crate::runtime::shared::{Held, Shared};
-use crate::runtime::worst_round_trip::WorstRoundTrip;
 
 /// Spawns a background task, and closes the client if the task panics. Tasks can panic in foreign code: log
 /// subscribers, metrics recorders and wakers. A client that had lost a task would look healthy, yet fail to acquire or
@@ -148,7 +147,6 @@ pub(crate) fn start(
         contended_keys,
         node_table,
         lists_in_use,
-        worst_round_trip: WorstRoundTrip::default(),
     };
     (Arc::new(shared), renewal)
 }

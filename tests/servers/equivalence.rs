@@ -19,7 +19,7 @@ use redquorum::testing::RawNode;
 #[derive(Clone, Debug)]
 enum Step {
     Operation(Operation),
-    Batch([Operation; 4]),
+    Batch(Box<[Operation; 4]>),
     Foreign {
         key: usize,
         value: Vec<u8>,
@@ -95,7 +95,7 @@ fn operation() -> impl Strategy<Value = Step> {
                     // Some of them are fenced, as the bits of the random number say.
                     let carried = |key: &Key| (key.as_bytes().len() % 3 == which % 3).then_some(carry);
                     let extension = |key: Key| Operation::Extend { carry: carried(&key), key, owner, ttl };
-                    return Step::Batch(keys().map(extension));
+                    return Step::Batch(keys().map(extension).into());
                 }
                 8 | 9 => {
                     let fence = Fence::Advance { candidate: number(which), retention };
@@ -160,7 +160,7 @@ impl Pair {
             }
             Step::Batch(operations) => {
                 let expected = operations.each_ref().map(|operation| self.store.execute(operation, now));
-                let real = self.node.execute_together(operations).await;
+                let real = self.node.execute_together(&operations[..]).await;
                 let agrees =
                     (0..4).all(|index| self.agree(&operations[index], &expected[index], &real[index]));
                 prop_assert!(agrees, "{operations:?}: expected {expected:?}, real {real:?}");

@@ -1,7 +1,5 @@
 //! What a request needs from the client that runs it.
 
-use std::time::Duration;
-
 use crate::protocol::acquire::Availability;
 use crate::protocol::lease::{Lease, Options};
 use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
@@ -50,9 +48,6 @@ pub trait Host: NodeStates {
 
     /// The round-trip estimate of the slowest usable node.
     fn slowest(&self) -> RoundTrip;
-
-    /// The longest recent round trip of a queue poll, as reported by [`Observation::PollReplied`].
-    fn slowest_poll(&self) -> Duration;
 
     /// The nodes that may keep the key's queue; `None` if the client uses no queues.
     fn ranks(&self, key: &Key) -> Option<Ranks>;
@@ -114,8 +109,6 @@ pub enum Observation<'a> {
         /// Whether the node had dropped the waiter's entry.
         dropped: bool,
     },
-    /// A queue poll took this long.
-    PollReplied(Duration),
     /// The key's queue cannot be used, because of this reply.
     QueueUnavailable(&'a Key, &'a Reply),
     /// The waiter has left its queue or got the lock.

@@ -120,8 +120,7 @@ impl Queued {
         self.refresh(spec, role, host);
         if let Some(took) = self.waiter.handle_reply(answer.call, answer.connection, answer.reply, host.now())
         {
-            host.observe(Observation::PollReplied(took));
-            host.groups(|groups| groups.took(answer.node, took));
+            host.groups(|groups| groups.handle_round_trip(answer.node, took));
         }
     }
 
@@ -223,7 +222,7 @@ fn waiter(
     host: &mut impl Host,
 ) -> Waiter {
     let slowest = host.slowest();
-    let round_trip = host.slowest_poll().max(slowest.smoothed().unwrap_or_default());
+    let round_trip = host.groups(|groups| groups.slowest_poll()).max(slowest.smoothed().unwrap_or_default());
     let settings = WaiterSettings {
         client: host.client(),
         hand_over: rank::hand_over(round_trip, spec.terms(role, host).ttl),

@@ -99,6 +99,7 @@ pub struct Groups {
     /// For each node: the start of the rate limit's window, and the wake-ups accepted in it.
     wake_up_windows: BTreeMap<NodeId, (Instant, u32)>,
     dropped: u64,
+    slowest_poll: Duration,
 }
 
 type GroupName = (NodeId, Key);
@@ -229,6 +230,7 @@ impl Groups {
             retired: Retired::default(),
             wake_up_windows: BTreeMap::new(),
             dropped: 0,
+            slowest_poll: Duration::ZERO,
         }
     }
 
@@ -475,7 +477,18 @@ impl Groups {
         }
     }
 
-    /// Reports a poll's round trip to the node's pacer.
+    /// A decaying maximum of the polls' round trips, which sizes reservations. An outlier fades after about twenty polls.
+    pub fn slowest_poll(&self) -> Duration {
+        self.slowest_poll
+    }
+
+    /// Records the round trip of a poll that got its reply.
+    pub fn handle_round_trip(&mut self, node: NodeId, took: Duration) {
+        self.slowest_poll = took.max(self.slowest_poll - self.slowest_poll / 8);
+        self.took(node, took);
+    }
+
+    /// Tells the node's pacer how long a poll took, or how long it has gone unanswered.
     pub fn took(&mut self, node: NodeId, took: Duration) {
         self.pacer(node).took(took);
     }

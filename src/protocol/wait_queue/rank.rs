@@ -197,11 +197,6 @@ pub fn hand_over(worst_round_trip: Duration, ttl: Ttl) -> Ttl {
     Ttl::unchecked(wanted.max(Duration::from_millis(500)).min(ttl.duration() / 2))
 }
 
-/// Updates a decaying maximum of round trips. An outlier fades after about twenty samples.
-pub fn decaying_max(before: Duration, round_trip: Duration) -> Duration {
-    round_trip.max(before - before / 8)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -225,14 +220,6 @@ mod tests {
     }
 
     const PINNED: [usize; 3] = [2, 0, 3];
-
-    /// A worse round trip counts at once. Each better one reduces it by an eighth.
-    #[test]
-    fn a_bad_round_trip_is_forgotten_slowly() {
-        let millis = Duration::from_millis;
-        assert_eq!(decaying_max(millis(800), millis(900)), millis(900));
-        assert_eq!(decaying_max(millis(800), millis(1)), millis(700));
-    }
 
     /// The order in which a client lists the nodes does not matter.
     #[test]

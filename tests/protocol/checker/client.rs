@@ -431,7 +431,9 @@ impl Client {
                 };
                 self.falsify_send(scope, send.node, &call, now, effects);
                 let admitted = self.send(send.node, call, effects);
-                if let (Err(_), Some(cleanup), false) = (&admitted, cleanup, scope.forgets_at_door()) {
+                if let (Err(_), Some(cleanup), false) =
+                    (&admitted, cleanup, scope.has(Bug::CleanupForgottenAtDoor))
+                {
                     self.cleanup_queue.push(cleanup, scope.cleanup_now(now));
                 }
                 if admitted.is_err() && self.witness.round == Some(send.call) {

@@ -27,6 +27,7 @@ use super::coverage::Seen;
 use super::scope::{NODES, Scope, number_of};
 use super::wire::{Call, Purpose};
 use super::witness::Witness;
+use crate::simulation::bugs::Bug;
 use crate::simulation::invariants::{Invariant, require};
 
 /// The reply timeout of a client that waits in the queue.
@@ -125,7 +126,12 @@ impl Host for Actor<'_> {
     fn new_owner(&mut self, _: OwnerKind) -> Option<Owner> {
         let owners = &mut self.client.requester.owners;
         *owners += 1;
-        Some(self.scope.owner(self.client.number, if self.scope.keeps_owner() { 0 } else { *owners - 1 }))
+        Some(
+            self.scope.owner(
+                self.client.number,
+                if self.scope.has(Bug::HeadKeepsItsOwner) { 0 } else { *owners - 1 },
+            ),
+        )
     }
 
     fn client(&self) -> ClientId {
@@ -142,10 +148,6 @@ impl Host for Actor<'_> {
 
     fn slowest(&self) -> RoundTrip {
         RoundTrip::default()
-    }
-
-    fn slowest_poll(&self) -> Duration {
-        Duration::ZERO
     }
 
     fn ranks(&self, _: &Key) -> Option<Ranks> {
@@ -219,7 +221,7 @@ impl Host for Actor<'_> {
         }
         if releases {
             client.witness.released |= bit;
-            if self.scope.leaves_without_release() {
+            if self.scope.has(Bug::LeavesWithoutRelease) {
                 return Err(NotSent::Closed);
             }
         }
@@ -352,7 +354,7 @@ impl Client {
     ) {
         effects.tell(|| format!("{} hears of {node}: you have my vote", self.name()));
         let owed = self.requester.groups.get().handle_wake_up(node, owner, scope.key(), now);
-        let owed = owed.filter(|_| !scope.ignores_stale_wake_ups());
+        let owed = owed.filter(|_| !scope.has(Bug::StaleWakeUpIgnored));
         let released = self.witness.released & (1 << number_of(owner)) != 0;
         effects.demand(
             Invariant::StaleWakeUpIsAnswered,
@@ -370,7 +372,7 @@ impl Client {
 
     /// Time has advanced, so the waiter polls again if that is due.
     pub(super) fn poll_again(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
-        if self.queues(scope) && !scope.never_polls() {
+        if self.queues(scope) && !scope.has(Bug::NeverWokenNorPolling) {
             self.requester.groups.get().handle_timeout(now);
             self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
         }

@@ -2,24 +2,20 @@
 //! simulation, bugs act at the boundary: the protocol gets false input, or its commands are not carried out.
 
 use redquorum::protocol::answer::Answer;
-use redquorum::protocol::fencing::Fence;
 use redquorum::protocol::in_doubt::Cleanup;
 use redquorum::protocol::lease::Lease;
 use redquorum::protocol::message::{CallId, ConnectionId, Operation, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Ttl;
 
 use super::client::{Client, Effects};
-use super::node::Node;
 use super::scope::{NODES, Scope};
 use super::wire::{Call, Purpose};
 use crate::simulation::bugs::Bug;
-use crate::simulation::inject::share_falsely;
 
 impl Scope {
-    fn has(&self, bug: Bug) -> bool {
+    pub fn has(&self, bug: Bug) -> bool {
         self.broken == Some(bug)
     }
 
@@ -62,31 +58,6 @@ impl Scope {
     /// Whether a release is not sent at all.
     pub fn swallows_release(&self, granted: NodeSet, node: NodeId) -> bool {
         self.has(Bug::UndoOnlyGrants) && !granted.contains(node)
-    }
-
-    /// Whether a waiter leaves its queue without sending a release.
-    pub fn leaves_without_release(&self) -> bool {
-        self.has(Bug::LeavesWithoutRelease)
-    }
-
-    /// Whether a wake-up for an owner that was released changes nothing.
-    pub fn ignores_stale_wake_ups(&self) -> bool {
-        self.has(Bug::StaleWakeUpIgnored)
-    }
-
-    /// Whether an owner stays in the queue although it was released.
-    pub fn keeps_owner(&self) -> bool {
-        self.has(Bug::HeadKeepsItsOwner)
-    }
-
-    /// Whether waiters never poll again.
-    pub fn never_polls(&self) -> bool {
-        self.has(Bug::NeverWokenNorPolling)
-    }
-
-    /// Whether a release that could not be sent is forgotten.
-    pub fn forgets_at_door(&self) -> bool {
-        self.has(Bug::CleanupForgottenAtDoor)
     }
 
     /// The index of the request that a node executes next, out of this many on one connection.
@@ -213,56 +184,6 @@ impl Client {
         if scope.has(Bug::ExtendsAfterRelease) && call.operation.releases() {
             let extension = Operation::Extend { key: scope.key(), owner, ttl: scope.ttl(), carry: None };
             self.see_send(scope, owner, node, CallId(u64::MAX - 1), &extension, now, effects);
-        }
-    }
-}
-
-impl Node {
-    /// Executes an operation as an injected bug would; `None` if no bug affects it.
-    pub fn execute_falsely(&mut self, scope: &Scope, operation: &Operation, now: Instant) -> Option<Reply> {
-        let key = scope.key();
-        match (scope.broken?, operation) {
-            (Bug::BlindDelete, Operation::Release { .. }) => {
-                Some(if self.store.remove(&key) { Reply::Granted } else { Reply::Absent })
-            }
-            (Bug::HandsOverToReleased, Operation::HandOver { owner, hand_over, .. }) => {
-                let reply = self.store.execute(operation, now);
-                if reply == Reply::HandedOver {
-                    self.store.remove(&key);
-                    let claim = Operation::Claim { key, owner: *owner, ttl: *hand_over, fence: None };
-                    self.store.execute(&claim, now);
-                }
-                Some(reply)
-            }
-            (Bug::ReleasesWithoutHandOver, Operation::HandOver { owner, .. })
-            | (Bug::QueuesAreNotLeft, Operation::HandOver { owner, .. }) => {
-                Some(self.store.execute(&Operation::Release { key, owner: *owner, asks: false }, now))
-            }
-            (Bug::NoRaise, Operation::Raise { .. }) => Some(Reply::Granted),
-            (Bug::HealedCounts, Operation::Extend { owner, ttl, .. }) => Some(
-                self.store.execute(&Operation::Claim { key, owner: *owner, ttl: *ttl, fence: None }, now),
-            ),
-            (Bug::KeysOutliveTtl, Operation::Set { owner, .. } | Operation::Claim { owner, .. }) => {
-                let ttl = Ttl::unchecked(scope.ttl().duration() * 100);
-                Some(self.store.execute(&Operation::Claim { key, owner: *owner, ttl, fence: None }, now))
-            }
-            (Bug::LivesAreSet | Bug::AsksForLess, Operation::Extend { owner, ttl, .. }) => {
-                let reply = self.store.execute(operation, now);
-                if reply.is_granted() {
-                    let asked = if scope.has(Bug::LivesAreSet) { *ttl } else { scope.short_ttl() };
-                    self.store.put_foreign(&key, &owner.to_hex(), Some(asked.duration()), now);
-                }
-                Some(reply)
-            }
-            (Bug::CounterLeftBehind, Operation::Extend { owner, ttl, .. }) => Some(
-                self.store.execute(&Operation::Extend { key, owner: *owner, ttl: *ttl, carry: None }, now),
-            ),
-            (Bug::CounterLeftBehind, Operation::Claim { owner, ttl, fence: Some(Fence::Carry(_)), .. }) => {
-                Some(
-                    self.store.execute(&Operation::Claim { key, owner: *owner, ttl: *ttl, fence: None }, now),
-                )
-            }
-            _ => share_falsely(scope.broken, &mut self.store, operation, now),
         }
     }
 }

@@ -45,24 +45,28 @@ impl Hasher for Mix {
     }
 }
 
-/// All values of one kind, in the order in which they were first seen.
+/// All values of one kind, numbered in the order in which they were first seen. Values with the same key `K` are equal.
 #[derive(Debug)]
-pub struct Parts<T> {
+pub struct Parts<T, K = u128> {
     values: Vec<T>,
-    numbers: Map<u128, u32>,
+    numbers: Map<K, u32>,
+    key: fn(&T) -> K,
 }
 
-impl<T> Default for Parts<T> {
+impl<T: Debug> Default for Parts<T> {
     fn default() -> Self {
-        Self { values: Vec::new(), numbers: Map::default() }
+        Self::by(Digest::of)
     }
 }
 
-impl<T: Debug> Parts<T> {
-    /// The number of this value.
+impl<T, K: Eq + Hash> Parts<T, K> {
+    pub fn by(key: fn(&T) -> K) -> Self {
+        Self { values: Vec::new(), numbers: Map::default(), key }
+    }
+
     pub fn number(&mut self, value: T) -> u32 {
         let next = self.values.len() as u32;
-        let number = *self.numbers.entry(Digest::of(&value)).or_insert(next);
+        let number = *self.numbers.entry((self.key)(&value)).or_insert(next);
         if number == next {
             self.values.push(value);
         }
@@ -121,34 +125,5 @@ impl Write for Digest {
             self.halves.iter_mut().for_each(|half| half.write(text.as_bytes()));
         }
         Ok(())
-    }
-}
-
-/// The same for values that can be compared themselves, of which there are more.
-#[derive(Debug)]
-pub struct Plain<T> {
-    values: Vec<T>,
-    numbers: Map<T, u32>,
-}
-
-impl<T> Default for Plain<T> {
-    fn default() -> Self {
-        Self { values: Vec::new(), numbers: Map::default() }
-    }
-}
-
-impl<T: Clone + Eq + Hash> Plain<T> {
-    pub fn number(&mut self, value: T) -> u32 {
-        if let Some(number) = self.numbers.get(&value) {
-            return *number;
-        }
-        let number = self.values.len() as u32;
-        self.values.push(value.clone());
-        self.numbers.insert(value, number);
-        number
-    }
-
-    pub fn get(&self, number: u32) -> &T {
-        &self.values[number as usize]
     }
 }

@@ -12,6 +12,7 @@ use super::scope::Scope;
 use super::state::Fault;
 use super::state_invariants::Violation;
 use crate::simulation::bugs::Bug;
+use crate::simulation::inject;
 use crate::simulation::invariants::{self, Invariant};
 use crate::simulation::primitives::{exclusive_form, holder_for};
 use crate::simulation::queue_witness::Change;
@@ -52,8 +53,11 @@ impl Node {
         let now = scope.node_moment(step);
         let (before, left) = self.value(scope, operation, now);
         let turn = scope.queue.then(|| queue_invariants::whose_turn(self, scope, operation, now));
-        let reply =
-            self.execute_falsely(scope, operation, now).unwrap_or_else(|| self.store.execute(operation, now));
+        let (ttls, released) = ([scope.short_ttl(); 3], operation.owner());
+        let reply = match operation {
+            Operation::Raise { .. } if scope.has(Bug::NoRaise) => Reply::Granted,
+            _ => inject::execute(scope.broken, &mut self.store, operation, &ttls, released, now),
+        };
         let (after, remains) = self.value(scope, operation, now);
         if before != after {
             let set = if let Some(HolderValue::Owner(owner)) = after { Some(owner) } else { None };

@@ -4,7 +4,7 @@ use redquorum::protocol::message::{Owner, Reply, Unknown};
 
 use super::client::{Client, Effects, Stimulus, Summary};
 use super::coverage::Sights;
-use super::interning::{Map, Parts, Plain};
+use super::interning::{Map, Parts};
 use super::node::{Holding, Node};
 use super::scope::{Scope, client_of};
 use super::state::Fault;
@@ -71,7 +71,7 @@ pub struct Transitions {
     bare: Map<u32, u32>,
     /// Caches [`Transitions::bare_wire`].
     bare_wires: Map<u32, u32>,
-    pub wires: Plain<Wire>,
+    pub wires: Parts<Wire, Wire>,
     /// The fencing tokens that were issued.
     pub tokens: Vec<u64>,
     pub replies: Parts<Reply>,
@@ -103,7 +103,7 @@ impl Transitions {
             call_origins: Vec::new(),
             bare: Map::default(),
             bare_wires: Map::default(),
-            wires: Plain::default(),
+            wires: Parts::by(Wire::clone),
             tokens: Vec::new(),
             replies: Parts::default(),
             reply_origins: Vec::new(),

@@ -3,8 +3,6 @@
 //! It decides only what the runtime would: it takes outputs, hands them to a node, and feeds back the results. Its
 //! cleanups are in `cleanups.rs`.
 
-use std::time::Duration;
-
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::in_doubt::{Cleanup, CleanupQueue};
 use redquorum::protocol::lease::{End, Event as LeaseEvent, Lease, ToSend};
@@ -55,8 +53,6 @@ pub struct Client {
     /// Its waiters, and their keys.
     pub groups: Groups,
     pub contended_keys: ContendedKeys,
-    /// The longest recent round trip.
-    pub pace: Duration,
     pub cleanup_queue: CleanupQueue,
     /// The time for which the cleanup queue's timer is set.
     pub cleanup_timer: TrueTime,
@@ -87,7 +83,6 @@ impl Client {
             id,
             groups,
             contended_keys: ContendedKeys::default(),
-            pace: Duration::ZERO,
             cleanup_queue: CleanupQueue::default(),
             cleanup_timer: TrueTime::MAX,
             groups_timer: TrueTime::MAX,

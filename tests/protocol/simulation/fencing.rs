@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use redquorum::node::store::Store;
 use redquorum::protocol::fencing::{
     self, Carry, Counter, END, Fence, FencingToken, MAX_CLOCK_LEAD, Retention,
 };
@@ -22,7 +23,6 @@ use super::counters::Seen;
 use super::draw::Draw;
 use super::invariants::{Finding, Invariant, require};
 use super::network::{Call, Purpose};
-use super::node::Node;
 use super::plan::Plan;
 use super::witness::{MOST_NODES, RoundWitness, least_list};
 use super::world::World;
@@ -222,7 +222,7 @@ impl World {
         let place = &mut self.nodes[node];
         let local = place.clock.at(self.now);
         let stands = place.store.counter(key, local).map_or(0, |counter| counter.number);
-        let carries = place.carries_at(key, subject, local);
+        let carries = super::primitives::carries(&mut place.store, key, subject, local);
         if let Operation::Claim { fence: Some(Fence::Carry(_)), .. } = operation {
             self.counters.add(Seen::CounterHealed);
         }
@@ -328,13 +328,13 @@ fn tokens_are_bounded(token: FencingToken, highest: u64) -> Finding {
 /// Updates a node's counters as an injected bug would. `None` if no bug affects the operation.
 pub fn count_falsely(
     bug: Option<Bug>,
-    node: &mut Node,
+    store: &mut Store,
     operation: &Operation,
     local: Instant,
 ) -> Option<Reply> {
-    let raise = |node: &mut Node, key: &Key, owner: Owner, carry: Carry| {
+    let raise = |store: &mut Store, key: &Key, owner: Owner, carry: Carry| {
         let raise = Operation::Raise { key: key.clone(), owner, carry };
-        node.store.execute(&raise, local)
+        store.execute(&raise, local)
     };
     match (bug?, operation) {
         // Each node caps the candidate by its own clock.
@@ -345,34 +345,34 @@ pub fn count_falsely(
             let capped = (*candidate).min(micros(local) + MAX_CLOCK_LEAD.as_micros() as u64);
             let fence = Some(Fence::Advance { candidate: capped, retention: *retention });
             let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence };
-            Some(node.store.execute(&claim, local))
+            Some(store.execute(&claim, local))
         }
         // A raise counts only on nodes that granted the claim, so a node that lies must have lied before.
         (Bug::TokenOfAllNodes, Operation::SetFenced { candidate, .. }) => {
-            let reply = node.store.execute(operation, local);
+            let reply = store.execute(operation, local);
             let refused = matches!(reply, Reply::Held(_));
             Some(if refused { Reply::Fenced(FencingToken::new(*candidate)) } else { reply })
         }
         (Bug::TokenOfAllNodes, Operation::Claim { fence: Some(Fence::Advance { candidate, .. }), .. }) => {
-            let reply = node.store.execute(operation, local);
+            let reply = store.execute(operation, local);
             let refused = matches!(reply, Reply::Held(_));
             Some(if refused { Reply::Fenced(FencingToken::new(*candidate)) } else { reply })
         }
         (Bug::TokenOfAllNodes, Operation::Raise { key, carry, .. }) => {
-            let reply = node.store.execute(operation, local);
-            let holder = node.store.holder(key, local).map(|holder| holder.value);
+            let reply = store.execute(operation, local);
+            let holder = store.holder(key, local).map(|holder| holder.value);
             if let Some(HolderValue::Owner(holder)) = holder {
-                raise(node, key, holder, *carry);
+                raise(store, key, holder, *carry);
             }
             Some(if reply.is_an_answer() { Reply::Granted } else { reply })
         }
         (Bug::CounterLeftBehind, Operation::Claim { key, owner, ttl, fence: Some(Fence::Carry(_)) }) => {
             let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence: None };
-            Some(node.store.execute(&claim, local))
+            Some(store.execute(&claim, local))
         }
         (Bug::CounterLeftBehind, Operation::Extend { key, owner, ttl, carry: Some(_) }) => {
             let extend = Operation::Extend { key: key.clone(), owner: *owner, ttl: *ttl, carry: None };
-            Some(node.store.execute(&extend, local))
+            Some(store.execute(&extend, local))
         }
         _ => None,
     }

@@ -1,7 +1,5 @@
 //! A simulated client as the `Host` of a task's `Request`. It decides nothing, and records what the invariants need.
 
-use std::time::Duration;
-
 use redquorum::protocol::lease::{Lease, Options};
 use redquorum::protocol::message::{
     ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Place,
@@ -229,10 +227,6 @@ impl Host for Actor<'_> {
         RoundTrip::default()
     }
 
-    fn slowest_poll(&self) -> Duration {
-        self.world.clients[self.client].pace
-    }
-
     fn ranks(&self, key: &Key) -> Option<Ranks> {
         let ranks = self.world.clients[self.client].in_queue.then(|| self.world.ranks(self.client, key))?;
         self.world.falsify_ranks(self.task, ranks)
@@ -390,10 +384,6 @@ impl Host for Actor<'_> {
             (Observation::QueueEntered(waiter), _) => self.enter(waiter),
             (Observation::Queued { waiter, place, dropped }, Some(number)) => {
                 self.stand(number, waiter, place, dropped)
-            }
-            (Observation::PollReplied(took), _) => {
-                let pace = &mut self.world.clients[self.client].pace;
-                *pace = rank::decaying_max(*pace, took);
             }
             (Observation::QueueUnavailable(..), _) => self.world.counters.add(Seen::NoQueue),
             (Observation::QueueLeft, Some(number)) => self.leave(number),

@@ -8,7 +8,7 @@ use redquorum::node::store::Store;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::in_doubt::Cleanup;
 use redquorum::protocol::lease::End;
-use redquorum::protocol::message::{CallId, ConnectionId, NotSent, Operation, ReaderAction, Reply};
+use redquorum::protocol::message::{CallId, ConnectionId, NotSent, Operation, Owner, ReaderAction, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::restart::{Eligibility, Reading, Run};
 use redquorum::protocol::time::Instant;
@@ -17,8 +17,9 @@ use redquorum::protocol::validity::{Drift, Ttl};
 use super::bugs::Bug;
 use super::client::Tenure;
 use super::clock::TrueTime;
+use super::fencing::count_falsely;
+use super::inject_queue::keep_queue_falsely;
 use super::network::Purpose;
-use super::node::Node;
 use super::witness::RoundKind;
 use super::world::World;
 
@@ -277,27 +278,44 @@ impl World {
     }
 }
 
-/// Executes an operation as an injected bug would. `None` if no bug affects it.
-pub fn execute_falsely(
+/// Executes an operation as a node with this bug would. `ttls` are those that clients ask for, the shortest first, and
+/// `released` is an owner that has already been released.
+pub fn execute(
     bug: Option<Bug>,
-    node: &mut Node,
+    store: &mut Store,
+    operation: &Operation,
+    ttls: &[Ttl; 3],
+    released: Option<Owner>,
+    local: Instant,
+) -> Reply {
+    execute_falsely(bug, store, operation, local)
+        .or_else(|| keep_queue_falsely(bug, store, operation, released, local))
+        .or_else(|| share_falsely(bug, store, operation, local))
+        .or_else(|| count_falsely(bug, store, operation, local))
+        .or_else(|| give_life_falsely(bug, ttls, store, operation, local))
+        .unwrap_or_else(|| store.execute(operation, local))
+}
+
+/// Executes an operation as an injected bug would. `None` if no bug affects it.
+fn execute_falsely(
+    bug: Option<Bug>,
+    store: &mut Store,
     operation: &Operation,
     local: Instant,
 ) -> Option<Reply> {
     match (bug?, operation) {
         (Bug::BlindDelete, Operation::Release { key, .. }) => {
-            Some(if node.store.remove(key) { Reply::Granted } else { Reply::Absent })
+            Some(if store.remove(key) { Reply::Granted } else { Reply::Absent })
         }
         (Bug::HealedCounts, Operation::Extend { key, owner, ttl, .. }) => {
             let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence: None };
-            Some(node.store.execute(&claim, local))
+            Some(store.execute(&claim, local))
         }
         (Bug::KeysOutliveTtl, Operation::Set { key, owner, .. } | Operation::Claim { key, owner, .. }) => {
             let hour = Duration::from_secs(3_600);
             let ttl = Ttl::new(hour, Drift::default(), hour).ok()?;
             Some(
-                node.store
-                    .execute(&Operation::Claim { key: key.clone(), owner: *owner, ttl, fence: None }, local),
+                store.execute(&Operation::Claim { key: key.clone(), owner: *owner, ttl, fence: None }, local),
             )
         }
         _ => None,
@@ -306,10 +324,10 @@ pub fn execute_falsely(
 
 /// Executes a write as an injected bug would: it sets the requested TTL, however much is left. An extension
 /// requests more than its TTL if more is left, and one of the bugs removes that excess.
-pub fn give_life_falsely(
+fn give_life_falsely(
     bug: Option<Bug>,
     ttls: &[Ttl; 3],
-    node: &mut Node,
+    store: &mut Store,
     operation: &Operation,
     local: Instant,
 ) -> Option<Reply> {
@@ -325,20 +343,15 @@ pub fn give_life_falsely(
         ) => (key, owner, ttl),
         _ => return None,
     };
-    let reply = node.store.execute(operation, local);
+    let reply = store.execute(operation, local);
     if reply.is_granted() || reply == Reply::Reserved {
-        node.store.put_foreign(key, &owner.to_hex(), Some(ttl.duration()), local);
+        store.put_foreign(key, &owner.to_hex(), Some(ttl.duration()), local);
     }
     Some(reply)
 }
 
 /// Executes a reader's operation as an injected bug would. `None` if no bug affects it.
-pub fn share_falsely(
-    bug: Option<Bug>,
-    store: &mut Store,
-    operation: &Operation,
-    now: Instant,
-) -> Option<Reply> {
+fn share_falsely(bug: Option<Bug>, store: &mut Store, operation: &Operation, now: Instant) -> Option<Reply> {
     let (Some(bug), Operation::Reader { key, action, .. }) = (bug, operation) else { return None };
     let reply = store.execute(operation, now);
     let left = store.holder(key, now).and_then(|holder| holder.remaining);

@@ -1,6 +1,7 @@
 //! The effects of the injected bugs of `bugs.rs` on the wait queue. Without an injected bug, every function here
 //! returns its input.
 
+use redquorum::node::store::Store;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::lease::End;
 use redquorum::protocol::message::{ConnectionId, Operation, Owner, Reply, Unknown};
@@ -11,7 +12,7 @@ use redquorum::protocol::wait_queue::rank::Ranks;
 use redquorum::protocol::wait_queue::signal::Signal;
 
 use super::bugs::Bug;
-use super::node::Node;
+use super::primitives::carries;
 use super::world::World;
 
 impl World {
@@ -149,36 +150,33 @@ impl World {
 /// Executes a queue operation as an injected bug would. `None` if no bug affects it.
 pub fn keep_queue_falsely(
     bug: Option<Bug>,
-    node: &mut Node,
+    store: &mut Store,
     operation: &Operation,
     released: Option<Owner>,
     local: Instant,
 ) -> Option<Reply> {
     match (bug?, operation) {
         (Bug::HandsOverToReleased, Operation::HandOver { key, hand_over, .. }) => {
-            let reply = node.store.execute(operation, local);
+            let reply = store.execute(operation, local);
             let (Reply::HandedOver, Some(released)) = (&reply, released) else { return Some(reply) };
-            node.store.remove(key);
+            store.remove(key);
             let claim = Operation::Claim { key: key.clone(), owner: released, ttl: *hand_over, fence: None };
-            node.store.execute(&claim, local);
+            store.execute(&claim, local);
             Some(reply)
         }
         (Bug::ReleasesWithoutHandOver, Operation::HandOver { key, owner, .. }) => {
             let release = Operation::Release { key: key.clone(), owner: *owner, asks: false };
-            Some(node.store.execute(&release, local))
+            Some(store.execute(&release, local))
         }
         (Bug::SlotIsNotOffered, Operation::HandOver { key, owner, .. })
-            if node.carries_at(key, *owner, local) =>
+            if carries(store, key, *owner, local) =>
         {
-            Some(
-                node.store
-                    .execute(&Operation::Release { key: key.clone(), owner: *owner, asks: false }, local),
-            )
+            Some(store.execute(&Operation::Release { key: key.clone(), owner: *owner, asks: false }, local))
         }
         (Bug::QueuesAreNotLeft, Operation::HandOver { key, owner, .. }) => {
-            let own = node.carries_at(key, *owner, local);
+            let own = carries(store, key, *owner, local);
             let release = Operation::Release { key: key.clone(), owner: *owner, asks: false };
-            (!own).then(|| node.store.execute(&release, local))
+            (!own).then(|| store.execute(&release, local))
         }
         _ => None,
     }

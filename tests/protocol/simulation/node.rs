@@ -14,11 +14,9 @@ use redquorum::protocol::wait_queue::rank::NodeName;
 use super::bugs::Bug;
 use super::clock::{Clock, MILLI, TrueTime};
 use super::counters::Seen;
-use super::fencing::count_falsely;
-use super::inject::{execute_falsely, give_life_falsely, share_falsely};
-use super::inject_queue::keep_queue_falsely;
+use super::inject;
 use super::invariants::{self, Invariant};
-use super::primitives::{exclusive_form, holder_for};
+use super::primitives::{carries, exclusive_form, holder_for};
 use super::queue_witness::Change;
 use super::trace::note;
 use super::world::{Event, World};
@@ -206,14 +204,8 @@ impl Node {
         Some(self.clock.when(Instant::from_nanos(last)))
     }
 
-    /// Whether the key has this owner on the node, at this moment of its own clock.
-    pub fn carries_at(&mut self, key: &Key, owner: Owner, local: Instant) -> bool {
-        holder_for(&mut self.store, key, owner, local)
-            .is_some_and(|holder| holder.value == HolderValue::Owner(owner))
-    }
-
     pub fn carries(&mut self, key: &Key, owner: Owner, now: TrueTime) -> bool {
-        self.carries_at(key, owner, self.clock.at(now))
+        carries(&mut self.store, key, owner, self.clock.at(now))
     }
 }
 
@@ -385,12 +377,8 @@ impl World {
             _ => None,
         };
         let place = &mut self.nodes[node];
-        let falsely = execute_falsely(self.broken, place, operation, local)
-            .or_else(|| keep_queue_falsely(self.broken, place, operation, released, local))
-            .or_else(|| share_falsely(self.broken, &mut place.store, operation, local))
-            .or_else(|| count_falsely(self.broken, place, operation, local))
-            .or_else(|| give_life_falsely(self.broken, &self.plan.ttls, place, operation, local));
-        let reply = falsely.unwrap_or_else(|| place.store.execute(operation, local));
+        let reply =
+            inject::execute(self.broken, &mut place.store, operation, &self.plan.ttls, released, local);
         let (after, left) = seen(holder_for(&mut place.store, key, subject, local));
         let wake_ups = place.store.take_wake_ups();
 

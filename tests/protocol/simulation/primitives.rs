@@ -75,6 +75,10 @@ pub fn holder_for(store: &mut Store, key: &Key, owner: Owner, now: Instant) -> O
     })
 }
 
+pub fn carries(store: &mut Store, key: &Key, owner: Owner, now: Instant) -> bool {
+    holder_for(store, key, owner, now).is_some_and(|holder| holder.value == HolderValue::Owner(owner))
+}
+
 impl World {
     /// What a task requests next. Plain locks bypass a primitive's ordering, so calm histories do not mix them in.
     pub fn draw_target(&mut self) -> Target {

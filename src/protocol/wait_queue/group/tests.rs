@@ -621,3 +621,12 @@ fn a_group_follows_its_replaced_leader() {
 
     assert_eq!(signals(&mut groups), [2, 3].map(|number| (owner(number), Signal::Enter(next))));
 }
+
+#[test]
+fn a_slow_poll_is_forgotten_gradually() {
+    let (mut groups, ms) = (Groups::new(ClientId::default()), Duration::from_millis);
+    for (took, slowest) in [(700, 700), (800, 800), (1, 700)] {
+        groups.handle_round_trip(NodeId::new(0), ms(took));
+        assert_eq!(groups.slowest_poll(), ms(slowest));
+    }
+}
