@@ -12,7 +12,7 @@
 //! - A resumed node executes buffered commands before those still in flight on the same connection.
 //! - A cleanup's deadline is judged by the send that took effect, not by the last one.
 //! - An owner is not settled while one of its queue polls is in flight.
-//! A node that reserves its key for the same waiter twice has made one reservation.
+//! - A node that reserves its key for the same waiter twice has made one reservation.
 //! - A node between the two commands of a fenced set has not closed that connection.
 //! - No client can notice a foreign delete between those two commands.
 
