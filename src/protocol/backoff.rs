@@ -12,7 +12,7 @@ pub enum RetryReason {
     Split,
     /// Another client holds the lock. The value is the time until the first of its keys expires, if known.
     Held(Option<Duration>),
-    /// Too few nodes replied.
+    /// Too few nodes replied or could vote, or the grants came too late.
     Unavailable,
 }
 

@@ -246,8 +246,8 @@ pub struct Fencing {
 
 impl Fencing {
     /// Starts the token state for an acquire that began at `started`. With [`Fence::Carry`] the token is already fixed.
-    ///
-    /// `near` comes from [`is_near`], and `expected` from [`max_plausible`].
+    /// `near`: the proposed token is close enough to the nodes' clocks to use a fenced set ([`is_near`]).
+    /// `expected`: the highest counter that a node can plausibly report ([`max_plausible`]); `None` sets no limit.
     pub fn new(fence: Fence, near: bool, expected: Option<u64>, started: Instant) -> Self {
         let (candidate, retention, highest) = match fence {
             Fence::Advance { candidate, retention } => (candidate, retention, 0),

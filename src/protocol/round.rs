@@ -312,10 +312,10 @@ impl Round {
         !held.is_empty() && self.quorum.is_reached_by(self.granted() | self.young() | held | self.pending())
     }
 
-    /// A holder that may have a majority, assuming that it also has every node that gave no definite reply. `None`
-    /// after a split vote.
+    /// A holder whose nodes, plus those that gave no definite reply, are a majority. `None` if there is no such holder,
+    /// as after a split vote.
     ///
-    /// With two lists a majority of either suffices, since the holder may know only that list.
+    /// With two node lists, a majority of either is enough, because the holder may know only one of them.
     pub fn majority_holder(&self) -> Option<&HolderValue> {
         let telling = self.nodes_where(|reply| {
             matches!(

@@ -160,7 +160,7 @@ impl ListsInUse {
         self.mine(&[], Instant::FAR_FUTURE).to_string()
     }
 
-    /// This client's lists, with the names of recently probed nodes.
+    /// This client's node lists: each node's address, and its marker hash if read within `PROBE_VALIDITY`.
     fn mine(&self, seen: &[Seen], now: Instant) -> NodeLists {
         NodeLists::of(self.quorum, |node| {
             let name = seen.get(node.index()).and_then(|seen| seen.name);

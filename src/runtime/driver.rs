@@ -178,8 +178,8 @@ impl Driver {
     /// Processes replies; pending if there were none.
     pub(crate) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mailbox) = &self.mailbox else { return Poll::Pending };
-        // Grants may arrive without waking the task only while the round is undecided. Afterwards, any reply may
-        // complete an undo.
+        // While the round is undecided, grants that cannot decide it need not wake the task. Once it is decided, every
+        // reply must, because it may complete an undo.
         let deferrable = self.lease.deferrable_grants().filter(|_| self.lease.poll_timeout().is_some());
         mailbox.poll_replies(cx, deferrable).map(|answers| self.handle(answers))
     }

@@ -105,7 +105,7 @@ impl<'a> RequestHost<'a> {
         self.stopped.get_or_insert_with(|| Box::new(why));
     }
 
-    /// Marks the held keys' holder records as belonging to a request that still waits.
+    /// For each key acquired so far, publishes a holder record saying that the request still waits for another key.
     pub(super) fn describe_early_keys(&mut self, metadata: &str) {
         let held =
             self.leases.iter_mut().flatten().filter(|running| running.driver.lease().validity().is_some());

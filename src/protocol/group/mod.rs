@@ -40,10 +40,10 @@ const SLOW_CONFIRMATION: Duration = Duration::from_millis(100);
 /// a TTL of up to 30 s.
 const IN_USE_FOR: Duration = Duration::from_secs(10);
 
-/// The term record: a period in which a majority has followed one primary without interruption.
+/// A stored record that says: since this time, a majority has followed this primary without interruption.
 ///
-/// A record states a fact that stays true, whichever client writes it and however late the write arrives. Clients can
-/// therefore overwrite it without a compare-and-set.
+/// It describes the past, so it stays true even if the write arrives late. Any client may therefore overwrite the
+/// record without a compare-and-set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Term {
     /// The primary's replication ID, which changes with each promotion and restart.
@@ -80,7 +80,7 @@ pub struct Reading {
     pub history: Id,
     /// How many synchronisations, full or partial, the server has begun.
     pub syncs: u64,
-    /// How many of those synchronisations are still in progress. Their replicas cannot have acknowledged anything.
+    /// How many replicas are still synchronising. They count in `syncs`, but cannot have acknowledged anything.
     pub syncing: u64,
     /// The stored record, if it is well-formed.
     pub record: Option<Term>,

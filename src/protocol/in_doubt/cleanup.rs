@@ -31,7 +31,7 @@ pub struct Cleanup {
     doubt: Doubt,
     /// The latest expiry of the key, if the node executed all writes promptly.
     ends: Instant,
-    /// The latest expiry of a key created by an unanswered write that is executed late.
+    /// Keep trying until this time, because the node may still execute an unanswered write and create the key.
     late_until: Instant,
     /// The longest lifetime of a key that is created late: its TTL, the drift allowance and [`TRANSIT_MARGIN`].
     key_lifetime: Duration,
@@ -80,8 +80,8 @@ impl Cleanup {
         self
     }
 
-    /// Records that by `now` the server had closed this client's connections older than `before`, so their writes are
-    /// no longer in flight. If no other write is in flight, the next reply settles the cleanup.
+    /// Records that the server closed this client's connections older than `before`, at `now` at the latest. Writes on
+    /// them can no longer arrive. If no others are unanswered, the next "deleted" or "not ours" ends the cleanup.
     pub fn handle_connections_closed(&mut self, before: ConnectionId, now: Instant) {
         let was_answered = self.doubt.is_answered();
         self.doubt.handle_connections_closed(before);

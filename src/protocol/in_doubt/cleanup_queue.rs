@@ -89,9 +89,9 @@ struct NodeCleanups {
     forgotten: (ConnectionId, Instant),
     /// Since when nothing has been listening at the node's address.
     gone: Option<Instant>,
-    /// When a cleanup was last added, or the node last replied.
+    /// When a cleanup was last added, or the node last replied or became usable.
     last_activity: Instant,
-    /// The longest key lifetime among the pending cleanups.
+    /// The longest key lifetime of any cleanup added since this node last had none pending.
     longest_key_lifetime: Duration,
 }
 

@@ -108,7 +108,7 @@ pub fn auxiliary_key(key: &Key, prefix: &[u8], suffix: &[u8]) -> Key {
 pub fn write_auxiliary_key(key: &[u8], prefix: &[u8], suffix: &[u8], mut write: impl FnMut(&[u8])) {
     if has_tag(key) {
         write(key);
-        // Without the extra colon, the keys `{k}` and `k` would have the same auxiliary keys.
+        // A key `k` is written as `{k}` below, so add a colon to keep a key that really is `{k}` distinct.
         if key.iter().rfind(|byte| **byte != b':') == Some(&b'}') {
             write(b":");
         }

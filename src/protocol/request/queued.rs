@@ -179,7 +179,7 @@ impl Queued {
         Some(lease)
     }
 
-    /// Reports to the waiter that its claim, lease `index`, failed with the votes in `round`.
+    /// Tells the waiter that its attempt to take the reserved key (lease `index`) failed. `round` has the votes.
     pub(super) fn handle_failed_claim(
         &mut self,
         index: usize,

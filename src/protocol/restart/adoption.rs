@@ -53,7 +53,7 @@ impl FirstUse {
         }
     }
 
-    /// Applies a probe. The canary script survives a flush, so it proves earlier use even if the marker is gone.
+    /// Records a probe. A marker shows earlier use, as does the canary: a no-op script that survives a flush.
     pub fn handle_probe(&mut self, node: NodeId, marker: MarkerSeen, has_canary: bool) {
         if marker != MarkerSeen::Unread {
             self.probed.insert(node);

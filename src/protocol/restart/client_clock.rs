@@ -89,7 +89,7 @@ impl Paused {
     }
 }
 
-/// The latest jump of each node, and the last pause that they revealed.
+/// Detects pauses of the client's clock: a quorum of node clocks then seems to jump forward by the same amount.
 #[derive(Clone, Debug)]
 pub struct ClientClock {
     quorum: Quorum,

@@ -9,8 +9,8 @@ use super::{MarkerSeen, Reading};
 /// How far a marker's date may be ahead of the node's time. This tolerates small backward clock corrections.
 const MAX_FUTURE_MICROS: u64 = 60_000_000;
 
-/// How far into the future a replacement marker is dated. Other clients that detected the same loss then see a marker
-/// that is newer than their probe, and do not replace it again.
+/// A replacement marker is dated this far ahead. Other clients that notice the same data loss then find it newer than
+/// their previous probe, so they do not replace it again.
 const REPLACEMENT_LEAD_MICROS: u64 = 200_000;
 
 /// The date of a new marker for data of this `age`. `now` is the node's time, in microseconds.

@@ -39,7 +39,7 @@ const MAX_RETIRED_OWNERS: usize = 16_384;
 /// The rate limit for wake-ups from one node. Wake-ups that the client expects are exempt.
 const MAX_WAKE_UPS_PER_SECOND: u32 = 4_096;
 
-/// The shortest interval over which a node's clock is checked, a little below the poll interval.
+/// The least time between two readings used to tell whether a node's clock has stopped. Just under the poll interval.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 
 /// A leader is replaced this long after it should have polled or claimed.
@@ -419,8 +419,8 @@ impl Groups {
         clock.is_stopped
     }
 
-    /// Called when a member has an entry on this node. Cancels its group's move to another node, and makes the key's
-    /// groups on lower-ranked nodes move here.
+    /// Call this when one of this client's waiters is queued on `node`. Its waiters for `key` on that node stop moving
+    /// away, and those on lower-ranked nodes are told to move there.
     fn gather_groups(&mut self, (node, key): &GroupName, now: Instant) {
         if let Some(group) = self.groups.get_mut(&(*node, key.clone())) {
             group.follows = None;

@@ -25,7 +25,7 @@ pub const MAX_SKIPPED_ENTRIES: u64 = 50;
 pub struct NodeName(u64);
 
 impl NodeName {
-    /// The name of a node with this marker.
+    /// Hashes a node's marker to get the node's name.
     pub fn of(marker: &[u8]) -> Self {
         Self(mix(fnv(marker)))
     }
@@ -168,7 +168,7 @@ pub struct QueueNodes {
 }
 
 impl QueueNodes {
-    /// Adds a node that has waiters, whatever its rank.
+    /// Makes releases also check `node` for waiters, even if it is not among the key's usual queue nodes.
     pub fn and(mut self, node: NodeId) -> Self {
         self.nodes.insert(node);
         self.asked.insert(node);

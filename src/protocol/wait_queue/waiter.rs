@@ -83,7 +83,7 @@ pub struct ToSend {
     pub leaves: bool,
 }
 
-/// The reservation on which a claim builds.
+/// A queue node's short hold on the key for a waiter, which now tries to acquire (claim) it on a quorum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reservation {
     /// The queue node that reserved the key.

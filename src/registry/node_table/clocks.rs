@@ -85,7 +85,7 @@ impl NodeTable {
         let mut client = lock(&self.clocks.client);
         let mut last = lock(&self.clocks.pauses.last);
         if let Some(pause) = *last {
-            // Tell this table about the last pause, which another table of this client may already have corrected.
+            // All node tables share `last`. Record it here, so that the clock is not advanced twice for one pause.
             client.handle_pause(pause);
         }
         if let Some(pause) = client.handle_jump(node, jump) {
