@@ -209,3 +209,25 @@ async fn a_full_node_keeps_readers_leaders_and_records() {
     assert!(cluster[0].get("k").unwrap().starts_with("revoked:"));
     assert!(cluster[0].pttl("k").is_some_and(|left| revoked.remaining() <= left && left <= TTL));
 }
+
+/// The program cannot resend a release whose script the server lacks, so those scripts must already be loaded.
+#[test]
+fn guards_that_are_dropped_at_the_end_of_main_are_released() {
+    let cluster = Cluster::start(3);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let redlock = client(cluster.urls()).await;
+        let _permit = redlock.semaphore("s", 1).acquire().await.unwrap();
+        let _writer = redlock.rw_lock("w").write().await.unwrap();
+        let _reader = redlock.rw_lock("r").read().await.unwrap();
+    });
+    drop(runtime);
+
+    let left =
+        || cluster.iter().flat_map(|server| server.keys()).filter(|key| !key.starts_with("redquorum:"));
+    let deadline = std::time::Instant::now() + TTL / 4;
+    while let Some(key) = left().next() {
+        assert!(std::time::Instant::now() < deadline, "{key} is left to its TTL");
+        std::thread::sleep(ms(10));
+    }
+}

@@ -18,9 +18,9 @@ use crate::protocol::primitives::slots::Semaphore;
 pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "primitives/reader");
 static SLOT_QUEUE: LazyLock<Source> =
     script!("found", "leave", "primitives/offer", "primitives/slot_queue", "enter", "primitives/slot_turn");
-static SLOT_HAND_OVER: LazyLock<Source> =
+pub(super) static SLOT_HAND_OVER: LazyLock<Source> =
     script!("found", "leave", "primitives/offer", "primitives/slot_hand_over", "nobody_waits", "hand_over");
-static GATE_HAND_OVER: LazyLock<Source> =
+pub(super) static GATE_HAND_OVER: LazyLock<Source> =
     script!("found", "leave", "primitives/wake_readers", "nobody_waits", "hand_over");
 static REVOKE: LazyLock<Source> = script!("found", "primitives/revoke");
 static RAISE_COUNT: LazyLock<Source> = script!("primitives/raise_count");

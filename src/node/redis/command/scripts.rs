@@ -4,6 +4,8 @@ use std::sync::LazyLock;
 
 use redis::Script;
 
+use super::primitives::{GATE_HAND_OVER, READER, SLOT_HAND_OVER};
+
 /// A script from its parts, in their order.
 macro_rules! script {
     ($($part:literal),+) => {
@@ -38,7 +40,12 @@ impl Source {
     }
 }
 
-/// The scripts, for loading them on a new connection.
-pub(crate) fn sources() -> [&'static str; 8] {
-    [&CLAIM, &FENCED_CLAIM, &RAISE, &EXTEND, &RELEASE, &HAND_OVER, &QUEUE, &INSPECT].map(|source| source.code)
+/// The scripts to load on a new connection. All releases are among them, because a program that exits after dropping its guard
+/// cannot resend one by its text.
+pub(crate) fn sources() -> impl Iterator<Item = &'static str> {
+    let releases = [&RELEASE, &HAND_OVER, &READER, &SLOT_HAND_OVER, &GATE_HAND_OVER];
+    releases
+        .into_iter()
+        .chain([&CLAIM, &FENCED_CLAIM, &RAISE, &EXTEND, &QUEUE, &INSPECT])
+        .map(|source| source.code)
 }
