@@ -46,6 +46,23 @@ async fn a_kept_lock_is_on_a_quorum_all_the_time() {
     assert_eq!(cluster.iter().map(scripts).collect::<Vec<_>>(), before);
 }
 
+/// At its deadline `close` releases the auto-renewed locks, and returns only after that.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn close_returns_after_it_has_ended_renewed_locks() {
+    let cluster = Cluster::start(3);
+    for round in 0..5 {
+        let redlock = client(cluster.urls()).await;
+        let keys: Vec<_> = (0..200).map(|key| format!("k{round}:{key}")).collect();
+        let guards = join_all(keys.iter().map(|key| kept(&redlock, key))).await;
+        // Lets the slower node reply, so that no call is open when the client closes.
+        tokio::time::sleep(ms(50)).await;
+
+        assert!(!redlock.close(Duration::ZERO).await);
+
+        assert_eq!(guards.iter().filter(|guard| guard.is_valid()).count(), 0);
+    }
+}
+
 /// After an outage that lost the lock, the same client takes and keeps the same lock again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_that_was_lost_is_kept_again() {

@@ -138,8 +138,9 @@ impl Work {
             Order::Close { any } => {
                 self.closed = true;
                 let ids: Vec<_> = self.leases.keys().copied().collect();
+                ids.iter().for_each(|id| self.end(*id));
+                // Only now, or `close` could find the nodes idle before the releases have reached them.
                 let _ = any.send(!ids.is_empty());
-                ids.into_iter().for_each(|id| self.end(id));
             }
         }
     }
