@@ -9,7 +9,9 @@ use crate::primitives::{call, holding, json};
 use crate::support::*;
 
 fn client() -> String {
-    harness::server_binary().to_string_lossy().replace("-server", "-cli")
+    let server = harness::server_binary();
+    let name = server.file_name().unwrap().to_string_lossy().replace("-server", "-cli");
+    server.with_file_name(name).to_string_lossy().into_owned()
 }
 
 /// Runs the `redis-cli` commands in this output, as a person would.

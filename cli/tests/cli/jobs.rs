@@ -110,6 +110,9 @@ fn a_crashed_attempt_counts_until_again_repeats_it() {
 #[test]
 fn only_a_limit_needs_scripts() {
     let cluster = Cluster::start(1);
+    if !cluster[0].version().at_least((7, 0), (7, 2)) {
+        return harness::skip("needs PEXPIRE GT (Redis 7.0) to lock without PTTL");
+    }
     cluster.command(&["ACL", "SETUSER", "default", "-pttl"]);
     let refused = call(&cluster, "run --once 1 --attempts 1 job -- echo ran", 69);
     assert!(err(&refused).contains("was not started") && out(&refused).is_empty(), "{refused:?}");
