@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::runtime::Runtime;
 use super::{LockGuard, LockRequest, Redlock};
 use crate::client::error::{AcquireError, Error, QueryError, WithLockError};
-use crate::client::primitives::once::{Nested, merge_errors};
+use crate::client::primitives::once::{Nested, error_message, error_type, merge_errors};
 use crate::client::with_lock::{judge, released};
 use crate::client::{JobRun, Once};
 use crate::protocol::fencing::FencingToken;
@@ -40,7 +40,11 @@ impl OnceStart {
         })
     }
 
-    fn run_if_due<T, E>(self, work: impl FnOnce(&OnceGuard) -> Result<T, E>) -> Nested<T, E> {
+    fn run_if_due<T, E>(
+        self,
+        work: impl FnOnce(&OnceGuard) -> Result<T, E>,
+        describe: fn(&E) -> String,
+    ) -> Nested<T, E> {
         let guard = match self {
             Self::Due(guard) => guard,
             Self::AlreadyDone => return Ok(Once::AlreadyDone),
@@ -50,11 +54,9 @@ impl OnceStart {
             return Err(WithLockError::Lost { key, reason, output: None });
         }
         let output = work(&guard);
-        let (succeeded, ended) = (output.is_ok(), judge(guard.inner(), output));
-        if !succeeded {
-            guard.mark_failed("");
-        }
-        let recorded = succeeded && guard.mark_done();
+        let result = output.as_ref().map(drop).map_err(describe);
+        let ended = judge(guard.inner(), output);
+        let recorded = guard.runtime().wait(guard.inner().record_outcome(result)) == Some(true);
         Ok(Once::Ran { output: released(guard.release(), ended?)?, recorded })
     }
 }
@@ -81,7 +83,7 @@ impl LockRequest {
         retention: Duration,
         work: impl FnOnce(&OnceGuard) -> Result<T, E>,
     ) -> Result<Once<Result<T, E>>, WithLockError<Result<T, E>>> {
-        self.begin_once(period, retention)?.run_if_due(work)
+        self.begin_once(period, retention)?.run_if_due(work, error_type)
     }
 
     /// Returns a guard if `period` is due. See [`redquorum::LockRequest::begin_once`](crate::LockRequest::begin_once).
@@ -115,10 +117,67 @@ impl OnceRequest {
         self
     }
 
+    /// Notes the period's time zone. See [`redquorum::OnceRequest::utc_offset`](crate::OnceRequest::utc_offset).
+    pub fn utc_offset(mut self, seconds: i32) -> Self {
+        self.inner = self.inner.utc_offset(seconds);
+        self
+    }
+
+    /// The TTL of the job's lock. See [`LockRequest::ttl`].
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.inner = self.inner.ttl(ttl);
+        self
+    }
+
+    /// How long to stand by while the job runs elsewhere. See [`LockRequest::wait`].
+    pub fn wait(mut self, limit: Duration) -> Self {
+        self.inner = self.inner.wait(limit);
+        self
+    }
+
+    /// Stands by without limit. See [`LockRequest::wait_forever`].
+    pub fn wait_forever(mut self) -> Self {
+        self.inner = self.inner.wait_forever();
+        self
+    }
+
+    /// Does not stand by. See [`LockRequest::without_waiting`].
+    pub fn without_waiting(mut self) -> Self {
+        self.inner = self.inner.without_waiting();
+        self
+    }
+
+    /// Limits how long the lock is renewed. See [`LockRequest::max_hold`].
+    pub fn max_hold(mut self, longest: Duration) -> Self {
+        self.inner = self.inner.max_hold(longest);
+        self
+    }
+
+    /// Asks for a fencing token. See [`LockRequest::fenced`].
+    pub fn fenced(mut self) -> Self {
+        self.inner = self.inner.fenced();
+        self
+    }
+
+    /// Describes the runner. See [`LockRequest::metadata`].
+    pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
+        self.inner = self.inner.metadata(metadata);
+        self
+    }
+
     /// Runs `work` if the period is due. See [`redquorum::OnceRequest::run`](crate::OnceRequest::run). The work is not
     /// stopped if the lock is lost.
     pub fn run<T, E: From<Error>>(self, work: impl FnOnce(&OnceGuard) -> Result<T, E>) -> Result<Once<T>, E> {
-        merge_errors(self.begin().map_err(Error::from)?.run_if_due(work))
+        merge_errors(self.begin().map_err(Error::from)?.run_if_due(work, error_type))
+    }
+
+    /// Like [`run`](Self::run), and stores the work's error in the history. See
+    /// [`redquorum::OnceRequest::run_reporting`](crate::OnceRequest::run_reporting).
+    pub fn run_reporting<T, E: From<Error> + fmt::Display>(
+        self,
+        work: impl FnOnce(&OnceGuard) -> Result<T, E>,
+    ) -> Result<Once<T>, E> {
+        merge_errors(self.begin().map_err(Error::from)?.run_if_due(work, error_message))
     }
 
     /// Returns a guard if the period is due. See [`redquorum::OnceRequest::begin`](crate::OnceRequest::begin).

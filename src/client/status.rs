@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::client::format::rounded;
 use crate::node::{Node, State};
@@ -42,9 +42,11 @@ pub struct NodeStatus {
     pub run_id: Option<Arc<str>>,
     /// The time since the server started.
     pub uptime: Option<Duration>,
+    /// The present time on the server's clock, estimated from the last probe.
+    pub time: Option<SystemTime>,
     /// The server's persistence mode.
     pub persistence: Option<Persistence>,
-    /// The server's `maxmemory-policy`. Anything but `noeviction` may evict a held lock.
+    /// The server's `maxmemory-policy`. Anything but `noeviction` may evict a held lock or a job's records.
     pub eviction_policy: Option<Arc<str>>,
     /// Whether this client may run Lua scripts on the node.
     pub scripts: Option<Scripts>,
@@ -262,6 +264,10 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
         }),
         run_id,
         uptime: uptime.map(|(uptime, read)| uptime.saturating_add(now.since(read))),
+        time: shared
+            .node_table
+            .time(id, now)
+            .and_then(|micros| SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros))),
         persistence: append_only.map(|append_only| match append_only {
             true => Persistence::AppendOnly { fsync },
             false => Persistence::Snapshots,

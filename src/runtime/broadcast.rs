@@ -27,11 +27,18 @@ pub(crate) struct Broadcast<'a> {
 impl<'a> Broadcast<'a> {
     /// Sends an auxiliary request to these nodes.
     pub(crate) fn send(shared: &'a Shared, nodes: NodeSet, key: &Key, request: Auxiliary) -> Self {
-        // Give a scan step at least 2 s: it takes a server longer than a lock command does, and no validity depends on
-        // it.
-        let least = Duration::from_secs(if matches!(request, Auxiliary::Scan { .. }) { 2 } else { 0 });
         let Timeouts { reply, limit } = shared.timeouts();
-        let timeouts = Timeouts { reply: reply.max(least), limit: limit.map(|limit| limit.max(least)) };
+        // A scan step and a wait for replicas take a server longer than a lock command does, and no validity depends on them.
+        let least = Duration::from_secs(2);
+        let timeouts = match request {
+            Auxiliary::Scan { .. } => {
+                Timeouts { reply: reply.max(least), limit: limit.map(|limit| limit.max(least)) }
+            }
+            Auxiliary::AwaitReplicas { .. } => {
+                Timeouts { reply, limit: Some(limit.unwrap_or(reply).max(least)) }
+            }
+            _ => Timeouts { reply, limit },
+        };
         Self::start(shared, nodes, &Operation::Auxiliary { key: key.clone(), request }, timeouts)
     }
 

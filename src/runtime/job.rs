@@ -9,11 +9,14 @@ use super::shared::Shared;
 use crate::node::State;
 use crate::protocol::message::Reply;
 use crate::protocol::primitives::once::{Batch, Context, Until, is_recorded};
+use crate::protocol::quorum::NodeId;
 
 /// The current time and quorum, for a job whose lock has this `validity` left.
 pub(crate) fn context(shared: &Shared, validity: Duration) -> Context {
+    let is_group = |node: &NodeId| shared.node_table.group(*node).confirm.is_some_and(|confirm| confirm > 0);
     Context {
         quorum: shared.quorum,
+        groups: shared.quorum.all().filter(is_group).collect(),
         now: shared.clock.now(),
         wall: shared.clock.wall_micros() / 1_000,
         validity,

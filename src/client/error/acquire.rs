@@ -183,15 +183,21 @@ impl fmt::Display for AcquireError {
                     write!(f, ": {nodes}")?;
                 }
             }
-            Self::AttemptsExhausted { key, last, .. } => {
+            Self::AttemptsExhausted { key, attempts, last } => {
                 write!(f, "job \"{key}\" has not succeeded in this period, and has no attempt left")?;
                 last.iter().try_for_each(|run| write!(f, ": {run}"))?;
+                if last.as_ref().is_none_or(|run| run.attempt < *attempts) {
+                    write!(
+                        f,
+                        "; attempt {attempts} is not in the history, so its work may never have started"
+                    )?;
+                }
             }
             Self::StartUnrecorded { key, nodes } => {
                 write!(
                     f,
-                    "job \"{key}\" was not started: a limit on attempts needs a quorum that allows scripts, and none \
-                     recorded the start in time"
+                    "job \"{key}\" was not started, because no quorum recorded its start in time (a limit on attempts \
+                     needs scripts); the attempt may still count"
                 )?;
                 if f.alternate() {
                     write!(f, ": {nodes}")?;

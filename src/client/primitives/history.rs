@@ -22,6 +22,8 @@ pub struct JobRun {
     pub attempt: u32,
     /// The first 128 bytes of the request's [`metadata`](crate::LockRequest::metadata), or else its process and host.
     pub runner: String,
+    /// The request's [`utc_offset`](crate::OnceRequest::utc_offset) in seconds, if it had one.
+    pub utc_offset: Option<i32>,
     /// When the attempt started.
     pub started_at: SystemTime,
     /// When the attempt ended, if it has a result.
@@ -53,6 +55,7 @@ impl JobRun {
             period: String::from_utf8_lossy(&run.period).into_owned(),
             attempt: run.attempt,
             runner: run.runner,
+            utc_offset: run.utc_offset,
             started_at: time(run.started),
             ended_at: run.ended.as_ref().map(|(at, _)| time(*at)),
             result: match run.ended {

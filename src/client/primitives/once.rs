@@ -1,6 +1,8 @@
 //! Running a job once per period.
 
+use std::fmt::Display;
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::history::JobRun;
@@ -35,6 +37,18 @@ pub enum Once<T> {
     InProgress,
 }
 
+impl<T> Once<T> {
+    /// What the job returned, if this call ran it.
+    pub fn output(&self) -> Option<&T> {
+        if let Self::Ran { output, .. } = self { Some(output) } else { None }
+    }
+
+    /// Like [`output`](Self::output), but takes the value.
+    pub fn into_output(self) -> Option<T> {
+        if let Self::Ran { output, .. } = self { Some(output) } else { None }
+    }
+}
+
 /// The outcome of [`OnceRequest::begin`] and [`LockRequest::begin_once`].
 #[derive(Debug)]
 #[must_use = "dropping it releases the lock at once"]
@@ -57,14 +71,22 @@ impl LockRequest {
     /// # async fn bill() -> std::io::Result<()> { Ok(()) }
     /// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
     /// let week = std::time::Duration::from_secs(7 * 86_400);
-    /// let job = redlock.lock("billing").wait_forever().once_per("2027-01-31", week);
+    /// let job = redlock.lock("billing").once_per("2027-01-31", week).wait_forever();
     /// println!("{:?}", job.attempts(3).run(async |_| bill().await).await?);
     /// # Ok(())
     /// # }
     /// ```
     pub fn once_per(self, period: impl AsRef<[u8]>, retention: Duration) -> OnceRequest {
         let period = period.as_ref().into();
-        OnceRequest { lock: self, period, retention, max_attempts: None, again: false, stands_by: true }
+        OnceRequest {
+            lock: self,
+            period,
+            retention,
+            max_attempts: None,
+            again: false,
+            utc_offset: None,
+            stands_by: true,
+        }
     }
 
     /// Like [`OnceRequest::run`], but keeps the work's result apart from the lock's errors, as [`with`](Self::with) does.
@@ -79,7 +101,7 @@ impl LockRequest {
         retention: Duration,
         work: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
     ) -> Result<Once<Result<T, E>>, WithLockError<Result<T, E>>> {
-        run_if_due(self.begin_once(period, retention).await?, work).await
+        run_if_due(self.begin_once(period, retention).await?, work, error_type).await
     }
 
     /// Like [`OnceRequest::begin`], but waits only as [`once`](Self::once) does.
@@ -99,13 +121,15 @@ impl LockRequest {
 /// A request to run a job once per period, from [`LockRequest::once_per`]. End it with [`run`](Self::run).
 ///
 /// While the job runs elsewhere, the request waits like any other, and takes over if that run fails. Give it a
-/// [`wait`](LockRequest::wait) that is longer than the job.
+/// [`wait`](Self::wait) that is longer than the job. If a failover takes the lock before a limited start is recorded, the
+/// request waits for it anew.
 ///
 /// # A second run is possible
 ///
 /// - if the process crashes, loses the lock or drops the future before the success is recorded, unless
 ///   [`attempts`](Self::attempts) forbids it;
 /// - if every node that has the period's records lost its data, is unreachable, or was replaced;
+/// - if a failover promotes a replica that was not following the primary when the records were written;
 /// - after the retention.
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until `run` or `begin` is called"]
@@ -115,6 +139,7 @@ pub struct OnceRequest {
     retention: Duration,
     max_attempts: Option<u32>,
     again: bool,
+    utc_offset: Option<i32>,
     /// Whether the client's wait applies to a run in progress.
     stands_by: bool,
 }
@@ -135,7 +160,59 @@ impl OnceRequest {
         self
     }
 
+    /// Notes in the [history](crate::Redlock::history) how many seconds the period's time zone is ahead of UTC, so that
+    /// hosts can detect that they name periods in different zones.
+    pub fn utc_offset(mut self, seconds: i32) -> Self {
+        self.utc_offset = Some(seconds);
+        self
+    }
+
+    /// The TTL of the job's lock. See [`LockRequest::ttl`].
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.lock = self.lock.ttl(ttl);
+        self
+    }
+
+    /// How long to stand by while the job runs elsewhere. See [`LockRequest::wait`].
+    pub fn wait(mut self, limit: Duration) -> Self {
+        self.lock = self.lock.wait(limit);
+        self
+    }
+
+    /// Stands by without limit. See [`LockRequest::wait_forever`].
+    pub fn wait_forever(mut self) -> Self {
+        self.lock = self.lock.wait_forever();
+        self
+    }
+
+    /// Does not stand by. See [`LockRequest::without_waiting`].
+    pub fn without_waiting(mut self) -> Self {
+        self.lock = self.lock.without_waiting();
+        self
+    }
+
+    /// Limits how long the lock is renewed. See [`LockRequest::max_hold`].
+    pub fn max_hold(mut self, longest: Duration) -> Self {
+        self.lock = self.lock.max_hold(longest);
+        self
+    }
+
+    /// Asks for a fencing token. See [`LockRequest::fenced`].
+    pub fn fenced(mut self) -> Self {
+        self.lock = self.lock.fenced();
+        self
+    }
+
+    /// Describes the runner. See [`LockRequest::metadata`].
+    pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
+        self.lock = self.lock.metadata(metadata);
+        self
+    }
+
     /// Runs `work` under the lock if the period is due, as [`LockRequest::run`] does. `Ok` marks the period as done.
+    ///
+    /// After an `Err`, the history names only the error's type, unless the work called [`OnceGuard::mark_failed`].
+    /// [`run_reporting`](Self::run_reporting) stores the message.
     ///
     /// # Errors
     ///
@@ -148,7 +225,24 @@ impl OnceRequest {
         self,
         work: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
     ) -> Result<Once<T>, E> {
-        merge_errors(run_if_due(self.begin().await.map_err(Error::from)?, work).await)
+        merge_errors(run_if_due(self.begin().await.map_err(Error::from)?, work, error_type).await)
+    }
+
+    /// Like [`run`](Self::run), and stores the first 128 bytes of the work's error in the history. Anyone who can read the
+    /// nodes can see them.
+    ///
+    /// # Errors
+    ///
+    /// As with [`run`](Self::run).
+    ///
+    /// # Cancellation safety
+    ///
+    /// As with [`run`](Self::run).
+    pub async fn run_reporting<T, E: From<Error> + Display>(
+        self,
+        work: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
+    ) -> Result<Once<T>, E> {
+        merge_errors(run_if_due(self.begin().await.map_err(Error::from)?, work, error_message).await)
     }
 
     /// Returns a guard if the period is due, for work that must not be dropped when the lock is lost. Call
@@ -176,10 +270,15 @@ impl OnceRequest {
                     job.handle_connected(context(shared, validity()))
                 }
                 Step::Lock => {
+                    if let Some(earlier) = lock.take() {
+                        // Nothing ran under it, so the outcome of its release does not matter.
+                        let _ = earlier.release().await;
+                    }
                     // The nodes may change during the wait.
                     (lock, client) = (self.unless_held().await?, self.lock.redlock.shared());
                     let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
-                    job.handle_lock(lock.is_some(), context(shared, Duration::ZERO))
+                    let owner = lock.as_ref().map(|lock| lock.value().unwrap_or_default());
+                    job.handle_lock(owner.as_deref().map(str::as_bytes), context(shared, Duration::ZERO))
                 }
                 Step::Send(batch) => {
                     let replies = exchange(shared, batch).await;
@@ -189,6 +288,7 @@ impl OnceRequest {
                     return Ok(OnceStart::Due(OnceGuard {
                         locks: lock.into_iter().collect(),
                         job: job.into(),
+                        has_failure_reason: AtomicBool::new(false),
                     }));
                 }
                 Step::End(end) => {
@@ -231,6 +331,7 @@ impl OnceRequest {
             max_attempts,
             again,
             runner,
+            utc_offset: self.utc_offset,
         })
     }
 
@@ -276,9 +377,19 @@ fn this_process() -> String {
 /// The result of a job and the errors of its lock, kept apart.
 pub(crate) type Nested<T, E> = Result<Once<Result<T, E>>, WithLockError<Result<T, E>>>;
 
+/// The reason for a failure whose error need not implement `Display`.
+pub(crate) fn error_type<E>(_: &E) -> String {
+    format!("an error of type {}", std::any::type_name::<E>())
+}
+
+pub(crate) fn error_message<E: Display>(error: &E) -> String {
+    format!("{error:#}")
+}
+
 async fn run_if_due<T, E>(
     start: OnceStart,
     work: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
+    describe: fn(&E) -> String,
 ) -> Nested<T, E> {
     let guard = match start {
         OnceStart::Due(guard) => guard,
@@ -287,8 +398,13 @@ async fn run_if_due<T, E>(
     };
     let ended = watched(&guard, work(&guard)).await;
     // A job that succeeded after its lock had ended is done all the same.
-    let succeeded = matches!(ended, Ok(Ok(_)) | Err(WithLockError::Lost { output: Some(Ok(_)), .. }));
-    let recorded = guard.record(if succeeded { Ok(()) } else { Err(String::new()) }).await;
+    let result = match &ended {
+        Ok(output) | Err(WithLockError::Lost { output: Some(output), .. }) => {
+            output.as_ref().map(drop).map_err(describe)
+        }
+        Err(_) => Err("the lock was lost".to_owned()),
+    };
+    let recorded = guard.record_outcome(result).await;
     finish(guard, ended).await.map(|output| Once::Ran { output, recorded })
 }
 
@@ -306,11 +422,13 @@ pub(crate) fn merge_errors<T, E: From<Error>>(outcome: Nested<T, E>) -> Result<O
 pub struct OnceGuard {
     locks: Vec<LockGuard>,
     job: Box<Job>,
+    has_failure_reason: AtomicBool,
 }
 
 impl OnceGuard {
     /// Records the period as done, and returns whether a quorum confirmed it. It retries for the lock's remaining
-    /// validity. If the future is dropped, the period may or may not be recorded.
+    /// validity, and on a [replicated group](crate::docs::jobs#on-a-replicated-group) for 10 s more. If the future
+    /// is dropped, the period may or may not be recorded.
     pub async fn mark_done(&self) -> bool {
         self.record(Ok(())).await
     }
@@ -318,7 +436,14 @@ impl OnceGuard {
     /// Notes in the job's [history](crate::Redlock::history) that this attempt failed, with up to 128 bytes of `reason`.
     /// If the future is dropped, the note may or may not be stored.
     pub async fn mark_failed(&self, reason: impl Into<String>) {
+        self.has_failure_reason.store(true, Ordering::Relaxed);
         self.record(Err(reason.into())).await;
+    }
+
+    /// Records what the work returned. A reason that it gave with `mark_failed` stays.
+    pub(crate) async fn record_outcome(&self, result: Result<(), String>) -> bool {
+        let is_recorded = result.is_err() && self.has_failure_reason.load(Ordering::Relaxed);
+        !is_recorded && self.record(result).await
     }
 
     async fn record(&self, result: Result<(), String>) -> bool {

@@ -32,6 +32,12 @@ impl Store {
             Auxiliary::ReadRecord | Auxiliary::ReadLongRecord => {
                 self.stored_record(key, now).map(Data::Record).map_or(Reply::Absent, Reply::Data)
             }
+            Auxiliary::AwaitReplicas { value } => {
+                let is_lock =
+                    self.holder(key, now).is_some_and(|holder| holder.value == HolderValue::read(value));
+                let has_value = is_lock || self.stored_record(key, now).as_ref() == Some(value);
+                if has_value { Reply::Granted } else { Reply::Absent }
+            }
             Auxiliary::CountReaders => Reply::Data(Data::Readers(self.readers(key, now).len() as u32)),
             Auxiliary::Revoke(value) => self.revoke(key, value, now),
             Auxiliary::ClearTombstone(owner) => {

@@ -37,6 +37,9 @@ pub enum Auxiliary {
     ReadLongRecord,
     /// Read a record's remaining TTL.
     ReadTtl,
+    /// Wait briefly until the replicas have the key's value. The reply is a grant if a failover would keep the value,
+    /// [`Data::PartlyReplicated`] if that is not known yet, and absent if the key does not have this value.
+    AwaitReplicas { value: Arc<[u8]> },
     /// Count the readers of the key.
     CountReaders,
     /// Revoke a lock: if the key has this value, prefix it with [`TOMBSTONE`], and keep the key's expiry.
@@ -69,6 +72,8 @@ pub enum Data {
     Record(Arc<[u8]>),
     /// The remaining TTL of a record.
     Ttl(Duration),
+    /// A majority of the group has the value, but a replica is missing. The value is safe if that majority lasts this long.
+    PartlyReplicated(Duration),
     Readers(u32),
     /// The key is revoked, and expires after this time.
     Revoked(Duration),

@@ -98,6 +98,7 @@ impl fmt::Display for Reply {
             Self::QueueFull => f.write_str("the queue is full"),
             Self::Data(Data::Revoked(_)) => f.write_str("revoked"),
             Self::Data(Data::PageTooLarge) => f.write_str("the keys are too long for one reply"),
+            Self::Data(Data::PartlyReplicated(_)) => f.write_str("a replica has not acknowledged the record"),
             Self::Data(_) => f.write_str("replied"),
             Self::Found(found) => write!(f, "{} waiting", found.waiting),
             Self::Refused(message) | Self::Forbidden(message) => write!(f, "refused: {message}"),

@@ -63,9 +63,13 @@ impl NodeTable {
     /// The estimated time at `now` on every node whose clock was ever read, connected or not, in microseconds since
     /// 1970.
     pub(crate) fn times(&self, now: Instant) -> impl Iterator<Item = u64> {
-        let ahead = self.clocks.offsets.iter().map(|cell| cell.load(Ordering::Relaxed));
-        let read = ahead.filter(|ahead| *ahead != UNREAD);
-        read.map(move |ahead| (now.as_nanos() / 1_000).saturating_add_signed(ahead))
+        (0..self.clocks.offsets.len()).filter_map(move |index| self.time(NodeId::new(index), now))
+    }
+
+    /// One of [`times`](Self::times).
+    pub(crate) fn time(&self, node: NodeId, now: Instant) -> Option<u64> {
+        let ahead = self.clocks.offsets.get(node.index())?.load(Ordering::Relaxed);
+        (ahead != UNREAD).then(|| (now.as_nanos() / 1_000).saturating_add_signed(ahead))
     }
 
     /// [`times`](Self::times), plus the most advanced node clock from before `change_nodes`. The extra value keeps

@@ -46,4 +46,8 @@ fn every_primitive_works_without_async() {
     assert_eq!(job.success().as_ref(), redlock.history("job").unwrap().first());
     let repeated = job.again().run(|guard| Ok::<_, redquorum::Error>(guard.attempt()));
     assert!(matches!(repeated, Ok(Once::Ran { output: 2, recorded: true, .. })));
+
+    let job = redlock.lock("job").once_per("3", TTL).wait(TTL).metadata("me");
+    assert!(job.run_reporting(|_| Err::<(), _>(std::io::Error::other("disk full"))).is_err());
+    assert_eq!(redlock.history("job").unwrap()[0].to_string(), "attempt 1 by me failed: disk full");
 }

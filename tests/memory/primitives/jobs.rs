@@ -63,7 +63,7 @@ async fn six_hosts_start_a_failing_job_no_more_often_than_allowed() {
 
         let is_exhausted = |error: &&Result<_, _>| {
             matches!(error, Err(Error::Acquire(AcquireError::AttemptsExhausted { attempts, last: Some(last), .. }))
-                if *attempts == limit && last.result == JobResult::Failed(String::new()))
+                if *attempts == limit && last.result == JobResult::Failed(format!("an error of type {}", std::any::type_name::<Error>())))
         };
         assert_eq!(starts.load(Ordering::SeqCst), limit);
         assert_eq!(errors.iter().filter(is_exhausted).count() as u32, 6 - limit, "{errors:?}");
@@ -184,4 +184,43 @@ async fn a_minimum_hold_retries_a_split_vote_but_not_a_holder() {
 
     let (refused, took) = timed(request()).await;
     assert!(refused.unwrap_err().is_contention() && took <= 4 * RTT, "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_history_keeps_the_reason_for_a_failure() {
+    let (_cluster, [redlock]) = start().await;
+    let reported = job(&redlock, "1").run_reporting(async |_| Err::<(), _>(io::Error::other("disk full")));
+    assert!(reported.await.is_err());
+    let marked = job(&redlock, "2").run(async |guard| {
+        guard.mark_failed("no input").await;
+        Err::<(), _>(io::Error::other("secret"))
+    });
+    assert!(marked.await.is_err());
+
+    let results: Vec<_> = redlock.history("job").await.unwrap().into_iter().map(|run| run.result).collect();
+    assert_eq!(results, ["no input", "disk full"].map(|reason| JobResult::Failed(reason.into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_period_keeps_the_retention_of_its_first_attempt() {
+    let (_cluster, [redlock]) = start().await;
+    let job = |seconds| redlock.lock("job").once_per("1", Duration::from_secs(seconds));
+    assert!(run(job(90), false).await.is_err());
+    assert_eq!(run(job(7), true).await.unwrap().into_output(), Some(2));
+
+    sleep(ms(60_000)).await;
+    assert_eq!(run(job(7), true).await.unwrap(), Once::AlreadyDone);
+}
+
+#[tokio::test(start_paused = true)]
+async fn options_of_the_lock_may_follow_the_period() {
+    let (_cluster, [a, b]) = start().await;
+    let OnceStart::Due(guard) = job(&a, "1").fenced().metadata("first").begin().await.unwrap() else {
+        panic!("not due");
+    };
+    assert!(guard.fencing_token().is_some());
+    assert_eq!(a.history("job").await.unwrap()[0].runner, "first");
+
+    let (waited, took) = timed(run(job(&b, "1").wait(ms(2_000)), true)).await;
+    assert!(waited.unwrap().output().is_none() && (ms(2_000)..ms(3_000)).contains(&took), "{took:?}");
 }

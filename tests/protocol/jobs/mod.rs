@@ -2,6 +2,7 @@
 //!
 //! The lock is an ideal lease here, since the main simulation checks the real one.
 
+mod group;
 mod invariants;
 mod world;
 

@@ -8,7 +8,7 @@ use redquorum::protocol::message::{Auxiliary, Data, Key, Operation, Reply, Unkno
 use redquorum::protocol::primitives::once::{
     Batch, Call, Context, End, Job, Step, Terms, Until, is_recorded,
 };
-use redquorum::protocol::quorum::Quorum;
+use redquorum::protocol::quorum::{NodeSet, Quorum};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
 
@@ -117,8 +117,14 @@ impl World {
 
     fn add_client(&mut self, start: u64, period: u8, max_attempts: Option<u32>) {
         let runner = self.clients.len().to_string();
-        let terms =
-            Terms { period: vec![period], retention: self.retention, max_attempts, again: false, runner };
+        let terms = Terms {
+            period: vec![period],
+            retention: self.retention,
+            max_attempts,
+            again: false,
+            runner,
+            utc_offset: None,
+        };
         let mut connected = vec![start; self.nodes.len()];
         if self.faults == Faults::DataLoss && start < CALM {
             (connected[0], connected[2]) = (self.draw.pick(&[start, u64::MAX]), start + 150);
@@ -159,6 +165,7 @@ impl World {
     fn context(&self, client: usize) -> Context {
         Context {
             quorum: Quorum::of(self.nodes.len()).unwrap(),
+            groups: NodeSet::EMPTY,
             now: Instant::default().after(Duration::from_millis(self.now)),
             wall: self.now,
             validity: Duration::from_millis(self.clients[client].valid_until.saturating_sub(self.now)),
@@ -227,7 +234,7 @@ impl World {
                 } else if self.draw.chance(950) {
                     return self.after(20, Event::Step(client, Step::Lock));
                 }
-                self.advance(client, |job, context| job.handle_lock(is_free, context));
+                self.advance(client, |job, context| job.handle_lock(is_free.then_some(b"owner"), context));
             }
             Step::Send(batch) => self.send(client, batch),
             Step::Start if is_valid => {

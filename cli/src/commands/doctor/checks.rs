@@ -80,7 +80,7 @@ pub const CHECKS: &[Check] = &[
         Danger,
         Needs::Info("maxmemory-policy"),
         node_checks::eviction,
-        "eviction may delete the key of a held lock; another client then gets the lock"
+        "eviction may delete a held lock or a job's record; another client then gets the lock, or the job runs again"
     ),
     check!(
         "memory-full",

@@ -32,6 +32,7 @@ pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
     match request {
         Auxiliary::WriteRecord { .. } | Auxiliary::RestoreRecord { .. } => None,
         Auxiliary::ReadRecord | Auxiliary::ReadLongRecord | Auxiliary::ReadTtl => None,
+        Auxiliary::AwaitReplicas { .. } => None,
         Auxiliary::RaiseCount { .. } => Some(&RAISE_COUNT),
         Auxiliary::CountReaders => Some(&READER),
         Auxiliary::Revoke(_) => Some(&REVOKE),
@@ -94,7 +95,10 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
         Auxiliary::WriteRecord { value, ttl } => {
             cmd.arg("SET").arg(key.as_bytes()).arg(&value[..]).arg("PX").arg(ttl.as_millis())
         }
-        Auxiliary::ReadRecord => cmd.arg("GETRANGE").arg(key.as_bytes()).arg(0).arg(MAX_RECORD - 1),
+        // For a group, the session passes `AwaitReplicas` to its replicator instead.
+        Auxiliary::ReadRecord | Auxiliary::AwaitReplicas { .. } => {
+            cmd.arg("GETRANGE").arg(key.as_bytes()).arg(0).arg(MAX_RECORD - 1)
+        }
         Auxiliary::ReadLongRecord => cmd.arg("GETRANGE").arg(key.as_bytes()).arg(0).arg(MAX_LONG_RECORD - 1),
         Auxiliary::ReadTtl => cmd.arg("PTTL").arg(key.as_bytes()),
         Auxiliary::RestoreRecord { value, ttl } => {
@@ -159,6 +163,9 @@ pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
         | (Auxiliary::ReadTtl, Value::Int(_))
         | (Auxiliary::Revoke(_), Value::Int(0)) => {
             return Some(Reply::Absent);
+        }
+        (Auxiliary::AwaitReplicas { value }, Value::BulkString(found)) => {
+            return Some(if **value == **found { Reply::Granted } else { Reply::Absent });
         }
         (Auxiliary::ClearTombstone(_), Value::Int(1)) => return Some(Reply::Granted),
         (Auxiliary::ClearTombstone(_), Value::Int(0) | Value::Array(_)) => return Some(Reply::NotOurs),

@@ -5,3 +5,4 @@
 pub(super) mod confirm;
 pub(super) mod discovery;
 pub(super) mod monitor;
+pub(super) mod replicate;

@@ -124,7 +124,7 @@ impl Log {
         let (node, address) = (self.node, &self.address);
         let evicts = server_info.eviction.clone().filter(|policy| &**policy != "noeviction");
         if let (true, Some(policy)) = (evicts != self.evicts, &evicts) {
-            tracing::warn!(safety = true, %node, %address, %policy, "this node may evict held locks: set maxmemory-policy noeviction");
+            tracing::warn!(safety = true, %node, %address, %policy, "this node may evict held locks and job records: set maxmemory-policy noeviction");
         }
         self.evicts = evicts;
         match eligibility {

@@ -19,6 +19,7 @@ use self::coalescing::Coalescing;
 use self::liveness::{Liveness, Silence};
 use self::refresh::Change;
 use super::group::monitor::{Leave, Monitor};
+use super::group::replicate::Replicator;
 use super::handshake::Link;
 use super::handshake::pushes::Subscription;
 use super::pipeline::late_extensions::LateExtensions;
@@ -96,6 +97,8 @@ pub(super) struct Session<'a> {
     prober: Prober<'a>,
     /// Only for a group that needs confirmation.
     monitor: Option<Monitor<'a>>,
+    /// Likewise.
+    replicator: Option<Replicator<'a>>,
     liveness: Liveness,
     coalescing: Coalescing,
     changes: BoxStream<'a, Change>,
@@ -135,6 +138,7 @@ impl<'a> Session<'a> {
             pipeline: Pipeline::new(settings, connection.clone(), negotiated.capabilities, late),
             prober: Prober::new(settings, health, old_connections, connection.clone(), negotiated.tracked),
             monitor,
+            replicator: Replicator::new(settings),
             liveness: Liveness::new(settings.connection.probe_interval, now),
             coalescing: Coalescing::default(),
             changes: refresh::changes(settings, &link),
@@ -173,6 +177,9 @@ impl<'a> Session<'a> {
             self.on_tick(cx)?;
         }
         self.poll_prober(cx)?;
+        if let Some(replicator) = &mut self.replicator {
+            replicator.poll(&self.link, cx);
+        }
         if callers_gone && self.pipeline.waiting_since().is_none() { Err(Ended::ClientGone) } else { Ok(()) }
     }
 
@@ -206,10 +213,10 @@ impl<'a> Session<'a> {
                 }
             }
             locks |= call.operation().is_some_and(Operation::creates);
-            if Some(call.connection) == self.id {
-                self.pipeline.push(call)
-            } else {
-                call.refuse(self.settings.clock.now())
+            match &mut self.replicator {
+                _ if Some(call.connection) != self.id => call.refuse(self.settings.clock.now()),
+                Some(replicator) if Replicator::serves(&call) => replicator.push(call),
+                _ => self.pipeline.push(call),
             }
             taken += 1;
             if taken == CALLS_PER_POLL {
@@ -262,8 +269,9 @@ impl<'a> Session<'a> {
         if has_ended { Err(Ended::Closed("closed by the server".into())) } else { Ok(()) }
     }
 
-    /// When a command that was `sent` could be executed, given that a confirmation's `WAIT` may have blocked the connection.
+    /// When a command that was `sent` could be executed, given that a `WAIT` may have blocked the connection.
     fn unblocked(&self, sent: TokioInstant) -> TokioInstant {
+        let sent = self.replicator.as_ref().map_or(sent, |replicator| sent.max(replicator.blocked_until()));
         self.monitor.as_ref().map_or(sent, |monitor| sent.max(monitor.blocked_until()))
     }
 

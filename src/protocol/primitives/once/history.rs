@@ -12,7 +12,7 @@ pub const MAX_HISTORY: usize = 10;
 const MAX_TEXT: usize = 128;
 
 /// One attempt. Stored as a line of tab-separated fields: the version 1, serial, attempt, start, end, `running`, `ok`
-/// or `failed`, the period in hex, runner, and reason. Further fields are ignored.
+/// or `failed`, the period in hex, runner, reason, and optionally the UTC offset. Further fields are ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Run {
     /// Orders the runs of a job without comparing the clocks of its hosts.
@@ -22,6 +22,8 @@ pub struct Run {
     pub attempt: u32,
     /// A description of the caller that ran it.
     pub runner: String,
+    /// The UTC offset in seconds of the time zone that the period is named in, if the caller gave it.
+    pub utc_offset: Option<i32>,
     /// In milliseconds since 1970, on the runner's clock.
     pub started: u64,
     /// When it ended, in the same unit, and its result with the reason for a failure. `None` while it runs.
@@ -37,7 +39,8 @@ impl Run {
             Some((at, Err(reason))) => (*at, "failed", reason.as_str()),
         };
         let (period, runner, reason) = (hex(&self.period), field(&self.runner), field(reason));
-        format!("1\t{serial}\t{attempt}\t{started}\t{ended}\t{result}\t{period}\t{runner}\t{reason}")
+        let offset = self.utc_offset.map_or_else(String::new, |offset| format!("\t{offset}"));
+        format!("1\t{serial}\t{attempt}\t{started}\t{ended}\t{result}\t{period}\t{runner}\t{reason}{offset}")
     }
 
     pub fn decode(line: &[u8]) -> Option<Self> {
@@ -56,6 +59,7 @@ impl Run {
             period: period.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?,
             attempt: attempt.parse().ok()?,
             runner: field(runner),
+            utc_offset: fields.get(9).and_then(|offset| offset.parse().ok()),
             started: started.parse().ok()?,
             ended: Some(ended.parse().ok()?).zip(result),
         })
@@ -118,11 +122,21 @@ mod tests {
     #[test]
     fn the_stored_form_is_stable() {
         let ended = Some((9, Err("exit code 3".to_owned())));
-        let run =
-            Run { serial: 4, period: b"a\n".into(), attempt: 2, runner: "web-3".into(), started: 7, ended };
+        let run = Run {
+            serial: 4,
+            period: b"a\n".into(),
+            attempt: 2,
+            runner: "web-3".into(),
+            utc_offset: None,
+            started: 7,
+            ended,
+        };
         let line = "1\t4\t2\t7\t9\tfailed\t610a\tweb-3\texit code 3";
         assert_eq!(run.encode(), line);
-        assert_eq!(Run::decode(format!("{line}\tlater field").as_bytes()), Some(run));
+        assert_eq!(Run::decode(format!("{line}\tlater field").as_bytes()), Some(run.clone()));
+        let zoned = Run { utc_offset: Some(-3_600), ..run };
+        assert_eq!(zoned.encode(), format!("{line}\t-3600"));
+        assert_eq!(Run::decode(zoned.encode().as_bytes()), Some(zoned));
         assert_eq!(Run::decode(b"1"), None);
     }
 
@@ -136,6 +150,7 @@ mod tests {
                 period: vec![number; MAX_PERIOD],
                 attempt: u32::MAX,
                 runner: text.clone(),
+                utc_offset: Some(i32::MIN),
                 started: u64::MAX,
                 ended: Some((u64::MAX, Err(text.clone()))),
             };

@@ -3,23 +3,39 @@
 //! The count and the record are read and written under the lock. If a quorum confirms a write while the lock is valid,
 //! the next holder sees it: that holder reads from a quorum later, and any two quorums share a node. Two facts may also
 //! be read without the lock, because they are final: that the period has succeeded, and that its attempts are used up.
+//!
+//! A replicated group confirms a write only once its replicas have it. Before a limited start is written there, they must
+//! also have the lock. Otherwise a primary that is being replaced could cost an attempt whose work never starts, or is
+//! stopped at the first renewal.
 
 mod history;
 mod records;
+mod replication;
 
 use std::time::Duration;
 
 pub use self::history::{History, MAX_HISTORY, Run};
 pub use self::records::{Call, MAX_PERIOD, Period, history_key, is_read, is_recorded, record_key, success};
 use self::records::{Keys, Reading};
+pub use self::replication::{Acks, Followers};
+use self::replication::{Progress, Replication};
 use super::nodes_where;
 use crate::protocol::message::{Auxiliary, Key, Reply};
-use crate::protocol::quorum::Quorum;
+use crate::protocol::quorum::{NodeSet, Quorum};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
 /// The pause before a record is read or written again.
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The pause between two checks of a group whose replicas are settling.
+const SETTLING_PAUSE: Duration = Duration::from_millis(200);
+
+/// How much longer than the lock's validity a success is retried on groups, so that it reaches a successor.
+const FAILOVER_ALLOWANCE: Duration = Duration::from_secs(10);
+
+/// How often a caller acquires the lock again because a failover kept its start from being recorded.
+const MAX_RELOCKS: u32 = 2;
 
 /// The settings for running one period of a job.
 #[derive(Clone, Debug)]
@@ -33,6 +49,8 @@ pub struct Terms {
     pub again: bool,
     /// A description of the caller, for the history.
     pub runner: String,
+    /// The UTC offset in seconds of the time zone that the period is named in, for the history.
+    pub utc_offset: Option<i32>,
 }
 
 /// What the driver knows when it reports an event.
@@ -40,6 +58,8 @@ pub struct Terms {
 pub struct Context {
     /// The lock's quorum, or the client's current quorum while no lock is held.
     pub quorum: Quorum,
+    /// The nodes that are replicated groups with a `confirm` of at least 1.
+    pub groups: NodeSet,
     /// The client's monotonic time.
     pub now: Instant,
     /// Milliseconds since 1970, for the history.
@@ -54,7 +74,7 @@ pub enum Step {
     /// Wait until each node's first connection attempt has ended, since the slowest may have the only copy of a record.
     /// Then call [`Job::handle_connected`].
     Connect,
-    /// Acquire the lock, and call [`Job::handle_lock`].
+    /// Release the lock if there is one, acquire it, and call [`Job::handle_lock`].
     Lock,
     /// Make these calls, and pass their replies to [`Job::handle_replies`].
     Send(Batch),
@@ -120,8 +140,13 @@ pub struct Job {
     terms: Terms,
     keys: Keys,
     state: State,
+    /// The lock's value on the nodes.
+    owner: Vec<u8>,
+    relocks: u32,
     /// When the current read was sent.
     sent: Instant,
+    /// Until when the start or the success is retried.
+    deadline: Instant,
     history: History,
     /// When the records that were read under the lock expire. Later writes never shorten their TTL.
     expiries: Vec<(Key, Instant)>,
@@ -136,14 +161,21 @@ enum State {
     Reading {
         is_retry: bool,
     },
-    Starting {
-        deadline: Instant,
-    },
-    Recording {
-        deadline: Instant,
-    },
+    /// Writing the count of a limited start.
+    Starting,
+    /// Writing the success record.
+    Recording,
+    /// Waiting until the replicas have a value.
+    Replicating(Value, Replication),
     /// Sending calls whose replies do not matter. The contained step follows.
     Before(Step),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Value {
+    Lock,
+    Count,
+    Success,
 }
 
 impl Job {
@@ -151,10 +183,18 @@ impl Job {
     pub fn new(key: &Key, prefix: &[u8], terms: Terms) -> Self {
         Self {
             keys: Keys::new(key, prefix, &terms.period),
-            run: Run { period: terms.period.clone(), runner: terms.runner.clone(), ..Run::default() },
+            run: Run {
+                period: terms.period.clone(),
+                runner: terms.runner.clone(),
+                utc_offset: terms.utc_offset,
+                ..Run::default()
+            },
             terms,
             state: State::Before(Step::Connect),
+            owner: Vec::new(),
+            relocks: 0,
             sent: Instant::default(),
+            deadline: Instant::default(),
             history: History::default(),
             expiries: Vec::new(),
         }
@@ -171,12 +211,11 @@ impl Job {
         self.peek(Step::Lock, context)
     }
 
-    /// Handles the result of [`Step::Lock`]. `is_acquired` is false if another client has the lock.
-    pub fn handle_lock(&mut self, is_acquired: bool, context: Context) -> Step {
-        match is_acquired {
-            true => self.read(State::Reading { is_retry: false }, Duration::ZERO, Until::Exhaustive, context),
-            false => self.peek(Step::End(End::InProgress), context),
-        }
+    /// Handles the result of [`Step::Lock`]: the lock's value on the nodes, or `None` if another client has the lock.
+    pub fn handle_lock(&mut self, owner: Option<&[u8]>, context: Context) -> Step {
+        let Some(owner) = owner else { return self.peek(Step::End(End::InProgress), context) };
+        self.owner = owner.into();
+        self.read(State::Reading { is_retry: false }, Duration::ZERO, Until::Exhaustive, context)
     }
 
     /// The batch has ended. `replies` has a list for each call, with an entry for each node.
@@ -184,11 +223,6 @@ impl Job {
         let reading = Reading::new(replies, context.now.since(self.sent));
         let first = replies.first().map_or(&[][..], Vec::as_slice);
         let is_confirmed = is_recorded(context.quorum, first);
-        let is_forbidden = || {
-            !context
-                .quorum
-                .is_reached_without(nodes_where(first, |reply| matches!(reply, Reply::Forbidden(_))))
-        };
         match self.state.clone() {
             State::Before(step) => step,
             State::Peeking(held @ Step::End(End::InProgress)) => self
@@ -197,15 +231,25 @@ impl Job {
                 .unwrap_or(held),
             State::Peeking(otherwise) => self.skip_if_done(&reading, context).unwrap_or(otherwise),
             State::Reading { is_retry } => self.decide(&reading, is_retry, context),
-            State::Starting { .. } if is_confirmed && !context.validity.is_zero() => self.start(context),
-            State::Starting { deadline } if context.now < deadline && !is_confirmed && !is_forbidden() => {
-                self.record_start(RECORD_RETRY_PAUSE, context)
+            State::Starting if is_confirmed => {
+                let count = self.run.attempt.to_string();
+                match Replication::after_write(&self.keys.attempts, count.as_bytes(), first, context) {
+                    Some(replication) => self.replicate(Value::Count, replication, Duration::ZERO, context),
+                    None => self.start_if_locked(first, context),
+                }
             }
-            State::Starting { .. } => Step::End(End::StartUnrecorded(first.to_vec())),
-            State::Recording { deadline } if context.now < deadline && !is_confirmed => {
-                self.record_success(RECORD_RETRY_PAUSE, context)
+            State::Starting => self.retry_start(first, context),
+            State::Recording if is_confirmed => {
+                match Replication::after_write(&self.keys.done, self.run.encode().as_bytes(), first, context)
+                {
+                    Some(replication) => self.replicate(Value::Success, replication, Duration::ZERO, context),
+                    None => Step::End(End::Finished { recorded: true }),
+                }
             }
-            State::Recording { .. } => Step::End(End::Finished { recorded: is_confirmed }),
+            State::Recording => self.retry_success(context),
+            State::Replicating(value, replication) => {
+                self.handle_replicas(value, replication, first, context)
+            }
         }
     }
 
@@ -214,7 +258,8 @@ impl Job {
         let has_succeeded = result.is_ok();
         self.run.ended = Some((context.wall, result));
         if has_succeeded {
-            self.state = State::Recording { deadline: context.now.after(context.validity) };
+            let allowance = if context.groups.is_empty() { Duration::ZERO } else { FAILOVER_ALLOWANCE };
+            self.deadline = context.now.after(context.validity).after(allowance);
             return self.record_success(Duration::ZERO, context);
         }
         // Write the count again, so that its retention starts when the work ends, as the retention of a success record
@@ -287,14 +332,84 @@ impl Job {
             None => self.start(context),
             Some(_) if context.validity.is_zero() => Step::End(End::StartUnrecorded(reading.counts.to_vec())),
             Some(_) => {
-                self.state = State::Starting { deadline: context.now.after(context.validity) };
-                self.record_start(Duration::ZERO, context)
+                self.deadline = context.now.after(context.validity);
+                self.prepare_start(Duration::ZERO, context)
             }
         }
     }
 
-    fn record_start(&self, delay: Duration, context: Context) -> Step {
+    /// Begins a limited start. If it depends on groups, their replicas must first have the lock.
+    fn prepare_start(&mut self, delay: Duration, context: Context) -> Step {
+        let granted = vec![Reply::Granted; context.quorum.places()];
+        match Replication::after_write(&self.keys.lock, &self.owner, &granted, context) {
+            Some(replication) => self.replicate(Value::Lock, replication, delay, context),
+            None => self.record_start(delay, context),
+        }
+    }
+
+    fn record_start(&mut self, delay: Duration, context: Context) -> Step {
+        self.state = State::Starting;
         Step::Send(Batch { delay, calls: vec![self.count(context)], until: Until::Confirmed })
+    }
+
+    fn replicate(
+        &mut self,
+        value: Value,
+        replication: Replication,
+        delay: Duration,
+        context: Context,
+    ) -> Step {
+        let calls = vec![replication.call()];
+        self.state = State::Replicating(value, replication);
+        self.sent = context.now.after(delay);
+        Step::Send(Batch { delay, calls, until: Until::Replied })
+    }
+
+    fn handle_replicas(
+        &mut self,
+        value: Value,
+        mut replication: Replication,
+        replies: &[Reply],
+        context: Context,
+    ) -> Step {
+        let progress = replication.handle_replies(replies, self.sent, context);
+        let replies = &replication.replies;
+        let absent = nodes_where(replies, |reply| *reply == Reply::Absent);
+        match (value, progress) {
+            (Value::Lock | Value::Count, _) if context.validity.is_zero() => self.relock(replies, context),
+            (_, Progress::Settling) => self.replicate(value, replication, SETTLING_PAUSE, context),
+            (Value::Lock, Progress::Safe) => self.record_start(Duration::ZERO, context),
+            (Value::Count, Progress::Safe) => self.start(context),
+            (Value::Success, Progress::Safe) => Step::End(End::Finished { recorded: true }),
+            // The lock came from a primary that has been replaced.
+            (Value::Lock, _) if !context.quorum.is_reached_without(absent) => self.relock(replies, context),
+            (Value::Lock | Value::Count, Progress::Failed) => self.retry_start(replies, context),
+            (Value::Success, Progress::Failed) => self.retry_success(context),
+        }
+    }
+
+    fn start_if_locked(&mut self, replies: &[Reply], context: Context) -> Step {
+        if context.validity.is_zero() { self.relock(replies, context) } else { self.start(context) }
+    }
+
+    fn retry_start(&mut self, replies: &[Reply], context: Context) -> Step {
+        let forbidden = nodes_where(replies, |reply| matches!(reply, Reply::Forbidden(_)));
+        if !context.quorum.is_reached_without(forbidden) {
+            Step::End(End::StartUnrecorded(replies.to_vec()))
+        } else if context.now < self.deadline && !context.validity.is_zero() {
+            self.prepare_start(RECORD_RETRY_PAUSE, context)
+        } else {
+            self.relock(replies, context)
+        }
+    }
+
+    /// Gives up a start under this lock. After a failover, the successor may grant the lock anew with the attempt unused.
+    fn relock(&mut self, replies: &[Reply], context: Context) -> Step {
+        if context.groups.is_empty() || self.relocks == MAX_RELOCKS {
+            return Step::End(End::StartUnrecorded(replies.to_vec()));
+        }
+        self.relocks += 1;
+        Step::Lock
     }
 
     /// Starts the work without waiting for any write. With an attempt limit, a quorum has already confirmed the count.
@@ -305,7 +420,15 @@ impl Job {
         self.send_before(Step::Start, calls, Until::Sent)
     }
 
-    fn record_success(&self, delay: Duration, context: Context) -> Step {
+    fn retry_success(&mut self, context: Context) -> Step {
+        match context.now < self.deadline {
+            true => self.record_success(RECORD_RETRY_PAUSE, context),
+            false => Step::End(End::Finished { recorded: false }),
+        }
+    }
+
+    fn record_success(&mut self, delay: Duration, context: Context) -> Step {
+        self.state = State::Recording;
         let mut calls = vec![self.write(&self.keys.done, &self.run.encode(), context)];
         calls.extend(self.under_lock([self.log(context)], context));
         Step::Send(Batch { delay, calls, until: Until::Replied })
@@ -340,9 +463,12 @@ impl Job {
         self.write(&self.keys.history, &self.history.encode_with(&self.run), context)
     }
 
+    /// The call that writes a record. It lasts at least as long as its earlier version and as the period's count, so a
+    /// period that is repeated with a shorter retention keeps that of its first attempt.
     fn write(&self, key: &Key, value: &str, context: Context) -> Call {
-        let expiry = self.expiries.iter().find(|(record, _)| record == key);
-        let left = expiry.map_or(Duration::ZERO, |(_, at)| at.since(context.now));
+        let expiries =
+            self.expiries.iter().filter(|(record, _)| [key, &self.keys.attempts].contains(&record));
+        let left = expiries.map(|(_, at)| at.since(context.now)).max().unwrap_or_default();
         let ttl = Ttl::unchecked(left.max(self.terms.retention.duration()));
         let request = Auxiliary::WriteRecord { value: value.as_bytes().into(), ttl };
         Call { nodes: context.quorum.all(), key: key.clone(), request }

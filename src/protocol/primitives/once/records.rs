@@ -44,9 +44,10 @@ pub struct Call {
     pub request: Auxiliary,
 }
 
-/// The records that one period reads and writes.
+/// The keys that one period reads and writes.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
+    pub(super) lock: Key,
     pub(super) done: Key,
     pub(super) attempts: Key,
     pub(super) history: Key,
@@ -55,6 +56,7 @@ pub(super) struct Keys {
 impl Keys {
     pub(super) fn new(key: &Key, prefix: &[u8], period: &[u8]) -> Self {
         Self {
+            lock: key.clone(),
             done: record_key(key, prefix, period),
             attempts: period_key(key, prefix, period, ATTEMPTS_SUFFIX),
             history: history_key(key, prefix),

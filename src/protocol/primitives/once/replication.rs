@@ -1,0 +1,163 @@
+//! When a job's record on a replicated group is safe from a failover.
+//!
+//! It is safe once every replica has it. A missing replica may be down, or it may just have been promoted: the primary
+//! cannot tell which, and in a planned failover it keeps its other replicas for a while. So with a replica missing, a
+//! record counts only if a majority still follows the primary after a *settling time*, by which a failover would have
+//! taken that majority away.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Call, Context, is_recorded};
+use crate::protocol::message::{Auxiliary, Data, Key, Reply};
+use crate::protocol::primitives::nodes_where;
+use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::time::Instant;
+
+/// The settling time with one replica missing. Sentinel moves the next replica about a second after a promotion.
+const SETTLING_TIME: Duration = Duration::from_secs(3);
+
+/// What each further missing replica adds. Sentinel moves the replicas one at a time, and Redis delays the full
+/// synchronisation of each by 5 s.
+const SETTLING_TIME_PER_REPLICA: Duration = Duration::from_secs(8);
+
+/// What a primary reports about its replicas after a `WAIT`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Acks {
+    /// How many replicas have everything that this connection wrote.
+    pub acks: u64,
+    /// How many have finished their synchronisation, whether or not they still respond.
+    pub replicas: u64,
+    /// How many synchronisations the server has begun. Each replica that connects raises it.
+    pub syncs: u64,
+}
+
+/// Evaluates the [`Acks`] on one connection to a primary. A new connection needs a new value.
+#[derive(Clone, Copy, Debug)]
+pub struct Followers {
+    confirm: u64,
+    /// The last report, and since when it has been the same.
+    last: Option<(Acks, Instant)>,
+}
+
+impl Followers {
+    /// `confirm` comes from the node's address, and implies a group of up to 2 × `confirm` replicas.
+    pub fn new(confirm: u8) -> Self {
+        Self { confirm: confirm.into(), last: None }
+    }
+
+    /// The reply to an [`Auxiliary::AwaitReplicas`] whose key has the expected value.
+    pub fn handle_acks(&mut self, report: Acks, sent: Instant, received: Instant) -> Reply {
+        let since = self.last.filter(|(last, _)| *last == report).map_or(received, |(_, since)| since);
+        self.last = Some((report, since));
+        let Acks { acks, replicas, .. } = report;
+        if acks < self.confirm {
+            let message = format!("{acks} of the {} required replicas acknowledged the record", self.confirm);
+            return Reply::Refused(message.into());
+        }
+        let missing = replicas.max(2 * self.confirm).saturating_sub(acks);
+        let Some(further) = missing.checked_sub(1) else { return Reply::Granted };
+        let further = SETTLING_TIME_PER_REPLICA.saturating_mul(further.try_into().unwrap_or(u32::MAX));
+        let settling_time = SETTLING_TIME.saturating_add(further);
+        // If no replica has come or gone for the settling time, later records need not wait for it again.
+        match sent >= since.after(settling_time) {
+            true => Reply::Granted,
+            false => Reply::Data(Data::PartlyReplicated(settling_time)),
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Progress {
+    /// The value is safe on a quorum.
+    Safe,
+    /// It will be after a settling time, unless a failover is under way.
+    Settling,
+    Failed,
+}
+
+/// The wait until one key's value is safe on a quorum. Only groups are asked.
+#[derive(Clone, Debug)]
+pub(super) struct Replication {
+    key: Key,
+    value: Arc<[u8]>,
+    /// The groups on which the value is not safe yet.
+    pending: NodeSet,
+    /// Since when a majority of each has had the value.
+    settling_since: BTreeMap<usize, Instant>,
+    /// Each node's latest reply. A grant means that the value is safe there.
+    pub(super) replies: Vec<Reply>,
+}
+
+impl Replication {
+    /// `replies` are those to the write. `None` if the independent nodes among them are a quorum.
+    pub(super) fn after_write(key: &Key, value: &[u8], replies: &[Reply], context: Context) -> Option<Self> {
+        let is_safe = context.quorum.is_reached_by(nodes_where(replies, Reply::is_granted) - context.groups);
+        (!is_safe).then(|| Self {
+            key: key.clone(),
+            value: value.into(),
+            pending: context.groups,
+            settling_since: BTreeMap::new(),
+            replies: replies.to_vec(),
+        })
+    }
+
+    pub(super) fn call(&self) -> Call {
+        let request = Auxiliary::AwaitReplicas { value: self.value.clone() };
+        Call { nodes: self.pending, key: self.key.clone(), request }
+    }
+
+    /// Applies the replies to [`Replication::call`], which was `sent` at that time or later.
+    pub(super) fn handle_replies(&mut self, replies: &[Reply], sent: Instant, context: Context) -> Progress {
+        let mut settling = NodeSet::EMPTY;
+        for (index, (latest, reply)) in self.replies.iter_mut().zip(replies).enumerate() {
+            let node = NodeId::new(index);
+            if !self.pending.contains(node) {
+                continue;
+            }
+            *latest = reply.clone();
+            let since = self.settling_since.remove(&index).unwrap_or(context.now);
+            match reply {
+                Reply::Data(Data::PartlyReplicated(settling_time)) if sent < since.after(*settling_time) => {
+                    self.settling_since.insert(index, since);
+                    settling.insert(node);
+                }
+                Reply::Granted | Reply::Data(Data::PartlyReplicated(_)) => {
+                    *latest = Reply::Granted;
+                    self.pending.remove(node);
+                }
+                _ => {}
+            }
+        }
+        if is_recorded(context.quorum, &self.replies) {
+            Progress::Safe
+        } else if context.quorum.is_reached_by(nodes_where(&self.replies, Reply::is_granted) | settling) {
+            Progress::Settling
+        } else {
+            Progress::Failed
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_change_among_the_replicas_costs_another_settling_time() {
+        let mut followers = Followers::new(1);
+        let mut reply = |second, acks, replicas, syncs| {
+            let now = Instant::default().after(Duration::from_secs(second));
+            followers.handle_acks(Acks { acks, replicas, syncs }, now, now)
+        };
+        let partly = Reply::Data(Data::PartlyReplicated(SETTLING_TIME));
+
+        assert_eq!(reply(0, 2, 2, 2), Reply::Granted);
+        assert_eq!([10, 12].map(|second| reply(second, 1, 1, 2)), [partly.clone(), partly.clone()]);
+        assert_eq!([13, 99].map(|second| reply(second, 1, 1, 2)), [Reply::Granted, Reply::Granted]);
+        assert_eq!(reply(200, 1, 1, 3), partly, "a replica came back, and one was promoted");
+        assert_eq!(reply(201, 2, 3, 5), partly, "a third replica lacks it");
+        assert!(matches!(reply(202, 0, 2, 5), Reply::Refused(_)));
+    }
+}
