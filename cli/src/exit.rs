@@ -22,6 +22,8 @@ pub const LOST: u8 = 76;
 pub const CONFIG: u8 = 78;
 /// A job has not succeeded in its period, and may not be started again.
 pub const EXHAUSTED: u8 = 79;
+/// A job's latest period has not succeeded recently enough.
+pub const OVERDUE: u8 = 80;
 /// The command ran for as long as it may, as `timeout` tells it.
 pub const TIMED_OUT: u8 = 124;
 /// The command cannot be run.
@@ -34,7 +36,7 @@ pub const SIGNALLED: u8 = 128;
 pub const BROKEN_PIPE: u8 = SIGNALLED + 13;
 
 /// All codes of the tool's own, for `--help`, the manual and the documents.
-pub const CODES: [(&str, &str); 15] = [
+pub const CODES: [(&str, &str); 16] = [
     ("0", "success; with `run`, the command ended with 0"),
     ("1", "`doctor` found a warning"),
     ("2", "`doctor` found a danger for locks"),
@@ -46,6 +48,7 @@ pub const CODES: [(&str, &str); 15] = [
     ("76", "the lock was lost; `run` stopped the command before the validity ended"),
     ("78", "the configuration cannot be used, or names no node"),
     ("79", "`run --attempts` found the attempts used up"),
+    ("80", "`status --succeeded-within` found no such success"),
     ("124", "`run --max-hold` stopped the command"),
     ("126", "the command cannot be run"),
     ("127", "the command was not found"),

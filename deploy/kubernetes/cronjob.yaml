@@ -1,4 +1,4 @@
-# Kubernetes may start a scheduled job twice. `run --once` skips a period that has already succeeded.
+# Kubernetes may start a scheduled job twice. `run --schedule` skips a period that has already succeeded.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -24,14 +24,9 @@ spec:
             - name: report
               # Replace this with an image that adds your job to deploy/Dockerfile.
               image: redquorum:0.1.1
-              # A duplicate waits for the first run, and takes over if that fails.
-              args: [run, --once, $(PERIOD), --wait, 1h, nightly-report, --, echo, report written]
+              # The schedule and the zone must match those above. A duplicate waits, and takes over if the first run fails.
+              args: [run, --schedule, "0 3 * * *", --zone, UTC, --wait, 1h, nightly-report, --, echo, report written]
               env:
-                # A job's name contains its scheduled time, so retries and duplicates share it.
-                - name: PERIOD
-                  valueFrom:
-                    fieldRef:
-                      fieldPath: metadata.labels['batch.kubernetes.io/job-name']
                 # A file, because the job inherits the environment.
                 - name: REDQUORUM_PASSWORD_FILE
                   value: /etc/redquorum-secret/password

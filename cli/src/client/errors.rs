@@ -126,9 +126,14 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
         AcquireError::Held { .. } => {
             (HELD, "held", "wait longer with --wait; `redquorum status` shows the holder and who waits")
         }
-        AcquireError::NoQuorum { .. }
-        | AcquireError::PeriodUnknown { .. }
-        | AcquireError::StartUnrecorded { .. } => (NO_QUORUM, "no_quorum", CHECK_NODES),
+        AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => {
+            (NO_QUORUM, "no_quorum", CHECK_NODES)
+        }
+        AcquireError::StartUnrecorded { .. } => (
+            NO_QUORUM,
+            "no_quorum",
+            "run `redquorum doctor`, then start the job again; if this attempt counted, that needs --again",
+        ),
         AcquireError::AttemptsExhausted { .. } => (
             EXHAUSTED,
             "attempts_exhausted",
@@ -156,7 +161,7 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
             (NO_QUORUM, "tokens_exhausted", "`redquorum doctor` checks the counter {KEY}:redquorum:fence")
         }
         AcquireError::Invalid(InvalidRequest::MinHoldTooLong { .. }) => {
-            (USAGE, "usage", "raise --ttl, or use --once or --every, which need no long TTL")
+            (USAGE, "usage", "raise --ttl, or use --schedule or --once, which need no long TTL")
         }
         AcquireError::Invalid(_) => (USAGE, "usage", "see `redquorum help run`"),
         _ => (SYSTEM, "system", "try again"),

@@ -1,11 +1,11 @@
 //! The runs of a job, for people and for machines.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use redquorum::{JobResult, JobRun};
+use redquorum::{JobResult, JobRun, Redlock};
 
 use super::lock_view::{LockView, State};
-use crate::output::format::time;
+use crate::output::format::{millis, time};
 use crate::output::json;
 use crate::output::style::Tone;
 use crate::output::table::{Table, cell, plain};
@@ -37,6 +37,44 @@ fn may_hold(run: &JobRun, lock: &LockView) -> bool {
     let holder = lock.details();
     let is_runner = |metadata: String| metadata.replace(['\t', '\n'], " ").starts_with(&run.runner);
     lock.state() == State::Held && !holder.revoked && holder.metadata.is_none_or(is_runner)
+}
+
+/// The newest period of a job that is not running now.
+pub struct LatestPeriod {
+    pub last_run: JobRun,
+    /// How long ago it succeeded; `None` if it has not.
+    pub success_age: Option<Duration>,
+}
+
+impl LatestPeriod {
+    pub async fn fetch(redlock: &Redlock, key: &str, runs: &[JobRun], lock: &LockView) -> Option<Self> {
+        let is_running =
+            runs.first().is_some_and(|run| run.result == JobResult::Unknown && may_hold(run, lock));
+        let last_run = runs.get(usize::from(is_running))?.clone();
+        let success = match last_run.result {
+            JobResult::Succeeded => Some(last_run.clone()),
+            // The last attempt may have repeated a period that had succeeded. Reading needs no particular retention.
+            _ => redlock.lock(key).once_per(&last_run.period, Duration::from_secs(1)).success().await,
+        };
+        let success_age =
+            success.map(|run| run.ended_at.unwrap_or(run.started_at).elapsed().unwrap_or_default());
+        Some(Self { last_run, success_age })
+    }
+
+    pub fn summary(&self) -> String {
+        let period = &self.last_run.period;
+        match self.success_age {
+            Some(age) => format!("its latest period \"{period}\" succeeded {} ago", time(age)),
+            None => format!("its latest period \"{period}\" has not succeeded: {}", self.last_run),
+        }
+    }
+
+    pub fn value(&self) -> json::LatestPeriod {
+        json::LatestPeriod {
+            period: self.last_run.period.clone(),
+            succeeded_ago_ms: self.success_age.map(millis),
+        }
+    }
 }
 
 /// One row for each period. The newest may still get its result, if it holds the job's `lock`.

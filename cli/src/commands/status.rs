@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use redquorum::{JobRun, NodeInspection, Redlock};
 
-use crate::client::history;
+use crate::client::history::{self, LatestPeriod};
 use crate::client::lock_view::{Expiry, LockView, State};
 use crate::client::nodes::{connect_observer, try_all_nodes};
 use crate::client::permits::Permits;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
+use crate::config::duration::parse_duration;
 use crate::config::endpoint::pasteable;
 use crate::exit::{self, Failure};
 use crate::output::Output;
-use crate::output::format::{millis, sanitize, strip_errno, time};
+use crate::output::format::{escape_controls, millis, sanitize, strip_errno, time};
 use crate::output::json::{self, Event};
 use crate::output::style::Tone;
 use crate::output::table::{Table, cell, plain};
@@ -29,6 +30,11 @@ pub struct Args {
     #[arg(long)]
     pub free: bool,
 
+    /// For monitoring a scheduled job: prints one line, and exits with 0 if its latest period succeeded at most this long ago,
+    /// else with 80. A period that is running now is passed over
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "free")]
+    pub succeeded_within: Option<Duration>,
+
     /// The lock's name
     pub key: String,
 }
@@ -38,13 +44,18 @@ struct Named {
     lock: LockView,
     permits: Permits,
     history: Option<Vec<JobRun>>,
+    latest_period: Option<LatestPeriod>,
 }
 
 impl Named {
     async fn fetch(redlock: &Redlock, key: &str) -> Result<Self, Failure> {
         let (lock, permits, history) =
             tokio::join!(LockView::fetch(redlock, key), Permits::fetch(redlock, key), redlock.history(key));
-        Ok(Self { lock: lock?, permits: permits?, history: history.ok() })
+        let lock = lock?;
+        let history = history.ok();
+        let latest_period =
+            LatestPeriod::fetch(redlock, key, history.as_deref().unwrap_or_default(), &lock).await;
+        Ok(Self { lock, permits: permits?, history, latest_period })
     }
 
     fn state(&self) -> State {
@@ -60,7 +71,7 @@ impl Named {
     }
 
     fn show(&self, output: &Output, config: &Config, key: &str) -> Result<(), Failure> {
-        let Self { lock, permits, history } = self;
+        let Self { lock, permits, history, .. } = self;
         if (permits.is_empty() && permits.unknown.is_empty()) || lock.state() == State::Held {
             show_lock(output, config, key, lock)?;
         }
@@ -81,13 +92,34 @@ impl Named {
         }
         Ok(())
     }
+
+    /// The exit code of `--succeeded-within`.
+    fn check_job(&self, output: &Output, key: &str, limit: Duration) -> Result<u8, Failure> {
+        if self.history.is_none() {
+            let what = format!("too few nodes reported the history of job \"{key}\"");
+            return Err(
+                Failure::new(exit::NO_QUORUM, "unknown", what).next("`redquorum doctor` checks each node")
+            );
+        }
+        let latest = self.latest_period.as_ref();
+        let age = latest.and_then(|latest| latest.success_age);
+        let mut summary =
+            latest.map_or_else(|| "no finished period is on record".to_owned(), LatestPeriod::summary);
+        if age.is_some_and(|age| age > limit) {
+            summary += &format!(", which is not within {}", time(limit));
+        }
+        if !output.json {
+            output.line(escape_controls(&format!("job \"{key}\": {summary}")))?;
+        }
+        Ok(if age.is_some_and(|age| age <= limit) { exit::OK } else { exit::OVERDUE })
+    }
 }
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
     let mut found = Named::fetch(&redlock, &args.key).await?;
-    if found.state() == State::Unknown {
+    if found.state() == State::Unknown || (args.succeeded_within.is_some() && found.history.is_none()) {
         // A slower node may decide it.
         try_all_nodes(&redlock).await;
         found = Named::fetch(&redlock, &args.key).await?;
@@ -95,7 +127,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     redlock.close(Duration::ZERO).await;
     match output.json {
         true => output.value(&value(&args.key, &found))?,
+        false if args.succeeded_within.is_some() => {}
         false => found.show(output, &config, &args.key)?,
+    }
+    if let Some(limit) = args.succeeded_within {
+        return found.check_job(output, &args.key, limit);
     }
     match found.state() {
         State::Unknown if output.json => Err(Failure::new(exit::NO_QUORUM, "unknown", found.doubt())
@@ -155,7 +191,7 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
 }
 
 /// A lock for machines.
-fn value(key: &str, named @ Named { lock: found, permits, history }: &Named) -> json::Status {
+fn value(key: &str, named @ Named { lock: found, permits, history, latest_period }: &Named) -> json::Status {
     let node = |(number, node): (usize, &NodeInspection)| {
         let state = node.state.as_ref().ok();
         let holder = state.and_then(|state| state.value.as_ref());
@@ -188,5 +224,6 @@ fn value(key: &str, named @ Named { lock: found, permits, history }: &Named) -> 
         nodes: (1..).zip(found.nodes()).map(node).collect(),
         permits: permits.values(),
         history: history.as_ref().map(|runs| runs.iter().map(history::value).collect()),
+        latest_period: latest_period.as_ref().map(LatestPeriod::value),
     }
 }

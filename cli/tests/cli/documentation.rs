@@ -255,13 +255,13 @@ fn the_recipes_run_a_job_once() {
     let service = line(include_str!("../../../deploy/systemd/nightly-report.service"), "ExecStart=");
     let arguments = line(include_str!("../../../deploy/kubernetes/cronjob.yaml"), "args: [");
     for recipe in [
-        line(JOBS, "0 3 * * * ").to_owned(),
+        line(JOBS, "30 20 * * * ").to_owned(),
         service.replace("/usr/local/bin/nightly-report", "./report.sh"),
-        format!("redquorum {}", arguments.replace([',', ']'], "").replace("$(PERIOD)", "report-29876543")),
+        format!("redquorum {}", arguments.replace([',', ']'], "")),
     ] {
-        // A zone in which midnight is hours away.
+        // A zone in which the scheduled times are hours away.
         let zone = "export TZ=NOON$(($(date -u +%k) - 12))";
-        let call = recipe.replace("/usr/local/bin/", "");
+        let call = recipe.replace("/usr/local/bin/", "").replace("--zone UTC", "");
         let output = Home::new().shell(&format!("set -e; {zone}\n{call}\n{call}"));
         let runs = out(&output).lines().filter(|line| line.starts_with("report")).count();
         assert_eq!((code(&output), runs), (0, 1), "{recipe}: {}", out(&output));

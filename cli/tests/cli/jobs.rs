@@ -170,6 +170,12 @@ fn flags_that_would_lose_or_repeat_runs_are_refused() {
         (&["--every", "day", "--attempts", "0"], "--attempts"),
         (&["--attempts", "1"], "--once"),
         (&["--again"], "--every"),
+        (&["--schedule", "0 0 31 4 *"], "never fires"),
+        (&["--schedule", "0 0 * * 1-5", "--retention", "2d"], "at least 74h"),
+        (&["--schedule", "@daily", "--zone", "Europe/Atlantis"], "unknown time zone"),
+        (&["--schedule", "@daily", "--every", "day"], "cannot be used with"),
+        (&["--once", "1", "--zone", "UTC"], "cannot be used with"),
+        (&["--zone", "UTC"], "--schedule"),
     ] {
         let output = run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat()));
         assert!(code(&output) == 64 && err(&output).contains(said), "{output:?}");
@@ -212,4 +218,66 @@ fn a_minimum_hold_that_had_to_wait_names_nonblock() {
     let waited = waiter.end();
     assert!(code(&waited) == 0 && err(&waited).contains("--nonblock"), "{waited:?}");
     assert!(!err(&call(&cluster, "run --hold-at-least 1s other -- true", 0)).contains("--nonblock"));
+}
+
+#[test]
+fn values_that_would_repeat_a_job_in_silence_cause_a_warning() {
+    let cluster = Cluster::start(1);
+    assert!(err(&call(&cluster, "run -q --once 1 --retention 7 job -- true", 0)).contains("means 7 seconds"));
+    assert!(
+        err(&call(&cluster, "run -q --once 2\r job -- true", 0)).contains("\"2\\r\" has surrounding space")
+    );
+    assert_eq!(err(&call(&cluster, "run --once 3 --retention 7s job -- true", 0)), "");
+}
+
+#[test]
+fn a_repeated_month_is_remembered_as_long_as_with_every() {
+    let cluster = Cluster::start(1);
+    call(&cluster, "run --once 2026-12 job -- true", 0);
+    let record = cluster[0].keys().into_iter().find(|key| key.ends_with("done"));
+    assert!(cluster[0].pttl(record.unwrap()) > Some(Duration::from_secs(92 * 86_400)));
+}
+
+#[test]
+fn the_eviction_warning_names_job_records() {
+    let cluster = Cluster::start(1);
+    cluster.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    assert!(err(&call(&cluster, "run --once 1 job -- true", 0)).contains("job records"));
+}
+
+#[test]
+fn a_failed_attempt_says_what_happens_next() {
+    let cluster = Cluster::start(1);
+    let first = err(&call(&cluster, "run -q --once 1 --attempts 3 job -- false", 1));
+    assert!(first.contains("attempt 1 of 3") && first.contains("tries again"), "{first}");
+    let second = call(&cluster, "--json run --once 1 --attempts 3 --max-hold 100ms job -- sleep 60", 124);
+    assert_events(&second);
+    assert_eq!(event(&second, "attempt_failed")["attempt"], 2);
+    let last = err(&call(&cluster, "run --once 1 --attempts 3 job -- /no/such/program", 127));
+    assert!(last.contains("attempt 3 of 3") && last.contains("only with --again"), "{last}");
+    assert_eq!(err(&call(&cluster, "run --once 2 --attempts 3 job -- true", 0)), "");
+}
+
+#[test]
+fn monitoring_learns_whether_the_latest_period_succeeded() {
+    let cluster = Cluster::start(3);
+    let check =
+        |limit, expected| out(&call(&cluster, &format!("status --succeeded-within {limit} job"), expected));
+    assert!(check("1h", 80).contains("no finished period"));
+    call(&cluster, "run --once 1 job -- true", 0);
+    assert!(check("1h", 0).contains("\"1\" succeeded"));
+    assert!(check("0s", 80).contains("not within"));
+    call(&cluster, "run --once 1 --again job -- false", 1);
+    assert!(
+        json(&cluster, "status --succeeded-within 1h job")["latest_period"]["succeeded_ago_ms"].is_number()
+    );
+
+    let running = holding(&cluster, "--once 2 job");
+    eventually("it is shown", || out(&call(&cluster, "status job", 0)).contains("running"));
+    assert!(check("1h", 0).contains("\"1\" succeeded"));
+    stop(running);
+    assert!(check("1h", 80).contains("\"2\" has not succeeded"));
+
+    cluster.iter().take(2).for_each(|node| node.kill9());
+    check("1h", 69);
 }

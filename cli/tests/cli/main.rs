@@ -21,6 +21,7 @@ mod parts;
 mod primitives;
 mod process;
 mod run;
+mod schedules;
 mod schema;
 mod status;
 mod streams;

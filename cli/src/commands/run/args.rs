@@ -6,8 +6,12 @@ use std::time::Duration;
 
 use clap::ValueHint;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
-use super::period::{Every, Period, parse_id, parse_retention};
+use super::crontab::Crontab;
+use super::period::{Every, Period, Retention, parse_id, parse_retention};
+use super::zone::{local_zone, parse_zone};
 use crate::client::identity::parse_reason;
 use crate::client::nested::Access;
 use crate::config::duration::{WaitArgs, parse_duration};
@@ -93,13 +97,22 @@ pub struct Args {
     #[arg(long, group = "kind", help_heading = KINDS)]
     pub writer: bool,
 
-    /// Skips the command, with exit code 0, if it has succeeded in this hour, day, week or month of the local time zone
-    #[arg(long, value_name = "UNIT", hide_possible_values = true, groups = ["kind", "period"], help_heading = JOBS)]
+    /// Skips the command, with exit code 0, if it has succeeded for the latest time of this crontab schedule, such as
+    /// '30 20 * * *' or @daily. It starts nothing: give the schedule of the cron job or timer that calls it
+    #[arg(long, value_name = "CRON", value_parser = Crontab::parse, groups = ["kind", "period", "calendar"], help_heading = JOBS)]
+    pub schedule: Option<Crontab>,
+
+    /// The same for the current hour, day, week or month
+    #[arg(long, value_name = "UNIT", hide_possible_values = true, groups = ["kind", "period", "calendar"], help_heading = JOBS)]
     pub every: Option<Every>,
 
     /// The same for a period that you name, such as a date. The command finds the period in REDQUORUM_PERIOD
     #[arg(long, value_name = "PERIOD-ID", value_parser = parse_id, groups = ["kind", "period"], help_heading = JOBS)]
     pub once: Option<String>,
+
+    /// The time zone of --schedule or --every, such as Europe/Berlin. It must be the scheduler's [default: the host's]
+    #[arg(long, value_name = "ZONE", value_parser = parse_zone, requires = "calendar", conflicts_with = "once", help_heading = JOBS)]
+    pub zone: Option<TimeZone>,
 
     /// Starts the command at most N times in the period, on all hosts together; then exits with 79 [default: no limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "period", help_heading = JOBS)]
@@ -109,9 +122,9 @@ pub struct Args {
     #[arg(long, requires = "period", help_heading = JOBS)]
     pub again: bool,
 
-    /// How long a period is remembered [default: 7d; 21d for --every week, 93d for --every month]
+    /// How long a period is remembered [default: three times the longest period, and at least 7d]
     #[arg(long, value_name = "TIME", value_parser = parse_retention, requires = "period", help_heading = JOBS)]
-    pub retention: Option<Duration>,
+    pub retention: Option<Retention>,
 
     /// Counts exit code 0 as a success even after a stop signal: for a command that finishes its work on TERM
     #[arg(long, requires = "period", help_heading = JOBS)]
@@ -135,8 +148,8 @@ impl Args {
         ("fenced", "Sets REDQUORUM_FENCING_TOKEN for the command"),
         ("max_hold", "Stops the command after this time"),
         ("quiet", "Prints errors only"),
-        ("every", "Runs once per hour, day, week or month"),
-        ("attempts", "Limits the starts in that period"),
+        ("schedule", "Runs once for each time of a cron schedule"),
+        ("attempts", "Limits the starts for each such time"),
         ("nodes", "The nodes [env: REDQUORUM_NODES]"),
     ];
 
@@ -155,9 +168,14 @@ impl Args {
 
     /// The period of a scheduled job.
     pub fn period(&self) -> Result<Option<Period>, Failure> {
-        match self.every {
-            Some(every) => Period::current(every, self.retention).map(Some),
-            None => Ok(self.once.as_deref().map(|id| Period::named(id, self.retention))),
+        let retention = self.retention.map(|retention| retention.duration);
+        let zone = || self.zone.clone().map_or_else(local_zone, Ok);
+        match (&self.schedule, self.every) {
+            (Some(crontab), _) => {
+                Period::of_schedule(crontab, zone()?, Timestamp::now(), retention).map(Some)
+            }
+            (None, Some(every)) => Period::of_unit(every, zone()?, Timestamp::now(), retention).map(Some),
+            (None, None) => Ok(self.once.as_deref().map(|id| Period::named(id, retention))),
         }
     }
 
@@ -184,7 +202,7 @@ fn no_key() -> Failure {
 }
 
 const MORE: &str = "\
-Example: redquorum run --every day --wait 1h billing -- ./billing.sh
+Example: redquorum run --schedule @daily --wait 1h billing -- ./billing.sh
 --help has the rest: semaphores, readers, signals, TLS and exit codes.";
 
 const RUN_EXAMPLES: &str = "\
@@ -192,7 +210,7 @@ Examples:
   redquorum run backup -- tar czf /backup/data.tgz /data
   redquorum run --wait 0 cron:billing -- ./billing.sh          # not twice at a time
   redquorum run --wait forever leader -- ./serve.sh            # stand by
-  redquorum run --every day --wait 1h billing -- ./billing.sh  # once a day
+  redquorum run --schedule @daily --wait 1h bill -- ./bill.sh  # once a day
   redquorum run --fenced job -- sh -c 'curl -H \"X-Fence: $REDQUORUM_FENCING_TOKEN\" …'
 
 Exit codes: the command's own, 128+n if signal n ended it, and of the tool:

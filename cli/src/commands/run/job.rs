@@ -23,6 +23,8 @@ pub struct Job<'a> {
     pub period: Option<Period>,
     /// How long it took to get the lock.
     pub waited: Cell<Option<Duration>>,
+    /// The number of the job's attempt, from when it has the lock until it succeeds.
+    pub open_attempt: Cell<Option<u32>>,
 }
 
 impl Job<'_> {

@@ -49,7 +49,18 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     // It comes up while the nodes are asked.
     let watchdog = Watchdog::start();
     let began = Instant::now();
-    let job = Job { args, output, config, ttl, deadlines, signal, period, waited: Cell::new(None) };
+    let job = Job {
+        args,
+        output,
+        config,
+        ttl,
+        deadlines,
+        signal,
+        period,
+        waited: Cell::new(None),
+        open_attempt: Cell::new(None),
+    };
+    job.warn_of_suspect_flags();
     let code = runtime.block_on(job.run(watchdog));
     // A name that is still being looked up would be waited for.
     runtime.shutdown_background();
@@ -86,6 +97,7 @@ impl Job<'_> {
         let guard = match until_signal(&mut signals, self.acquire(&redlock, wait, began)).await {
             Ok(Some(guard)) => guard,
             Ok(None) => {
+                self.warn_of_other_times(&redlock).await;
                 redlock.close(CLOSE_TIMEOUT).await;
                 return Ok(exit::OK);
             }
@@ -108,8 +120,12 @@ impl Job<'_> {
             },
             &format!("lock \"{}\" acquired after {}{fenced}", self.args.key, time(after)),
         );
-        let (code, ()) =
-            tokio::join!(self.hold(&redlock, guard, watchdog, &mut signals), self.warn_of_namesake(&redlock));
+        let (code, (), ()) = tokio::join!(
+            self.hold(&redlock, guard, watchdog, &mut signals),
+            self.warn_of_namesake(&redlock),
+            self.warn_of_other_times(&redlock)
+        );
+        self.report_failed_attempt();
         if code.as_ref().is_err_and(|failure| failure.kind == "goes_on") {
             // Closing would release the lock under a command that still runs.
             return code;

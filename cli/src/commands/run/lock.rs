@@ -58,7 +58,10 @@ impl Lock {
         let acquired: Result<_, AcquireError> = if let Some(period) = &job.period {
             let request = job.once_per(period, options.apply(redlock.lock(key)));
             match request.clone().begin().await {
-                Ok(OnceStart::Due(guard)) => Ok(Self::Once(guard)),
+                Ok(OnceStart::Due(guard)) => {
+                    job.open_attempt.set(Some(guard.attempt()));
+                    Ok(Self::Once(guard))
+                }
                 Ok(OnceStart::AlreadyDone) => {
                     job.report_done(period, request.success().await);
                     return Ok(None);

@@ -1,6 +1,7 @@
 //! `redquorum run`: a command under a lock. It needs Unix process groups.
 
 mod args;
+mod crontab;
 #[cfg(unix)]
 mod deadlines;
 #[cfg(unix)]
@@ -16,8 +17,11 @@ mod lock;
 #[cfg(unix)]
 mod metrics;
 #[cfg(unix)]
+mod mismatch;
+#[cfg(unix)]
 mod neighbours;
 mod period;
+mod schedule;
 #[cfg(unix)]
 mod scheduled;
 #[cfg(unix)]
@@ -28,6 +32,7 @@ mod supervisor;
 mod terminal;
 #[cfg(unix)]
 mod watchdog;
+mod zone;
 
 pub use args::Args;
 #[cfg(unix)]

@@ -1,19 +1,23 @@
-//! The period of `run --once` and `run --every`: its id and its retention.
+//! The period of a job: its ID and its retention.
+
+#[cfg(test)]
+mod replay;
 
 use std::time::Duration;
 
+use jiff::Timestamp;
+use jiff::civil::Date;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp};
 
+use super::crontab::Crontab;
+use super::schedule::{EARLY_START, Schedule};
 use crate::config::duration::parse_duration;
 use crate::exit::Failure;
 
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
 
-/// A start this much before a boundary belongs to the next period, as the scheduler's clock may be ahead of this one. It is
-/// under a minute, so that a job scheduled for 23:59 stays in its day.
-const LOSS_LEAD_TIME: SignedDuration = SignedDuration::from_secs(30);
+const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * DAY);
 
 /// A unit of the calendar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -34,23 +38,25 @@ impl Every {
             Self::Week => "%G-W%V",
             Self::Month => "%Y-%m",
         };
-        start
-            .checked_add(LOSS_LEAD_TIME)
-            .unwrap_or(start)
-            .to_zoned_datetime(zone)
-            .strftime(format)
-            .to_string()
+        start.checked_add(EARLY_START).unwrap_or(start).to_zoned_datetime(zone).strftime(format).to_string()
     }
 
-    /// The least retention that covers the longest such period with an hour to spare, and the default.
-    fn retentions(self) -> [Duration; 2] {
+    /// Its usual length and its longest, apart from daylight saving.
+    fn lengths(self) -> [Duration; 2] {
         let seconds = match self {
-            Self::Hour => [2 * HOUR, 7 * DAY],
-            Self::Day => [DAY + 2 * HOUR, 7 * DAY],
-            Self::Week => [7 * DAY + 2 * HOUR, 21 * DAY],
-            Self::Month => [31 * DAY + 2 * HOUR, 93 * DAY],
+            Self::Hour => [HOUR; 2],
+            Self::Day => [DAY; 2],
+            Self::Week => [7 * DAY; 2],
+            Self::Month => [30 * DAY, 31 * DAY],
         };
         seconds.map(Duration::from_secs)
+    }
+
+    /// The unit that has IDs of this form, if it is longer than a day.
+    fn of_id(id: &str) -> Option<Self> {
+        let is_month = format!("{id}-01").parse::<Date>().is_ok();
+        let is_week = Date::strptime("%G-W%V-%u", format!("{id}-1")).is_ok();
+        is_month.then_some(Self::Month).or(is_week.then_some(Self::Week))
     }
 }
 
@@ -59,36 +65,72 @@ impl Every {
 pub struct Period {
     pub id: String,
     pub retention: Duration,
+    /// `None` for a period that the user named.
+    pub calendar: Option<Calendar>,
+}
+
+/// How a period was derived from the clock.
+#[derive(Clone, Debug)]
+pub struct Calendar {
+    pub zone: TimeZone,
+    pub length: Duration,
 }
 
 impl Period {
-    /// The period of `--once`.
+    /// The period of `--once`. The ID of a week or month gets the retention that `--every` gives it.
     pub fn named(id: &str, retention: Option<Duration>) -> Self {
-        Self { id: id.to_owned(), retention: retention.unwrap_or(Duration::from_secs(7 * DAY)) }
+        let longest = Every::of_id(id).map(|every| every.lengths()[1]);
+        let retention = retention.unwrap_or(default_retention(longest.unwrap_or_default()));
+        Self { id: id.to_owned(), retention, calendar: None }
     }
 
-    /// The present period of `--every`.
-    pub fn current(every: Every, retention: Option<Duration>) -> Result<Self, Failure> {
-        let [least, default] = every.retentions();
-        let retention = retention.unwrap_or(default);
-        if retention < least {
-            let what =
-                "--retention does not safely cover the period of --every, so the job could run twice in it";
-            let next = format!("leave --retention out, or give at least {}h", least.as_secs() / HOUR);
-            return Err(Failure::usage(what).next(next));
-        }
-        Ok(Self { id: every.id(Timestamp::now(), local_zone()?), retention })
+    /// The period of `--every` for a job that starts `now`.
+    pub fn of_unit(
+        every: Every,
+        zone: TimeZone,
+        now: Timestamp,
+        retention: Option<Duration>,
+    ) -> Result<Self, Failure> {
+        let [length, longest] = every.lengths();
+        Ok(Self {
+            id: every.id(now, zone.clone()),
+            retention: covering_retention(longest, retention)?,
+            calendar: Some(Calendar { zone, length }),
+        })
+    }
+
+    /// The period of `--schedule` for a job that starts `now`.
+    pub fn of_schedule(
+        crontab: &Crontab,
+        zone: TimeZone,
+        now: Timestamp,
+        retention: Option<Duration>,
+    ) -> Result<Self, Failure> {
+        let (start, end) = Schedule { crontab, zone: &zone }.period(now).ok_or_else(|| {
+            Failure::system(format!("the schedule has no time near {now}: check this host's clock"))
+        })?;
+        Ok(Self {
+            id: start.to_string(),
+            retention: covering_retention(crontab.longest_gap(), retention)?,
+            calendar: Some(Calendar { zone, length: start.duration_until(end).unsigned_abs() }),
+        })
     }
 }
 
-/// A machine that names no zone is in UTC, as for `date`. One that names an unknown zone would disagree with the others.
-fn local_zone() -> Result<TimeZone, Failure> {
-    match (TimeZone::try_system(), std::env::var_os("TZ")) {
-        (Ok(zone), _) => Ok(zone),
-        (Err(_), None) => Ok(TimeZone::UTC),
-        (Err(_), Some(name)) => Err(Failure::config(format!("TZ is {name:?}, which is no known time zone"))
-            .next("correct TZ, or install the time zone database (tzdata)")),
+fn default_retention(longest_period: Duration) -> Duration {
+    DEFAULT_RETENTION.max(3 * longest_period)
+}
+
+/// The `given` retention or the default. It must outlast the longest period by a margin for daylight saving and early starts.
+fn covering_retention(longest_period: Duration, given: Option<Duration>) -> Result<Duration, Failure> {
+    let least = longest_period + longest_period.min(Duration::from_secs(2 * HOUR));
+    let retention = given.unwrap_or(default_retention(longest_period));
+    if retention < least {
+        let what = "--retention does not safely cover the longest period, so the job could run twice in it";
+        let next = format!("leave --retention out, or give at least {}h", least.as_secs().div_ceil(HOUR));
+        return Err(Failure::usage(what).next(next));
     }
+    Ok(retention)
 }
 
 /// Refuses an id that a shell, `date` or a template should have replaced. It would be the same in every period.
@@ -107,23 +149,34 @@ pub fn parse_id(id: &str) -> Result<String, String> {
     match id.char_indices().any(is_unexpanded) {
         false => Ok(id.to_owned()),
         true => Err(
-            "the id was not expanded, so it would be the same in every period: use --every, or let a shell \
+            "the id was not expanded, so it would be the same in every period: use --schedule, or let a shell \
                      compute it"
                 .to_owned(),
         ),
     }
 }
 
+/// The value of `--retention`.
+#[derive(Clone, Copy, Debug)]
+pub struct Retention {
+    pub duration: Duration,
+    /// It is a small number without a unit: that means seconds, but was probably meant as days.
+    pub lacks_unit: bool,
+}
+
 /// As any duration, except that `M` may well mean months here.
-pub fn parse_retention(text: &str) -> Result<Duration, String> {
-    match text.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M") {
-        true => Err("`M` is ambiguous: write `m` for minutes, or `month`".to_owned()),
-        false => parse_duration(text),
+pub fn parse_retention(text: &str) -> Result<Retention, String> {
+    if text.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M") {
+        return Err("`M` is ambiguous: write `m` for minutes, or `month`".to_owned());
     }
+    let duration = parse_duration(text)?;
+    Ok(Retention { duration, lacks_unit: !text.contains(char::is_alphabetic) && duration.as_secs() < HOUR })
 }
 
 #[cfg(test)]
 mod tests {
+    use jiff::SignedDuration;
+
     use super::*;
 
     fn id(every: Every, time: &str) -> String {
@@ -175,7 +228,13 @@ mod tests {
     #[test]
     fn minutes_and_months_are_told_apart() {
         assert!(["1M", "1.5 M", "1M2d"].iter().all(|text| parse_retention(text).is_err()));
-        assert_eq!(parse_retention("1m"), Ok(Duration::from_secs(60)));
-        assert!(parse_retention("1Month").unwrap() > Duration::from_secs(30 * DAY));
+        assert_eq!(parse_retention("1m").unwrap().duration, Duration::from_secs(60));
+        assert!(parse_retention("1Month").unwrap().duration > Duration::from_secs(30 * DAY));
+    }
+
+    #[test]
+    fn a_named_week_or_month_gets_the_retention_of_its_unit() {
+        let days = |id| Period::named(id, None).retention.as_secs() / DAY;
+        assert_eq!(["2026-12", "2026-W53", "2026-12-01", "2026-13", "x"].map(days), [93, 21, 7, 7, 7]);
     }
 }

@@ -1,5 +1,6 @@
 //! What `run` adds for a job with a period: its request, and what becomes of the command's result.
 
+use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use redquorum::{JobRun, LockRequest, OnceGuard, OnceRequest};
 
@@ -13,15 +14,41 @@ impl Job<'_> {
     pub fn once_per(&self, period: &Period, lock: LockRequest) -> OnceRequest {
         let request = lock.once_per(&period.id, period.retention);
         let request = self.args.attempts.into_iter().fold(request, OnceRequest::attempts);
+        let offset =
+            period.calendar.as_ref().map(|calendar| calendar.zone.to_offset(Timestamp::now()).seconds());
+        let request = offset.into_iter().fold(request, OnceRequest::utc_offset);
         if self.args.again { request.again() } else { request }
     }
 
-    pub fn report_done(&self, Period { id, .. }: &Period, run: Option<JobRun>) {
+    pub fn report_done(&self, period @ Period { id, .. }: &Period, run: Option<JobRun>) {
         let details = run.as_ref().map_or_else(String::new, |run| {
             format!(", since {} ({})", history::moment(run.ended_at.unwrap_or(run.started_at)), run.runner)
         });
         let text = format!("job \"{}\" is already done for \"{id}\"{details}", self.args.key);
         self.event(Event::AlreadyDone { period: id.clone(), run: run.as_ref().map(history::value) }, &text);
+        if let Some(run) = &run {
+            self.warn_of_old_success(period, run);
+        }
+    }
+
+    /// If the job's attempt did not succeed, says which one it was and what happens next.
+    pub fn report_failed_attempt(&self) {
+        let Some((Period { id, .. }, attempt)) = self.period.as_ref().zip(self.open_attempt.take()) else {
+            return;
+        };
+        let limit = self.args.attempts;
+        let of_limit =
+            limit.filter(|limit| attempt <= *limit).map_or_else(String::new, |limit| format!(" of {limit}"));
+        let next = if self.args.again {
+            "an earlier success still counts"
+        } else if limit.is_some_and(|limit| attempt >= limit) {
+            "no attempt is left, so it runs again only with --again"
+        } else {
+            "a waiting host, or the next start in this period, tries again"
+        };
+        let text =
+            format!("job \"{}\" failed in attempt {attempt}{of_limit} for \"{id}\"; {next}", self.args.key);
+        self.alert(Event::AttemptFailed { period: id.clone(), attempt, attempts: limit }, &text);
     }
 
     /// Reports a signal that came before the command started. The request it cancelled may have recorded an attempt.
@@ -56,6 +83,9 @@ impl Job<'_> {
     }
 
     pub async fn record(&self, guard: &OnceGuard, result: Result<(), String>) {
+        if result.is_ok() {
+            self.open_attempt.set(None);
+        }
         match result {
             Ok(()) if guard.mark_done().await => {}
             Ok(()) => {

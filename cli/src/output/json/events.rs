@@ -21,11 +21,13 @@ pub enum Event {
     },
     /// `run` holds the lock and starts the command.
     Acquired { fencing_token: Option<u64>, slot: Option<usize>, validity_ms: f64, after_ms: f64 },
-    /// `run --once` or `--every` does not start the command, because it has succeeded before: in `run`, if that is known.
+    /// A scheduled job does not start its command, because it has succeeded before: in `run`, if that is known.
     AlreadyDone { period: String, run: Option<JobRun> },
     /// A stop signal reached the command of a job, so its period is not recorded as done.
     Interrupted { period: String, signal: &'static str },
-    /// Too few nodes recorded the success of `run --once`. The command may run again.
+    /// An attempt of a scheduled job did not succeed. `attempts` is the limit, if there is one.
+    AttemptFailed { period: String, attempt: u32, attempts: Option<u32> },
+    /// Too few nodes recorded the success of a scheduled job. The command may run again.
     Unrecorded,
     /// There is no watchdog to stop the command if redquorum is killed.
     Unguarded,
@@ -74,7 +76,7 @@ pub enum Event {
     NotTold,
     /// Lines were dropped because standard error was not read.
     LinesLost { lines: usize },
-    /// A second holder is possible, or a part of the configuration has no effect.
+    /// A second holder is possible, a job may have the wrong period, or a part of the configuration has no effect.
     Warning,
     /// A log line of the library, with --verbose or RUST_LOG.
     Log,

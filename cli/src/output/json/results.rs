@@ -27,6 +27,16 @@ pub struct Status {
     pub permits: Vec<Permit>,
     /// The latest periods of a scheduled job, newest first. Null if too few nodes told them.
     pub history: Option<Vec<JobRun>>,
+    /// The newest period in `history` that is not running now. Null if there is none.
+    pub latest_period: Option<LatestPeriod>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "latest_period")]
+pub struct LatestPeriod {
+    pub period: String,
+    /// How long ago it succeeded. Null if it has not.
+    pub succeeded_ago_ms: Option<f64>,
 }
 
 /// The last attempt in one period of a job.

@@ -1,0 +1,223 @@
+//! The time fields of a crontab line, as dates and times without a zone.
+//!
+//! The cron crates number weekdays differently, combine the two day fields differently, or cannot search backwards. Period IDs
+//! are also stored data, which an update of a dependency must not change.
+
+use std::time::Duration;
+
+use jiff::civil::{Date, Time, date};
+
+const MONTHS: &str = "january february march april may june july august september october november december";
+const WEEKDAYS: &str = "sunday monday tuesday wednesday thursday friday saturday";
+
+/// Dates fall on the same weekdays every 28 years, so two such cycles contain every gap between two matching dates.
+const CALENDAR_CYCLES: [Date; 2] = [date(2000, 1, 1), date(2056, 1, 1)];
+
+/// A schedule that fires at least once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Crontab {
+    minutes: Values,
+    hours: Values,
+    days: Values,
+    months: Values,
+    /// Sunday is 0.
+    weekdays: Values,
+    /// Neither day field starts with `*`, so a date needs to match only one of them.
+    is_either_day: bool,
+}
+
+impl Crontab {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let text = match text.trim() {
+            "@yearly" | "@annually" => "0 0 1 1 *",
+            "@monthly" => "0 0 1 * *",
+            "@weekly" => "0 0 * * 0",
+            "@daily" | "@midnight" => "0 0 * * *",
+            "@hourly" => "0 * * * *",
+            text if text.starts_with('@') => {
+                return Err("expected @hourly, @daily, @weekly, @monthly or @yearly".to_owned());
+            }
+            text if text.contains("TZ=") => return Err("give the time zone with --zone".to_owned()),
+            text => text,
+        };
+        let [minutes, hours, days, months, weekdays] = text.split_whitespace().collect::<Vec<_>>()[..] else {
+            return Err("expected five fields in quotes, such as '30 20 * * *': minute, hour, day of month, month and \
+                        day of week"
+                .to_owned());
+        };
+        let weekday_values =
+            Field { name: "day of week", min: 0, max: 7, names: WEEKDAYS }.parse(weekdays)?;
+        let crontab = Self {
+            minutes: Field { name: "minute", min: 0, max: 59, names: "" }.parse(minutes)?,
+            hours: Field { name: "hour", min: 0, max: 23, names: "" }.parse(hours)?,
+            days: Field { name: "day of month", min: 1, max: 31, names: "" }.parse(days)?,
+            months: Field { name: "month", min: 1, max: 12, names: MONTHS }.parse(months)?,
+            // 7 is Sunday too.
+            weekdays: Values((weekday_values.0 | weekday_values.0 >> 7) & 0x7f),
+            is_either_day: [days, weekdays].iter().all(|field| !field.starts_with(['*', '?'])),
+        };
+        let fires = crontab.sample_dates().next().is_some();
+        fires.then_some(crontab).ok_or_else(|| "it never fires, because no such date exists".to_owned())
+    }
+
+    pub fn fires_on(&self, date: Date) -> bool {
+        let is_day = self.days.contains(date.day());
+        let is_weekday = self.weekdays.contains(date.weekday().to_sunday_zero_offset());
+        self.months.contains(date.month())
+            && if self.is_either_day { is_day || is_weekday } else { is_day && is_weekday }
+    }
+
+    pub fn fires_every_hour(&self) -> bool {
+        self.hours.iter().count() == 24
+    }
+
+    /// The times of day at which it fires, in order.
+    pub fn times(&self) -> impl Iterator<Item = Time> {
+        let times_in =
+            move |hour| self.minutes.iter().filter_map(move |minute| Time::new(hour, minute, 0, 0).ok());
+        self.hours.iter().flat_map(times_in)
+    }
+
+    /// The longest time between two firings, apart from daylight saving.
+    pub fn longest_gap(&self) -> Duration {
+        let dates: Vec<_> = self.sample_dates().collect();
+        let times: Vec<_> = self.times().collect();
+        let between_dates = dates.windows(2).map(|pair| pair[0].duration_until(pair[1])).max();
+        let first_to_last = times.first().zip(times.last()).map(|(first, last)| first.duration_until(*last));
+        let overnight = between_dates.unwrap_or_default() - first_to_last.unwrap_or_default();
+        times.windows(2).map(|pair| pair[0].duration_until(pair[1])).fold(overnight, Ord::max).unsigned_abs()
+    }
+
+    fn sample_dates(&self) -> impl Iterator<Item = Date> {
+        let [first, end] = CALENDAR_CYCLES;
+        let dates = std::iter::successors(Some(first), |date| date.tomorrow().ok());
+        dates.take_while(move |date| *date < end).filter(|date| self.fires_on(*date))
+    }
+}
+
+/// A set of numbers below 64.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Values(u64);
+
+impl Values {
+    fn contains(self, value: i8) -> bool {
+        self.0 >> value & 1 == 1
+    }
+
+    fn iter(self) -> impl Iterator<Item = i8> {
+        (0..64).filter(move |value| self.contains(*value))
+    }
+}
+
+struct Field {
+    name: &'static str,
+    min: u8,
+    max: u8,
+    /// The names of the values from `min` on, separated by spaces.
+    names: &'static str,
+}
+
+impl Field {
+    fn parse(&self, text: &str) -> Result<Values, String> {
+        let Self { name, min, max, .. } = self;
+        let mut values = 0;
+        for item in text.split(',') {
+            values |= self.item(item).ok_or_else(|| {
+                format!("{item:?} is no {name}: expected *, a value from {min} to {max} or a rising range, each with an optional /step")
+            })?;
+        }
+        Ok(Values(values))
+    }
+
+    /// The bits of one item of a list. Kubernetes also accepts `?` for `*`, and a step after a single value.
+    fn item(&self, item: &str) -> Option<u64> {
+        let (range, step) = match item.split_once('/') {
+            Some((range, step)) => (range, Some(step.parse().ok().filter(|step| *step > 0)?)),
+            None => (item, None),
+        };
+        let last_named = if self.names == WEEKDAYS { 6 } else { self.max };
+        let (first, last) = match range.split_once('-') {
+            _ if range == "*" || range == "?" => (self.min, self.max),
+            Some((first, last)) => (self.value(first)?, self.value(last)?),
+            None if step.is_some() => (self.value(range)?, last_named),
+            None => (self.value(range)?, self.value(range)?),
+        };
+        // `fri-sun` ends with the Sunday after.
+        let last = if self.names == WEEKDAYS && last == 0 && first > 0 { 7 } else { last };
+        (first <= last).then(|| (first..=last).step_by(step.unwrap_or(1)).map(|value| 1 << value).sum())
+    }
+
+    fn value(&self, text: &str) -> Option<u8> {
+        let text = text.to_ascii_lowercase();
+        let mut names = (self.min..).zip(self.names.split_whitespace());
+        let named = names.find(|(_, name)| text.len() >= 3 && name.starts_with(&text));
+        named
+            .map(|(value, _)| value)
+            .or(text.parse().ok())
+            .filter(|value| (self.min..=self.max).contains(value))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Crontab {
+        Crontab::parse(text).unwrap()
+    }
+
+    #[test]
+    fn spellings_of_one_schedule_are_equal() {
+        for (text, same) in [
+            ("@daily", "0 0 * * *"),
+            ("@weekly", " 00\t0 * * SUN "),
+            ("0 0 * * 7", "0 0 ? * sunday"),
+            ("0 0 * * fri-sun", "0 0 * * 0,5,6"),
+            ("0 0 * * Mon-Fri", "0 0 * * 1-5"),
+            ("0 0 * * 1/2", "0 0 * * 1,3,5"),
+            ("*/20 1-9/4,23 * */5 *", "0,20,40 1,5,9,23 * jan,jun,nov *"),
+            ("10/25 0 * * *", "10,35 0 * * *"),
+        ] {
+            assert_eq!(parse(text), parse(same), "{text}");
+        }
+    }
+
+    #[test]
+    fn either_day_field_matches_unless_one_starts_with_a_star() {
+        let days =
+            |text| (1..=31).filter(|day| parse(text).fires_on(date(2027, 1, *day))).collect::<Vec<_>>();
+        assert_eq!(days("0 0 13 * fri"), [1, 8, 13, 15, 22, 29]);
+        assert_eq!(days("0 0 */2 * fri"), [1, 15, 29]);
+        assert_eq!(days("0 0 1-7 * */7"), [3]);
+    }
+
+    #[test]
+    fn invalid_schedules_are_refused_with_the_cause() {
+        for (text, cause) in [
+            ("", "five fields"),
+            ("0 0 3 * * *", "five fields"),
+            ("@reboot", "@daily"),
+            ("CRON_TZ=UTC 0 3 * * *", "--zone"),
+            ("60 * * * *", "\"60\" is no minute"),
+            ("*/0 * * * *", "is no minute"),
+            ("1,,2 * * * *", "is no minute"),
+            ("0 22-2 * * *", "is no hour"),
+            ("0 0 L * *", "is no day of month"),
+            ("0 0 * é *", "is no month"),
+            ("0 0 * * 8", "is no day of week"),
+            ("0 0 30 feb *", "never fires"),
+        ] {
+            assert!(Crontab::parse(text).unwrap_err().contains(cause), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_longest_gap_spans_weekends_short_months_and_leap_years() {
+        let minutes = |text| parse(text).longest_gap().as_secs() / 60;
+        assert_eq!(["*/5 * * * *", "0 1,23 * * *", "0 9-17 * * 1-5"].map(minutes), [5, 22 * 60, 64 * 60]);
+        assert_eq!(
+            ["@monthly", "0 0 31 * *", "0 0 29 2 *"].map(|text| minutes(text) / 1_440),
+            [31, 61, 1_461]
+        );
+    }
+}

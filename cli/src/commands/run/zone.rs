@@ -1,0 +1,32 @@
+//! The time zone of `--schedule` and `--every`.
+
+use jiff::tz::TimeZone;
+
+use crate::exit::Failure;
+
+/// The value of `--zone`.
+pub fn parse_zone(name: &str) -> Result<TimeZone, String> {
+    let zone = utc(name).or_else(|| TimeZone::get(name).ok().filter(|zone| !zone.is_unknown()));
+    zone.ok_or_else(|| {
+        "unknown time zone: expected a name such as Europe/Berlin or UTC; any but UTC needs the time zone database (tzdata)"
+            .to_owned()
+    })
+}
+
+/// A machine that names no zone is in UTC, as for `date`. One that names an unknown zone would disagree with the others.
+pub fn local_zone() -> Result<TimeZone, Failure> {
+    match (TimeZone::try_system(), std::env::var_os("TZ")) {
+        (Ok(zone), _) => Ok(zone),
+        (Err(_), None) => Ok(TimeZone::UTC),
+        (Err(_), Some(name)) => name.to_str().and_then(utc).ok_or_else(|| {
+            Failure::config(format!("TZ is {name:?}, which is no known time zone"))
+                .next("correct TZ, or install the time zone database (tzdata)")
+        }),
+    }
+}
+
+/// UTC by any of its usual names, which needs no database.
+fn utc(name: &str) -> Option<TimeZone> {
+    let name = name.trim_start_matches(':').trim_start_matches("Etc/");
+    ["UTC", "GMT"].iter().any(|utc| utc.eq_ignore_ascii_case(name)).then_some(TimeZone::UTC)
+}
