@@ -116,6 +116,9 @@ mod sync;
 pub mod testing;
 
 #[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use client::diagnostics::SeedReport;
+#[cfg(feature = "runtime")]
 pub use client::error::Error;
 #[cfg(feature = "serde")]
 pub use client::settings::Settings;

@@ -12,7 +12,7 @@ pub trait IntoNode {
     ///
     /// # Errors
     ///
-    /// [`BuildError::MalformedUrl`], [`BuildError::TlsNotCompiled`].
+    /// [`BuildError::MalformedUrl`], also for more than 16,384 bytes; [`BuildError::TlsNotCompiled`].
     fn into_node(self) -> Result<NodeAddress, BuildError>;
 }
 
@@ -76,11 +76,10 @@ impl IntoNode for redis::Client {
     }
 }
 
-/// Host, port and database, without credentials.
 /// The addresses in a list, with an error at the position of each bad one.
 pub(super) fn entries_of(list: &str) -> Vec<Result<NodeAddress, BuildError>> {
     match url::split_list(list) {
-        Ok(entries) => entries.into_iter().map(IntoNode::into_node).collect(),
+        Ok(entries) => entries.iter().map(|entry| entry.into_node()).collect(),
         // The entries before it are unknown, and only keep the position.
         Err((index, error)) => {
             (0..index).map(|_| "localhost".into_node()).chain([Err(error.into())]).collect()
@@ -88,6 +87,7 @@ pub(super) fn entries_of(list: &str) -> Vec<Result<NodeAddress, BuildError>> {
     }
 }
 
+/// Host, port and database, without credentials.
 impl fmt::Display for NodeAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.name())
@@ -137,6 +137,23 @@ impl NodeAddress {
     /// Whether the address names a [replicated group](crate::docs::failover): by Sentinel, by cluster, or with a `confirm` above 0.
     pub fn is_group(&self) -> bool {
         self.0.topology().is_some_and(|topology| topology.is_group())
+    }
+
+    /// The address as a URL with its seeds and `confirm`, but without credentials. `Display` gives a shorter name, which
+    /// reports and metrics use.
+    ///
+    /// ```
+    /// # use redquorum::IntoNode;
+    /// let group = "redis+sentinel://:secret@a,b/locks".into_node()?;
+    /// assert_eq!(group.redacted_url(), "redis+sentinel://a:26379/locks?addr=b:26379&confirm=1");
+    /// # Ok::<(), redquorum::BuildError>(())
+    /// ```
+    pub fn redacted_url(&self) -> String {
+        match &self.0 {
+            Address::Redis(address) => address.redacted_url(),
+            #[cfg(feature = "testing")]
+            Address::Memory(_) => self.to_string(),
+        }
     }
 
     pub(super) fn address(&self) -> &Address {

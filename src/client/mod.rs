@@ -4,7 +4,7 @@ pub(crate) mod address;
 pub(crate) mod builder;
 mod connect;
 mod connection_options;
-mod diagnostics;
+pub(crate) mod diagnostics;
 mod epochs;
 pub(crate) mod error;
 mod fallible;

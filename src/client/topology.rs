@@ -58,9 +58,11 @@ fn one_group(shared: &Shared, mut replicas: NodeSet) -> Option<String> {
 fn sentinels(shared: &Shared) -> Option<String> {
     let nodes: NodeSet =
         shared.quorum.all().filter(|node| shared.node_table.group(*node).monitored.is_some()).collect();
-    let mut names = nodes.map(|node| name(shared, node));
-    let first = url(&names.next()?, "+sentinel");
-    let others: Vec<_> = names.map(|name| format!("addr={}", name.trim_start_matches("tls://"))).collect();
+    let names: Vec<_> = nodes.map(|node| name(shared, node)).collect();
+    let (first, database) = split_database(names.first()?);
+    let first = url(first, "+sentinel");
+    let others = names[1..].iter().map(|name| split_database(name).0.trim_start_matches("tls://"));
+    let others: Vec<_> = others.map(|seed| format!("addr={seed}")).collect();
     let query = if others.is_empty() { String::new() } else { format!("?{}", others.join("&")) };
     let groups = shared.node_table.group({ nodes }.next()?).monitored?;
     let (group, choices) = match groups.as_slice() {
@@ -70,13 +72,19 @@ fn sentinels(shared: &Shared) -> Option<String> {
     };
     let are = if nodes.len() == 1 { "is a Sentinel" } else { "are Sentinels" };
     Some(format!(
-        "{} {are} and cannot store locks. Use the one address {first}/{group}{query}{choices}",
+        "{} {are} and cannot store locks. Use the one address {first}/{group}{database}{query}{choices}",
         list(nodes)
     ))
 }
 
 fn name(shared: &Shared, node: NodeId) -> String {
     shared.nodes.get(node.index()).map(|node| node.address().to_string()).unwrap_or_default()
+}
+
+/// Splits a node's name before the `/` of its database, if it has one.
+fn split_database(name: &str) -> (&str, &str) {
+    let is_database = |slash: &usize| name[slash + 1..].parse::<u32>().is_ok();
+    name.split_at(name.rfind('/').filter(is_database).unwrap_or(name.len()))
 }
 
 /// The URL of a node's name, with a suffix for its scheme.

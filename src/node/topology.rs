@@ -9,11 +9,11 @@ use std::sync::Arc;
 const SENTINEL_PORT: u16 = 26379;
 const CLUSTER_PORT: u16 = 6379;
 
-/// Also bounds the connections that one search for a primary opens.
-const MAX_SEEDS: usize = 16;
+/// The most seeds of an address, and the most addresses of one seed that are asked.
+pub(crate) const MAX_SEEDS: usize = 16;
 
-const SENTINEL_FORM: &str = "write redis+sentinel://host:26379/NAME?addr=host2:26379&addr=host3:26379, where NAME is the \
-                             name under which the Sentinels monitor the primary";
+pub(super) const SENTINEL_FORM: &str = "write redis+sentinel://host1:26379,host2:26379/NAME, where NAME is the name \
+                                        under which the Sentinels monitor the primary";
 
 /// How a node relates to replication. The default is a plain address without `confirm`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl fmt::Debug for Sentinel {
     }
 }
 
-/// A TCP address that is safe to show. The host is in lower case, without brackets.
+/// A TCP address without control characters. The host is in lower case, without brackets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) host: String,
@@ -61,6 +61,12 @@ impl Endpoint {
             && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
         (port != 0 && (is_name || host.parse::<Ipv6Addr>().is_ok()))
             .then(|| Self { host: host.to_ascii_lowercase(), port })
+    }
+
+    /// Parses `host:port` as servers write it: an IPv6 address may lack brackets, and an empty host means `same_host`.
+    pub(crate) fn announced(text: &str, same_host: &str) -> Option<Self> {
+        let (host, port) = text.rsplit_once(':')?;
+        Self::new(if host.is_empty() { same_host } else { host }, port.parse().ok()?)
     }
 
     /// Parses `host` or `host:port`, with an IPv6 address in brackets.
@@ -179,8 +185,11 @@ impl Parser {
             }
             ("addr", Some(mode)) => {
                 let seed = Endpoint::parse(value, mode.default_port());
-                self.seeds
-                    .push(seed.ok_or("write each further seed as addr=host:port, and join them with &")?);
+                self.seeds.push(
+                    seed.ok_or(
+                        "write each further seed as ,host:port after the first, or as addr=host:port",
+                    )?,
+                );
                 if self.seeds.len() > MAX_SEEDS {
                     return Err(format!("an address can have at most {MAX_SEEDS} seeds"));
                 }

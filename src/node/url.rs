@@ -2,11 +2,12 @@
 //!
 //! Errors never quote the input: once an address is malformed, any part of it may be a password.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
-use super::topology::{Mode, Parser, Topology};
+use super::topology::{Mode, Parser, SENTINEL_FORM, Topology};
 
 /// Why an address cannot be used. Holds no secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,14 +22,17 @@ fn malformed(reason: impl Into<String>) -> AddressError {
     AddressError::Malformed { url: "***".into(), reason: reason.into() }
 }
 
+/// The most bytes of an address. That leaves room for a cloud provider's token as the password.
+const MAX_LENGTH: usize = 16 << 10;
+
 const EXPECTED: &str = "expected host:port or redis://[user:password@]host[:port][/database]";
 const CREDENTIALS: &str = "write credentials as redis://user:password@host";
 const SEPARATORS: &str = "in a password, write a comma as %2C and a space as %20";
 
-/// Splits a list at commas and white space. Quotes, brackets and empty entries are dropped.
+/// Splits a list at commas and white space. Quotes, brackets and empty entries are dropped, and the seeds of a group stay together.
 ///
 /// If a separator may have cut a password in two, returns the index of that address and the error.
-pub(crate) fn split_list(list: &str) -> Result<Vec<&str>, (usize, AddressError)> {
+pub(crate) fn split_list(list: &str) -> Result<Vec<Cow<'_, str>>, (usize, AddressError)> {
     let list = trim(list);
     // Only quotes around the whole list: in `"a","b"` they belong to the entries.
     let inner = unquote(list);
@@ -37,36 +41,64 @@ pub(crate) fn split_list(list: &str) -> Result<Vec<&str>, (usize, AddressError)>
     let list = inner.filter(|inner| !is_ip(inner.split(']').next().unwrap_or_default())).unwrap_or(list);
 
     let entries = list.split(|c: char| c == ',' || c.is_whitespace());
-    let entries: Vec<_> = entries.map(unquote).filter(|entry| !entry.is_empty()).collect();
-    let mut last_url: Option<(usize, &str)> = None;
-    for (index, entry) in entries.iter().enumerate() {
+    let mut addresses: Vec<Cow<'_, str>> = Vec::new();
+    // The position of the last address with a scheme, and whether its query has a password.
+    let mut last_url: Option<(usize, bool)> = None;
+    for entry in entries.map(unquote).filter(|entry| !entry.is_empty()) {
+        check_length(entry).map_err(|error| (addresses.len(), error))?;
         if scheme(entry).is_some() {
-            last_url = Some((index, entry));
-        } else if let Some((start, url)) = last_url
-            && scheme(url).is_some_and(|(scheme, _)| Mode::of(&scheme.to_ascii_lowercase()).is_some())
-        {
-            let seeds =
-                "commas separate nodes: write a group's further seeds as ?addr=host:port&addr=host:port";
-            return Err((
-                start,
-                malformed(format!("{seeds}, and start another node with redis://; {SEPARATORS}")),
-            ));
-        } else if let Some((start, url)) = last_url
-            && (entry.contains('@') || url.contains("pass="))
-        {
-            return Err((
-                start,
-                malformed(format!("{SEPARATORS}; otherwise start the next address with redis://")),
-            ));
+            last_url = Some((addresses.len(), entry.contains("pass=")));
+        } else if let Some((start, has_password)) = last_url {
+            let refuse = |reason: String| Err((start, malformed(reason)));
+            let url = &mut addresses[start];
+            let group = scheme(url).filter(|(scheme, _)| Mode::of(&scheme.to_ascii_lowercase()).is_some());
+            if has_password
+                || entry.split('?').next().is_some_and(|server| server.contains('@'))
+                || (group.is_none() && entry.contains('@'))
+            {
+                return refuse(format!("{SEPARATORS}; otherwise start the next address with redis://"));
+            }
+            if let Some((_, rest)) = group {
+                if rest.trim_start_matches('/').contains(['/', '?', '#']) {
+                    return refuse(format!(
+                        "write all seeds of a group before the path and the options, and start another node with \
+                         redis://; {SEPARATORS}"
+                    ));
+                }
+                url.to_mut().extend([",", entry]);
+                check_length(url).map_err(|error| (start, error))?;
+                continue;
+            }
         }
+        addresses.push(entry.into());
     }
-    Ok(entries)
+    Ok(addresses)
+}
+
+fn check_length(address: &str) -> Result<(), AddressError> {
+    if address.len() > MAX_LENGTH {
+        return Err(malformed(format!("an address can have at most {MAX_LENGTH} bytes")));
+    }
+    Ok(())
+}
+
+/// Takes the further seeds out of `//first,second/path`. Returns what is left, and those seeds.
+fn split_seeds(after_scheme: &str) -> (String, Vec<&str>) {
+    let start = after_scheme.rfind('@').map_or(after_scheme.len().min(2), |at| at + 1);
+    let Some((before, rest)) = after_scheme.split_at_checked(start) else {
+        return (after_scheme.to_owned(), Vec::new());
+    };
+    let (seeds, after) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let mut seeds = seeds.split(',').map(str::trim);
+    (format!("{before}{}{after}", seeds.next().unwrap_or_default()), seeds.collect())
 }
 
 /// Parses one address. Logs a warning if it has query options that have no effect.
 pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), AddressError> {
     let address = unquote(trim(address));
+    check_length(address)?;
     let mut mode = None;
+    let mut seeds = Vec::new();
     let url = match scheme(address) {
         None => with_scheme(address)?,
         Some((scheme, rest)) => {
@@ -74,11 +106,15 @@ pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), Address
             let group = Mode::of(&scheme);
             mode = group.map(|(_, mode)| mode);
             let scheme = group.map_or(scheme.as_str(), |(plain, _)| plain);
+            let mut rest = rest.to_owned();
+            if let Some((_, after_scheme)) = address.split_once(':').filter(|_| mode.is_some()) {
+                (rest, seeds) = split_seeds(after_scheme);
+            }
             match scheme {
                 "rediss" | "valkeys" if !cfg!(feature = "tls-no-provider") => {
                     return Err(AddressError::TlsNotCompiled { url: "rediss://***".into() });
                 }
-                "redis" | "valkey" | "rediss" | "valkeys" => check_authority(rest)?,
+                "redis" | "valkey" | "rediss" | "valkeys" => check_authority(&rest)?,
                 "unix" | "redis+unix" | "valkey+unix" => {
                     let has_password_in_path =
                         rest.split('?').next().is_some_and(|path| path.contains("pass="));
@@ -89,6 +125,16 @@ pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), Address
                     {
                         return Err(malformed("write a socket as unix:///path?user=…&pass=…&db=0"));
                     }
+                }
+                _ if scheme.contains("sentinel") => {
+                    return Err(malformed(format!(
+                        "{SENTINEL_FORM}; for TLS, begin with rediss+sentinel://"
+                    )));
+                }
+                _ if scheme.contains("cluster") => {
+                    return Err(malformed(
+                        "write redis+cluster://host1:6379,host2:6379; for TLS, begin with rediss+cluster://",
+                    ));
                 }
                 _ => {
                     return Err(malformed(
@@ -105,6 +151,9 @@ pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), Address
         let port = url.port().unwrap_or(mode.default_port());
         parser = Parser::with_discovery(mode, url.host_str().unwrap_or_default(), port, url.path())
             .map_err(malformed)?;
+        for seed in seeds {
+            parser.take_option("addr", seed).map_err(malformed)?;
+        }
         url.set_port(Some(port)).map_err(|()| malformed(EXPECTED))?;
     }
     let mut options = Vec::new();
@@ -125,10 +174,11 @@ pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), Address
         )
     })?;
     let mut ignored = Vec::new();
+    let has_password_option = address.contains("pass=");
     for (name, value) in options {
         if is_ignored(&name, &value, &info)? {
             // An `&` in a socket's password makes the rest of it look like an option.
-            let may_be_secret = value.is_empty() || address.contains("pass=");
+            let may_be_secret = value.is_empty() || has_password_option;
             ignored.push(if may_be_secret { "***".to_owned() } else { name.escape_debug().to_string() });
         }
     }

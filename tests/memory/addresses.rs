@@ -62,11 +62,16 @@ fn ambiguous_addresses_are_refused_with_position_and_cause() {
         ("redis://b?confirm=Zebra", "number of replicas"),
         ("redis://b?confirm=1&confirm=0", "twice"),
         ("redis+sentinel://:Zebra@b", "name is missing"),
-        ("redis+sentinel://b:1,c:1/m", "addr=host:port"),
-        ("redis+cluster://b:1,c:1", "addr=host:port"),
+        ("redis+sentinel://b:1/m,c:1", "before the path"),
+        ("redis+sentinel://b:1,c:Zebra/m", "host:port"),
+        ("redis+sentinel://:Zebra,Quartz@b/m", "%2C"),
+        ("redis-sentinel://:Zebra@b,c/0#m", "redis+sentinel://host1:26379,host2:26379/NAME"),
+        ("sentinel://:Zebra@b;sentinel://c", "redis+sentinel://host1:26379,host2:26379/NAME"),
+        ("cluster://b", "redis+cluster://host1:6379,host2:6379"),
         ("redis+sentinel://b/m?addr=c:Zebra", "addr=host:port"),
         ("redis+sentinel://b/m?sentinel_password=Zebra", "sentinel_pass="),
         ("redis+sentinel://b/m?sentinel_user=Zebra", "needs sentinel_pass"),
+        ("redis+sentinel://b,c/m?sentinel_pass=Zebra@Quartz", "%40"),
         ("redis+sentinel://b/m?sentinel_pass=Zebra@Quartz", "%40"),
         ("redis+sentinel://b/m/Zebra", "database"),
         ("redis+cluster://b/1", "database 0"),
@@ -93,6 +98,31 @@ fn ambiguous_addresses_are_refused_with_position_and_cause() {
             ["Zebra", "Quartz", "InvalidClientConfig"].iter().all(|text| !error.contains(text)),
             "{error}"
         );
+    }
+}
+
+#[test]
+fn seeds_may_be_separated_by_commas() {
+    for (list, expected) in [
+        ("redis+sentinel://a,b:2,[::1]/m/3", "sentinel://a:26379/m/3"),
+        ("redis+sentinel://:pw@a:1, b:2/m?addr=c,redis://d", "sentinel://a:1/m d:6379"),
+        ("redis+cluster://a,b?confirm=1", "cluster://a:6379"),
+    ] {
+        assert_eq!(parsed(list).as_deref(), Ok(expected));
+    }
+}
+
+#[test]
+fn an_overlong_address_is_refused() {
+    let address = |length: usize| format!("redis://:{}@a", "x".repeat(length - "redis://:@a".len()));
+    assert_eq!(parsed(&address(16_384)).as_deref(), Ok("a:6379"));
+    let seeds = format!("redis+sentinel://a{}/m", ",a".repeat(10_000));
+    for error in [
+        parsed(&address(16_385)),
+        parsed(&seeds),
+        address(16_385).into_node().map(|_| String::new()).map_err(|error| error.to_string()),
+    ] {
+        assert!(error.as_ref().is_err_and(|error| error.contains("16384 bytes")), "{error:?}");
     }
 }
 

@@ -1,6 +1,6 @@
-//! A host name that gets another address: the client follows it.
+//! Host names that get another address, or have several.
 //!
-//! The test needs a hosts file of its own. So it runs itself again in a mount namespace, in which such a file can cover the
+//! Each test needs a hosts file of its own. So it runs itself again in a mount namespace, in which such a file can cover the
 //! system's for one process. If the system allows no namespace, the test says so and is skipped.
 
 #![cfg(target_os = "linux")]
@@ -20,10 +20,49 @@ const NAME: &str = "node.redquorum.test";
 /// The name is resolved for each connection. After it moved, the server at the new address votes.
 #[test]
 fn a_name_that_moves_is_followed() {
+    with_hosts_file("dns::a_name_that_moves_is_followed", follow);
+}
+
+/// One Sentinel behind a name is not enough to mislead or block a client, even if it is the first.
+#[test]
+fn each_address_of_a_name_is_a_seed() {
+    with_hosts_file("dns::each_address_of_a_name_is_a_seed", async |hosts| {
+        let (ours, theirs) = (Server::start(), Server::start());
+        let first = Server::builder().sentinel().start();
+        let port = first.port().to_string();
+        let others = ["127.0.0.2", "127.0.0.3"]
+            .map(|ip| Server::builder().sentinel().args(["--bind", ip, "--port", &port]).start());
+        for (sentinel, primary) in [(&first, &theirs), (&others[0], &ours), (&others[1], &ours)] {
+            sentinel.command(&[
+                "SENTINEL",
+                "MONITOR",
+                "locks",
+                "127.0.0.1",
+                &primary.port().to_string(),
+                "9",
+            ]);
+        }
+        let lines: String = (1..=3).map(|host| format!("127.0.0.{host} {NAME}\n")).collect();
+        std::fs::write(hosts, lines).expect("write the host names");
+        let url = format!("redis+sentinel://{NAME}:{port}/locks?confirm=0");
+
+        for key in ["stale", "hung"] {
+            let redlock = connected(clients::undelayed::builder([url.clone()])).await;
+            let _guard = redlock.acquire(key).await.expect("free");
+            assert!(ours.exists(key), "{key}");
+            if key == "stale" {
+                first.freeze();
+            }
+        }
+    });
+}
+
+/// Runs `test`, which has this whole `name`, with a hosts file of its own.
+fn with_hosts_file(name: &str, test: impl AsyncFnOnce(&Path)) {
     if let Some(hosts) = std::env::var_os(INSIDE) {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        return runtime.block_on(follow(Path::new(&hosts)));
+        return runtime.block_on(test(Path::new(&hosts)));
     }
     let dir = tempfile::tempdir().expect("a directory");
     let hosts = dir.path().join("hosts");
@@ -33,7 +72,9 @@ fn a_name_that_moves_is_followed() {
         .args(["--user", "--map-root-user", "--mount", "sh", "-c", script])
         .arg(&hosts)
         .arg(std::env::current_exe().expect("this program"))
-        .args(["--exact", "--nocapture", "dns::a_name_that_moves_is_followed"])
+        .args(["--exact", "--nocapture", name])
+        // Without it, the C library may return only a name's first line.
+        .env("RESOLV_MULTI", "on")
         .env(INSIDE, &hosts)
         .output();
     match namespace {

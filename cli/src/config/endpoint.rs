@@ -3,7 +3,7 @@
 //! Shows no password.
 
 use redis::{ConnectionAddr, ConnectionInfo, RedisError};
-use redquorum::IntoNode;
+use redquorum::{IntoNode, NodeAddress};
 
 use super::tls::Tls;
 use crate::output::format::{needs_escape, sanitize, shell_quote};
@@ -11,6 +11,8 @@ use crate::output::format::{needs_escape, sanitize, shell_quote};
 /// The address of a node, for people.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
+    /// The node to which this server belongs.
+    pub node: NodeAddress,
     pub info: ConnectionInfo,
     /// Without credentials, as the library names it.
     pub name: String,
@@ -21,15 +23,16 @@ pub struct Endpoint {
 
 impl Endpoint {
     pub fn of(node: impl IntoNode) -> Option<Self> {
-        let info = node.into_node().ok()?.connection_info()?;
+        let node = node.into_node().ok()?;
+        let info = node.connection_info()?;
         let (name, host) = match info.addr() {
             ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
                 (named(host, *port), Some(host.clone()))
             }
-            ConnectionAddr::Unix(path) => (format!("unix:{}", path.display()), None),
+            ConnectionAddr::Unix(path) => (format!("unix:{}", sanitize(&path.to_string_lossy())), None),
             _ => ("?".to_owned(), None),
         };
-        Some(Self { info, name, host, tls_flags: String::new() })
+        Some(Self { node, info, name, host, tls_flags: String::new() })
     }
 
     pub fn with_tls(self, tls: &Tls) -> Self {
@@ -48,6 +51,7 @@ impl Endpoint {
             _ => ConnectionAddr::Tcp(host.to_owned(), port),
         };
         Self {
+            node: self.node.clone(),
             info: self.info.clone().set_addr(addr),
             name: named(host, port),
             host: Some(host.to_owned()),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion};
 
+use super::sanitize::shown;
 use crate::node::topology::{Endpoint, Topology};
 pub(crate) use crate::node::url::AddressError;
 use crate::protocol::message::ServerMessage;
@@ -48,6 +49,34 @@ impl Address {
     /// The name in reports and logs: host, port, database; no credentials.
     pub(crate) fn name(&self) -> &Arc<str> {
         &self.name
+    }
+
+    /// The address as a URL, without credentials.
+    pub(crate) fn redacted_url(&self) -> String {
+        let tls = if self.is_tls() { "s" } else { "" };
+        let database = if self.database() == 0 { String::new() } else { format!("/{}", self.database()) };
+        let mut options = Vec::new();
+        let mut url = match (&self.topology.discovery, self.info.addr()) {
+            (Some(discovery), _) => {
+                let mut seeds = discovery.seeds.iter().map(Endpoint::to_string);
+                let first = seeds.next().unwrap_or_default();
+                options.extend(seeds.map(|seed| format!("addr={seed}")));
+                match &discovery.sentinel {
+                    Some(sentinel) => format!("redis{tls}+sentinel://{first}/{}{database}", sentinel.group),
+                    None => format!("redis{tls}+cluster://{first}"),
+                }
+            }
+            (None, ConnectionAddr::Unix(path)) => {
+                options.extend(database.strip_prefix('/').map(|database| format!("db={database}")));
+                format!("unix://{}", shown(&path.to_string_lossy()))
+            }
+            (None, _) => format!("redis{tls}://{}", self.name.trim_start_matches("tls://")),
+        };
+        options.extend(self.topology.confirm.map(|confirm| format!("confirm={confirm}")));
+        if !options.is_empty() {
+            url += &format!("?{}", options.join("&"));
+        }
+        url + if self.is_insecure() { "#insecure" } else { "" }
     }
 
     pub(crate) fn topology(&self) -> &Topology {
@@ -191,7 +220,7 @@ fn name(info: &ConnectionInfo) -> String {
     match info.addr() {
         ConnectionAddr::Tcp(host, port) => format!("{}:{port}{db}", host_of(host)),
         ConnectionAddr::TcpTls { host, port, .. } => format!("tls://{}:{port}{db}", host_of(host)),
-        ConnectionAddr::Unix(path) => format!("unix:{}{db}", path.display()),
+        ConnectionAddr::Unix(path) => format!("unix:{}{db}", shown(&path.to_string_lossy())),
         other => format!("{other}{db}"),
     }
 }

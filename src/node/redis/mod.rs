@@ -40,6 +40,9 @@ pub(crate) use self::command::batch::MAX_BATCH;
 #[cfg(feature = "testing")]
 use self::command::{Form, batch::Batch};
 pub(crate) use self::connect::diagnostic_connection;
+pub(crate) use self::group::discovery::resolve_primaries;
+pub(crate) use self::group::poll::ask_all;
+pub(crate) use self::group::seed::Asker;
 use self::handshake::Connector;
 pub(crate) use self::handshake::REJECTED;
 pub(crate) use self::permissions::permission_probes;
@@ -54,7 +57,8 @@ use crate::protocol::reconnect::{Failure, Reconnect};
 
 /// Keeps a connection to the server and serves the inbox over it, until the client is gone.
 pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: CancellationToken) {
-    let (mut backoff, mut connector) = <(Reconnect, Connector)>::default();
+    let mut backoff = Reconnect::default();
+    let mut connector = Connector::new(&settings);
     let mut history = History::new(&settings);
     let (node, address) = (settings.node, settings.address.name());
     let (mut logged, mut last): (Option<ServerMessage>, Option<ServerMessage>) = (None, None);

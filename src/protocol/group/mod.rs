@@ -7,6 +7,7 @@
 //!
 //! Implements rules G1 to G5 of `docs/design.md`, which has the safety argument. The node layer sends the commands.
 
+pub mod discovery;
 #[cfg(test)]
 mod tests;
 

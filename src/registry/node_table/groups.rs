@@ -30,7 +30,10 @@ pub(crate) struct GroupInfo {
 /// A replica, as its primary reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Replica {
+    /// For display: without the node's password.
     pub(crate) address: Arc<str>,
+    /// For connecting: as the primary wrote it.
+    pub(crate) announced: Arc<str>,
     /// Whether it has acknowledged nothing on its current connection.
     pub(crate) is_syncing: bool,
     /// Whether it has acknowledged nothing for some seconds. A primary lists a vanished replica for up to a minute.

@@ -10,6 +10,8 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 pub enum Certificate {
     /// Good for `localhost` and 127.0.0.1, now.
     Good,
+    /// Good for `localhost`, but for no IP address.
+    NameOnly,
     /// Good for another name.
     OtherName,
     /// Good for the right names, until some years ago.
@@ -34,6 +36,7 @@ impl Tls {
         let key = KeyPair::generate()?;
         let names = match kind {
             Certificate::Good | Certificate::Expired => vec!["localhost".to_owned(), "127.0.0.1".to_owned()],
+            Certificate::NameOnly => vec!["localhost".to_owned()],
             Certificate::OtherName => vec!["elsewhere.example".to_owned()],
         };
         let mut certificate = CertificateParams::new(names)?;

@@ -1,9 +1,12 @@
 //! Wrong addresses and permissions fail at the start, with an error that says what to change.
 
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
+use std::thread;
+
 use clients::SOON;
 use harness::{Group, Port, Server};
 use redquorum::{BuildError, InvalidRequest, Redlock};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{builder, confirmed, endpoint};
 
@@ -33,6 +36,16 @@ async fn sentinels_or_replicas_as_nodes_are_told_an_address_that_works() {
         redlock.try_acquire("k").await.expect(&error).release().await.expect("released");
         assert_eq!(super::group_of(&redlock).confirm, Some(1));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sentinels_with_a_database_are_told_an_address_that_keeps_it() {
+    let group = Group::start(2, 2);
+    let error = topology_error(group.sentinels().iter().map(|it| it.url_with(None, None, 2))).await;
+
+    let redlock = builder(suggested(&error)).without_restart_delay().build().await.expect(&error);
+    let _guard = redlock.acquire("k").await.expect(&error);
+    assert!(group[0].info("keyspace", "db2").is_some(), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -70,16 +83,28 @@ async fn dead_seeds_are_listed() {
 
 #[tokio::test]
 async fn a_redirect_loop_ends() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let own = listener.local_addr().expect("bound");
-    tokio::spawn(async move {
-        let mut open = Vec::new();
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let _ = stream.read(&mut [0; 1024]).await;
-            let _ = stream.write_all(format!("-MOVED 1 {own}\r\n").as_bytes()).await;
-            open.push(stream);
-        }
-    });
+    // Two nodes of one cluster, each of which redirects to the other.
+    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let addresses = listeners.each_ref().map(|listener| listener.local_addr().expect("bound"));
+    for (listener, other) in listeners.into_iter().zip(addresses.into_iter().rev()) {
+        let serve = move |mut stream: TcpStream| {
+            let mut parser = redis::Parser::new();
+            while let Ok(command) = parser.parse_value(&mut stream) {
+                let words: Vec<String> = redis::from_redis_value(command).expect("a command");
+                let reply = match words[0].as_str() {
+                    "HELLO" => "+OK\r\n".to_owned(),
+                    "CLUSTER" if words[1] == "MYID" => "$2\r\nid\r\n".to_owned(),
+                    "CLUSTER" => "$10\r\nid myself\n\r\n".to_owned(),
+                    _ => format!("-MOVED 1 {other}\r\n"),
+                };
+                let _ = stream.write_all(reply.as_bytes());
+            }
+        };
+        thread::spawn(move || {
+            listener.incoming().flatten().for_each(|it| drop(thread::spawn(move || serve(it))))
+        });
+    }
+    let own = addresses[0];
     let error = builder(format!("redis+cluster://{own}")).prefix("{a}").build().await.expect_err("no owner");
     assert!(format!("{error:#}").contains("redirect loop"), "{error:#}");
 }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod contender;
+mod discovery;
 mod jobs;
 mod mistakes;
 mod plain;

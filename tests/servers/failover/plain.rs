@@ -159,7 +159,8 @@ async fn confirmations_follow_time_and_not_locks() {
         }
         (group[0].commandstats("wait") - waits, started.elapsed().as_secs())
     };
-    assert_eq!(cycles(group[0].url()).await.0, 0);
+    assert_eq!(cycles(format!("{}?confirm=0", group[0].url())).await.0, 0);
+    assert_eq!(cycles(group[0].url()).await.0, 1, "only to see whether confirm can be advised");
     assert!(!group[0].exists("redquorum:term"));
     let (waits, seconds) = cycles(confirmed(group[0].url())).await;
     assert!((2..=seconds + 3).contains(&waits), "{waits} in {seconds} s");

@@ -129,7 +129,7 @@ pub struct Clock {
 /// Asks a node everything. Takes a little longer than `clocks`.
 pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> ServerInfo {
     let mut server = ServerInfo::default();
-    let mut connection = match connect(&endpoint.info, config).await {
+    let mut connection = match connect(endpoint, &endpoint.info, config).await {
         Ok(connection) => connection,
         Err(error) => {
             let text = endpoint.redacted(&error);
@@ -175,7 +175,7 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     server.round_trip = round_trip(&mut connection, &marker).await;
     server.refused = refused(&connection, endpoint, &config.settings(), &config.prefix).await;
     let settings = endpoint.info.redis_settings().clone().set_protocol(redis::ProtocolVersion::RESP3);
-    let newer = connect(&endpoint.info.clone().set_redis_settings(settings), config).await;
+    let newer = connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config).await;
     server.speaks_resp3 = newer.is_ok();
     server.untracked = match newer {
         Ok(mut newer) => tracking(&mut newer).await.err().map(|error| endpoint.redacted(&error)),
@@ -189,7 +189,7 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     (server.counters, server.has_all_counters) = counters(&mut connection, &config.prefix).await;
     server.runs = server.info.get("run_id").cloned().into_iter().collect();
     for _ in 0..CONNECTIONS {
-        let Ok(mut other) = connect(&endpoint.info, config).await else { continue };
+        let Ok(mut other) = connect(endpoint, &endpoint.info, config).await else { continue };
         let info: Result<String, _> = query(&mut other, &["INFO", "server"]).await;
         let run = info.as_deref().map(fields).unwrap_or_default().remove("run_id");
         server.runs.extend(run.filter(|run| !server.runs.contains(run)));
@@ -206,12 +206,18 @@ async fn tracking(connection: &mut MultiplexedConnection) -> Result<(), RedisErr
     query::<Value>(connection, &["CLIENT", "CACHING", "YES"]).await.map(drop)
 }
 
-async fn connect(info: &ConnectionInfo, config: &Config) -> Result<MultiplexedConnection, RedisError> {
+async fn connect(
+    endpoint: &Endpoint,
+    info: &ConnectionInfo,
+    config: &Config,
+) -> Result<MultiplexedConnection, RedisError> {
     let options =
         AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(Some(REPLY_TIMEOUT));
     let (builder, within) = (config.settings(), config.connect_timeout.unwrap_or(CONNECT_TIMEOUT));
     let late = |_| RedisError::from(std::io::Error::from(std::io::ErrorKind::TimedOut));
-    timeout(within, builder.diagnostic_connection(info.clone(), options)).await.map_err(late)?
+    timeout(within, builder.diagnostic_connection(&endpoint.node, info.clone(), options))
+        .await
+        .map_err(late)?
 }
 
 /// Whether the client's user may change settings. If it may not, or must not ask, another user has to.
@@ -236,7 +242,7 @@ async fn administrator(
         return Administrator::Client;
     }
     let settings = redis::RedisConnectionInfo::default();
-    let open = match connect(&endpoint.info.clone().set_redis_settings(settings), config).await {
+    let open = match connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config).await {
         Ok(mut open) => query::<String>(&mut open, &["PING"]).await.is_ok(),
         Err(_) => false,
     };

@@ -33,18 +33,24 @@ impl Peer {
 #[derive(Debug, Default)]
 pub(crate) struct Resolver {
     lookup: Blocking<Vec<SocketAddr>>,
+    /// The host and port of the last lookup.
+    name: (String, u16),
     /// The last lookup failed.
     pub(crate) is_unknown: bool,
 }
 
 impl Resolver {
     /// The addresses of a name: one at least.
-    pub(super) async fn resolve(&mut self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    pub(crate) async fn resolve(&mut self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        self.is_unknown = false;
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
         let host = host.to_owned();
-        self.is_unknown = false;
+        // A group's primary changes, and a lookup of its predecessor may still be in progress.
+        if std::mem::replace(&mut self.name, (host.clone(), port)) != self.name {
+            self.lookup = Blocking::default();
+        }
         let found = self
             .lookup
             .run("redquorum-names", move || Ok((host.as_str(), port).to_socket_addrs()?.collect()))

@@ -11,6 +11,7 @@ pub(super) mod io;
 #[cfg(feature = "tls-no-provider")]
 mod tls;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::select_ok;
@@ -25,6 +26,7 @@ use self::bounds::{Limits, Unread};
 use self::dns::{Peer, Resolver};
 use self::io::Io;
 use crate::config::ConnectionOptions;
+use crate::node::topology::Topology;
 
 /// An open connection, which ends when this is dropped.
 pub(super) struct Connected {
@@ -37,6 +39,8 @@ pub(super) struct Connected {
 #[derive(Debug, Default)]
 pub(super) struct Dialer {
     pub(super) resolver: Resolver,
+    /// If not empty, where to connect instead of resolving the host.
+    pub(super) addresses: Vec<SocketAddr>,
     /// The server's machine accepted the last attempt.
     pub(super) is_accepted: bool,
     #[cfg(feature = "tls-no-provider")]
@@ -44,6 +48,17 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
+    /// For the servers of a node. Those of a group may present the certificate of a seed.
+    pub(super) fn for_node(
+        #[cfg_attr(not(feature = "tls-no-provider"), expect(unused_variables))] topology: &Topology,
+    ) -> Self {
+        Self {
+            #[cfg(feature = "tls-no-provider")]
+            tls: tls::Tls::for_node(topology),
+            ..Self::default()
+        }
+    }
+
     pub(super) async fn connect(
         &mut self,
         #[cfg_attr(not(feature = "tls-no-provider"), expect(unused_variables))] options: &ConnectionOptions,
@@ -97,7 +112,10 @@ impl Dialer {
         settings: &TcpSettings,
         unread: &Unread,
     ) -> std::io::Result<(TcpStream, Option<Peer>)> {
-        let addresses = self.resolver.resolve(host, port).await?;
+        let mut addresses = self.addresses.clone();
+        if addresses.is_empty() {
+            addresses = self.resolver.resolve(host, port).await?;
+        }
         unread.note_progress();
         let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
         let (stream, _) = select_ok(attempts).await?;
@@ -118,11 +136,13 @@ impl Dialer {
 /// Opens a connection for commands of the caller's own. Everything that it receives counts towards one limit.
 pub(crate) async fn diagnostic_connection(
     options: &ConnectionOptions,
+    topology: &Topology,
     info: ConnectionInfo,
     config: AsyncConnectionConfig,
 ) -> RedisResult<MultiplexedConnection> {
     let unread = Arc::new(Unread::within(Limits::DIAGNOSTIC));
-    let Connected { connection, io, .. } = Dialer::default().connect(options, info, config, &unread).await?;
+    let Connected { connection, io, .. } =
+        Dialer::for_node(topology).connect(options, info, config, &unread).await?;
     io.detach();
     Ok(connection)
 }

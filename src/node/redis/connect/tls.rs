@@ -4,8 +4,10 @@ use std::io;
 use std::sync::{Arc, Once};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use tokio::net::TcpStream;
@@ -14,14 +16,24 @@ use tokio_rustls::client::TlsStream;
 
 use super::blocking::Blocking;
 use crate::config::TlsOptions;
+use crate::node::topology::Topology;
 
 /// Makes TLS connections to one server.
 #[derive(Debug, Default)]
 pub(super) struct Tls {
     platform_roots: Blocking<RootCertStore>,
+    /// The host names of a group's seeds.
+    seed_names: Vec<ServerName<'static>>,
 }
 
 impl Tls {
+    pub(super) fn for_node(topology: &Topology) -> Self {
+        let seeds = topology.discovery.iter().flat_map(|discovery| &discovery.seeds);
+        let names = seeds.filter_map(|seed| ServerName::try_from(seed.host.clone()).ok());
+        let seed_names = names.filter(|name| matches!(name, ServerName::DnsName(_))).collect();
+        Self { seed_names, ..Self::default() }
+    }
+
     /// Begins TLS. Unless `insecure`, the server must prove its name. The platform's roots are read each time, because they may
     /// have been replaced.
     pub(super) async fn connect(
@@ -34,14 +46,23 @@ impl Tls {
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| invalid("the host is no name that a certificate can have"))?;
         let crypto = TlsOptions::crypto().map_err(invalid)?;
-        let verifier = AnyCertificate(crypto.signature_verification_algorithms);
+        let algorithms = crypto.signature_verification_algorithms;
         let config = ClientConfig::builder_with_provider(crypto)
             .with_safe_default_protocol_versions()
             .map_err(invalid)?;
-        let config = match &options.roots {
-            _ if insecure => config.dangerous().with_custom_certificate_verifier(Arc::new(verifier)),
-            Some(roots) => config.with_root_certificates(roots.clone()),
-            None => config.with_root_certificates(self.platform_roots.run("redquorum-roots", roots).await?),
+        let roots = match &options.roots {
+            _ if insecure => None,
+            Some(roots) => Some(roots.clone()),
+            None => Some(Arc::new(self.platform_roots.run("redquorum-roots", roots).await?)),
+        };
+        let config = match roots {
+            Some(roots) if self.seed_names.is_empty() || matches!(name, ServerName::DnsName(_)) => {
+                config.with_root_certificates(roots)
+            }
+            roots => {
+                let verifier = Verifier { algorithms, roots, seed_names: self.seed_names.clone() };
+                config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+            }
         };
         let config = match options.identity.as_deref() {
             Some(identity) => {
@@ -88,19 +109,38 @@ fn roots() -> io::Result<RootCertStore> {
     Ok(roots)
 }
 
-/// For `#insecure`: accepts any certificate whose key the server has.
+/// Verifies a certificate for `#insecure`, or for a server of a group that is announced by its IP address. Such a server
+/// may have a seed's name instead: certificates rarely list IP addresses, and the seeds are trusted to name the primary.
 #[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
+struct Verifier {
+    algorithms: WebPkiSupportedAlgorithms,
+    /// `None` accepts any certificate whose key the server has.
+    roots: Option<Arc<RootCertStore>>,
+    seed_names: Vec<ServerName<'static>>,
+}
 
-impl ServerCertVerifier for AnyCertificate {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if let Some(roots) = &self.roots {
+            let certificate = ParsedCertificate::try_from(certificate)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &certificate,
+                roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )?;
+            if !self.seed_names.iter().any(|seed| verify_server_name(&certificate, seed).is_ok()) {
+                verify_server_name(&certificate, name)?;
+            }
+        }
         Ok(ServerCertVerified::assertion())
     }
 
@@ -110,7 +150,7 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0)
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -119,10 +159,10 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0)
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }

@@ -1,257 +1,303 @@
-//! Asks Sentinels or cluster nodes for a group's primary (rule G6). The result is only a hint: confirmation makes it safe.
+//! Searches for a group's primary, and checks that a server belongs to the seeds' cluster (rule G6).
 //!
-//! The `redis` crate's own Sentinel and cluster clients are not used, because they bypass the limits on replies and resend
-//! commands to other servers.
+//! [`crate::protocol::group::discovery`] decides what follows from the seeds' replies.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use futures::stream::{FuturesUnordered, StreamExt};
-use redis::{AsyncConnectionConfig, Cmd, ProtocolVersion, RedisError, RedisResult, Value};
+use futures::future::join_all;
+use redis::Value;
+use redis::aio::MultiplexedConnection;
 use tokio::time::Instant as TokioInstant;
 
+use super::poll::{Name, Poll, Seed};
+use super::seed::{Asker, Reply, Server};
 use crate::node::redis::address::Address;
-use crate::node::redis::connect::Dialer;
-use crate::node::redis::handshake::Failed;
-use crate::node::redis::names;
-use crate::node::redis::probe::info::Info;
-use crate::node::redis::query::{command, is_unknown_command, query};
+use crate::node::redis::connect::dns::Resolver;
+use crate::node::redis::handshake::{Aborted, Failed};
+use crate::node::redis::query::{command, is_withheld, query};
 use crate::node::redis::settings::Settings;
-use crate::node::topology::{Discovery, Endpoint, Sentinel};
+use crate::node::topology::{Discovery, Endpoint};
+use crate::protocol::group::discovery::{Choice, Verdict, Vote, decide, straggler_wait};
 use crate::protocol::group::discovery_pause;
 use crate::protocol::reconnect::Failure;
+use crate::protocol::restart::Id;
 
-/// The head start of each seed over the next one, so that a dead seed costs little.
-const STAGGER: Duration = Duration::from_millis(100);
+/// A primary that the seeds have named.
+#[derive(Clone, Debug)]
+pub(crate) struct Named {
+    pub(crate) choice: Choice<Server>,
+    /// One of the seeds that named it.
+    pub(crate) seed: Server,
+    /// The cluster node IDs of those seeds, one of which the primary must know. Empty if nothing can be checked.
+    pub(crate) seed_ids: Vec<Id>,
+}
 
 /// Finds the primary of one group, over all its connections.
 #[derive(Debug)]
 pub(crate) struct Locator {
     discovery: Arc<Discovery>,
-    seeds: tokio::sync::Mutex<Seeds>,
-    /// A primary that was just named, to which the next connection goes without asking.
-    hint: Mutex<Option<Endpoint>>,
+    names: tokio::sync::Mutex<Vec<Name>>,
+    state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
-struct Seeds {
-    dialers: Vec<(Endpoint, Dialer)>,
-    /// Each search starts with the next seed, because an isolated one keeps naming the old primary.
-    searches: usize,
+struct State {
+    /// A primary that was just named, to which the next connection goes without asking.
+    hint: Option<Named>,
+    /// The choice that led to the last connection.
+    last: Option<Choice<Server>>,
+    /// The IDs of the cluster nodes that the last primary knew.
+    members: Vec<Id>,
+    /// Seeds that were awaited in vain, and have not replied since.
+    silent: Vec<Server>,
+}
+
+/// Why the seeds are asked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// The client has no working primary. It also asks remembered replicas, and does not wait for silent seeds.
+    Connect,
+    /// Only the configured seeds can tell whether a working primary is the right one.
+    Recheck,
 }
 
 impl Locator {
     pub(crate) fn new(discovery: Arc<Discovery>) -> Self {
-        Self { discovery, seeds: tokio::sync::Mutex::default(), hint: Mutex::default() }
+        let names = discovery.seeds.iter().map(|seed| Name::new(seed.clone(), true)).collect();
+        Self { discovery, names: tokio::sync::Mutex::new(names), state: Mutex::default() }
     }
 
     /// Directs the next [`Locator::primary`] to this server.
-    pub(crate) fn redirect_to(&self, primary: Endpoint) {
-        *self.hint.lock().unwrap_or_else(PoisonError::into_inner) = Some(primary);
+    pub(crate) fn redirect_to(&self, named: Named) {
+        self.state().hint = Some(named);
+    }
+
+    /// Records that a connection has followed from this choice, to a server that knows these cluster nodes.
+    pub(crate) fn handle_connected(&self, choice: Choice<Server>, members: Vec<Id>) {
+        let mut state = self.state();
+        state.last = Some(choice);
+        state.members = members;
     }
 
     /// The server to connect to. `address` has the current credentials.
-    pub(crate) async fn primary(&self, settings: &Settings, address: &Address) -> Result<Endpoint, Failed> {
-        let hint = self.hint.lock().unwrap_or_else(PoisonError::into_inner).take();
+    pub(crate) async fn primary(&self, settings: &Settings, address: &Address) -> Result<Named, Failed> {
+        let hint = self.state().hint.take();
         match hint {
-            Some(primary) => Ok(primary),
-            None => self.search(settings, address).await,
+            Some(named) => Ok(named),
+            None => self.search(settings, address, Purpose::Connect).await,
         }
     }
 
-    /// Keeps asking, and resolves once a seed names a primary other than `current`.
-    pub(crate) async fn successor(
-        &self,
-        settings: &Settings,
-        address: &Address,
-        current: &Endpoint,
-    ) -> Endpoint {
+    /// Keeps asking, and resolves once the seeds name a primary other than `current`.
+    pub(crate) async fn successor(&self, settings: &Settings, address: &Address, current: &Server) -> Named {
         let began = TokioInstant::now();
         loop {
             tokio::time::sleep(discovery_pause(began.elapsed())).await;
-            if let Ok(primary) = self.search(settings, address).await
-                && primary != *current
+            if let Ok(named) = self.search(settings, address, Purpose::Connect).await
+                && named.choice.primary != *current
             {
-                return primary;
+                return named;
             }
         }
     }
 
-    /// The first primary that a seed names, or the errors of all seeds.
-    async fn search(&self, settings: &Settings, address: &Address) -> Result<Endpoint, Failed> {
-        let mut seeds = self.seeds.lock().await;
-        seeds.update(self.known_seeds(settings));
-        let (count, first) = (seeds.dialers.len(), seeds.searches);
-        seeds.searches = (first + 1) % count;
-        let queries = seeds.dialers.iter_mut().enumerate().map(|(index, (seed, dialer))| async move {
-            tokio::time::sleep(STAGGER * ((index + count - first % count) % count) as u32).await;
-            let (limit, server) = (settings.stall_timeout(), address.at(seed));
-            let asked = async {
-                match &self.discovery.sentinel {
-                    Some(sentinel) => ask_sentinel(dialer, settings, server, sentinel).await,
-                    None => ask_cluster(dialer, settings, &server, seed).await,
-                }
-            };
-            let timed_out = |_| Err(Failed::away(format!("no reply within {limit:?}")));
-            tokio::time::timeout(limit, asked)
-                .await
-                .unwrap_or_else(timed_out)
-                .map_err(|failed| (index, seed.to_string(), failed))
-        });
-        let (mut queries, mut failures) = (queries.collect::<FuturesUnordered<_>>(), Vec::new());
-        while let Some(result) = queries.next().await {
-            match result {
-                Ok(primary) => return Ok(primary),
-                Err(failure) => failures.push(failure),
+    /// Asks once, and returns the server for which to leave `current` although it works.
+    pub(crate) async fn recheck(
+        &self,
+        settings: &Settings,
+        address: &Address,
+        current: &Server,
+    ) -> Option<Named> {
+        let named = self.search(settings, address, Purpose::Recheck).await.ok()?;
+        let mut state = self.state();
+        if named.choice.primary == *current {
+            if named.choice.has_majority {
+                state.last = Some(named.choice);
             }
+            return None;
         }
-        // In a fixed order, so that an unchanged outage is logged once.
-        failures.sort_by_key(|(index, ..)| *index);
-        let reasons: Vec<_> =
-            failures.iter().map(|(_, seed, failed)| format!("{seed}: {}", failed.reason)).collect();
+        // After a redirect, `last` is not `current`: seeds that lag behind still name the server that redirected.
+        named.choice.replaces(state.last.as_ref()?).then_some(named)
+    }
+
+    async fn search(
+        &self,
+        settings: &Settings,
+        address: &Address,
+        purpose: Purpose,
+    ) -> Result<Named, Failed> {
+        let mut names = self.names.lock().await;
+        self.remember_replicas(&mut names, settings);
+        let timeout = settings.stall_timeout();
+        let asker = Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout };
+        let asked = names.iter_mut().filter(|name| name.is_configured || purpose == Purpose::Connect);
+        let mut poll = Poll::start(asker, asked);
+        let mut deadline = None;
+        let mut is_over = false;
+        let mut verdict = loop {
+            let has_votes = self.verdict(poll.seeds(), 0, settings) != Verdict::NoVotes;
+            let skips_silent = has_votes && purpose == Purpose::Connect;
+            let is_awaited = |seed: &&Seed| {
+                seed.result.is_none() && !(skips_silent && self.state().is_silent(&seed.server))
+            };
+            let awaited = if is_over { 0 } else { poll.seeds().filter(is_awaited).count() };
+            match self.verdict(poll.seeds(), awaited, settings) {
+                Verdict::Pending => {}
+                verdict => break verdict,
+            }
+            is_over = if has_votes {
+                let deadline = *deadline.get_or_insert_with(|| TokioInstant::now() + straggler_wait(timeout));
+                tokio::time::timeout_at(deadline, poll.advance()).await != Ok(true)
+            } else {
+                !poll.advance().await
+            };
+        };
+        let mut seeds = poll.finish();
+        self.state().update_silent(&seeds, is_over);
+        if verdict == Verdict::Tied {
+            let _ = tokio::time::timeout(timeout, resolve_primaries(&mut seeds)).await;
+            verdict = self.verdict(seeds.iter(), 0, settings);
+        }
+        match verdict {
+            Verdict::Chosen(choice) => Ok(named(choice, &seeds)),
+            _ => Err(self.failure(&seeds, settings, address)),
+        }
+    }
+
+    fn verdict<'a>(
+        &self,
+        seeds: impl Iterator<Item = &'a Seed> + Clone,
+        awaited: usize,
+        settings: &Settings,
+    ) -> Verdict<Server> {
+        let state = self.state();
+        let configured = seeds.clone().filter(|seed| seed.is_configured).count();
+        let votes: Vec<_> = seeds.filter_map(|seed| state.vote(seed, settings)).collect();
+        decide(&votes, configured, awaited, state.last.as_ref())
+    }
+
+    /// Says what each seed replied.
+    fn failure(&self, seeds: &[Seed], settings: &Settings, address: &Address) -> Failed {
+        let state = self.state();
+        let describe = |seed: &Seed| match (&seed.result, state.vote(seed, settings)) {
+            (Some(Err(failed)), _) => format!("{}: {}", seed.server, failed.reason),
+            (_, None) => format!("{}: no reply", seed.server),
+            (_, Some(vote)) if vote.is_foreign => {
+                format!("{} is not in the cluster of the last primary", seed.server)
+            }
+            (_, Some(vote)) => {
+                let remark = if vote.is_suspect(state.last.as_ref()) { ", which is out of date" } else { "" };
+                format!("{} names {}{remark}", seed.server, address.redact(&vote.primary.to_string()))
+            }
+        };
+        let reasons: Vec<_> = seeds.iter().map(describe).collect();
         let kind = if self.discovery.sentinel.is_some() { "Sentinel" } else { "cluster seed" };
-        let is_refused = failures.iter().all(|(.., failed)| failed.failure == Failure::Refused);
-        Err(Failed {
-            is_misconfigured: failures.iter().any(|(.., failed)| failed.is_misconfigured),
+        let failures: Vec<_> = seeds.iter().filter_map(|seed| seed.result.as_ref()?.as_ref().err()).collect();
+        if seeds.iter().any(|seed| seed.reply().is_some()) {
+            return Failed::away(format!("the {kind}s do not agree on a primary ({})", reasons.join("; ")));
+        }
+        let is_refused = failures.iter().all(|failed| failed.failure == Failure::Refused);
+        Failed {
+            is_misconfigured: failures.iter().any(|failed| failed.is_misconfigured),
             failure: if is_refused { Failure::Refused } else { Failure::Away },
             ..Failed::away(format!("no {kind} named a primary ({})", reasons.join("; ")))
+        }
+    }
+
+    /// In a cluster, the last known replicas are further seeds, so that the client survives the loss of its only one.
+    fn remember_replicas(&self, names: &mut Vec<Name>, settings: &Settings) {
+        if self.discovery.sentinel.is_some() {
+            return;
+        }
+        let replicas = settings.node_table.group(settings.node).replicas;
+        let replicas: Vec<_> =
+            replicas.iter().filter_map(|replica| Endpoint::announced(&replica.announced, "")).collect();
+        names.retain(|name| name.is_configured || replicas.contains(&name.endpoint));
+        for replica in replicas {
+            if names.iter().all(|name| name.endpoint != replica) {
+                names.push(Name::new(replica, false));
+            }
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// A remembered replica must prove that it belongs to the last primary's cluster. A configured seed is believed unless
+    /// its ID shows that it does not.
+    fn vote(&self, seed: &Seed, settings: &Settings) -> Option<Vote<Server>> {
+        let reply = seed.reply()?;
+        let is_member = reply.id.filter(|_| !self.members.is_empty()).map(|id| self.members.contains(&id));
+        let is_foreign = if seed.is_configured {
+            is_member == Some(false)
+        } else {
+            let history = settings.node_table.server_info(settings.node).replication;
+            is_member != Some(true) && !(history.is_some() && reply.histories.contains(&history))
+        };
+        Some(Vote {
+            primary: reply.primary.clone(),
+            epoch: reply.epoch,
+            is_configured: seed.is_configured,
+            is_foreign,
         })
     }
 
-    /// The configured seeds. In a cluster also the shard's last known servers, so that losing the only seed is survivable.
-    fn known_seeds(&self, settings: &Settings) -> Vec<Endpoint> {
-        let mut seeds = self.discovery.seeds.clone();
-        if self.discovery.sentinel.is_none() {
-            let replicas = settings.node_table.group(settings.node).replicas;
-            seeds.extend(replicas.iter().filter_map(|replica| split_endpoint(&replica.address, "")));
-        }
-        seeds
+    fn is_silent(&self, server: &Server) -> bool {
+        self.silent.iter().any(|silent| silent.own_endpoint() == server.own_endpoint())
+    }
+
+    /// `has_waited` says whether the search gave the seeds their full time.
+    fn update_silent(&mut self, seeds: &[Seed], has_waited: bool) {
+        let silent =
+            seeds.iter().filter(|seed| seed.result.is_none() && (has_waited || self.is_silent(&seed.server)));
+        self.silent = silent.map(|seed| seed.server.clone()).collect();
     }
 }
 
-impl Seeds {
-    /// Keeps the dialers of the seeds that remain, since they cache certificates and unfinished name lookups.
-    fn update(&mut self, seeds: Vec<Endpoint>) {
-        self.dialers.retain(|(known, _)| seeds.contains(known));
-        for seed in seeds {
-            if self.dialers.iter().all(|(known, _)| *known != seed) {
-                self.dialers.push((seed, Dialer::default()));
-            }
-        }
+impl Seed {
+    pub(crate) fn reply(&self) -> Option<&Reply> {
+        self.result.as_ref()?.as_ref().ok()
     }
 }
 
-/// Sentinels without credentials of their own are asked without any, and then with those of the data servers.
-async fn ask_sentinel(
-    dialer: &mut Dialer,
-    settings: &Settings,
-    server: Address,
-    sentinel: &Sentinel,
-) -> Result<Endpoint, Failed> {
-    let question = command!("SENTINEL", "GET-MASTER-ADDR-BY-NAME", &sentinel.group);
-    let mut login = server.with_login(sentinel.user.as_deref(), sentinel.password.as_deref());
-    let mut reply = ask(dialer, settings, &login, &question).await;
-    if reply.as_ref().is_err_and(|error| error.code() == Some("NOAUTH")) && server.has_password() {
-        let (user, password) = server.credentials();
-        login = server.with_login(user, password);
-        reply = ask(dialer, settings, &login, &question).await;
+fn named(choice: Choice<Server>, seeds: &[Seed]) -> Named {
+    let replies = seeds.iter().filter_map(|seed| Some((&seed.server, seed.reply()?)));
+    let supporters: Vec<_> = replies.filter(|(_, reply)| reply.primary == choice.primary).collect();
+    let seed = supporters.first().map_or(&choice.primary, |(seed, _)| seed).clone();
+    // A seed that names itself needs no check, and the proxy of a hosted cluster might not pass it.
+    let is_seed = supporters.iter().any(|(seed, _)| seed.shares_address(&choice.primary));
+    let seed_ids = supporters.iter().filter(|_| !is_seed).filter_map(|(_, reply)| reply.id).collect();
+    Named { choice, seed, seed_ids }
+}
+
+/// Looks up the host names that seeds have announced, since two spellings of one server are no disagreement.
+pub(crate) async fn resolve_primaries(seeds: &mut [Seed]) {
+    let primaries =
+        seeds.iter_mut().filter_map(|seed| Some(&mut seed.result.as_mut()?.as_mut().ok()?.primary));
+    let lookups = primaries.filter(|primary| primary.addresses.is_empty()).map(|primary| async move {
+        let found = Resolver::default().resolve(&primary.endpoint.host, primary.endpoint.port).await;
+        primary.addresses = found.unwrap_or_default();
+    });
+    join_all(lookups).await;
+}
+
+/// The IDs of the cluster nodes that a server knows; none if it withholds them. Fails if they include none of `seed_ids`:
+/// a cluster keeps naming a dead node's address, which another cluster may have been given.
+pub(crate) async fn members(connection: &MultiplexedConnection, seed_ids: &[Id]) -> Result<Vec<Id>, Aborted> {
+    let list = match query(connection, command!("CLUSTER", "NODES")).await? {
+        Ok(Value::BulkString(list)) => String::from_utf8_lossy(&list).into_owned(),
+        Ok(Value::VerbatimString { text, .. }) => text,
+        Err(error) if !is_withheld(&error) => return Err(error.into()),
+        _ => String::new(),
+    };
+    // The list of a huge cluster is cut to less than a line.
+    let lines = list.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+    let members: Vec<_> = lines.filter_map(|line| Some(Id::of(line.split_once(' ')?.0.as_bytes()))).collect();
+    if members.is_empty() || seed_ids.is_empty() || seed_ids.iter().any(|id| members.contains(id)) {
+        return Ok(members);
     }
-    match reply {
-        Ok(Value::Nil) => {
-            let mut info = Info::default();
-            info.read(
-                &ask(dialer, settings, &login, &command!("INFO", "sentinel")).await.unwrap_or(Value::Nil),
-            );
-            info.redact(&login);
-            let known = if info.groups.is_empty() {
-                String::new()
-            } else {
-                format!(", only {}", info.groups.join(", "))
-            };
-            Err(Failed::misconfigured(format!("it monitors no group named {}{known}", sentinel.group)))
-        }
-        Ok(reply) => redis::from_redis_value::<(String, u16)>(reply)
-            .ok()
-            .and_then(|(host, port)| Endpoint::new(&login.redact(&host), port))
-            .ok_or_else(|| Failed::refused("its reply is not a host and a port".into())),
-        Err(error) if is_unknown_command(&error) => {
-            Err(Failed::misconfigured("it is not a Sentinel; those usually listen on port 26379".into()))
-        }
-        Err(error) => {
-            let failed = Failed::of(&error, &login, true, dialer.resolver.is_unknown);
-            let hint = if failed.is_rejected() {
-                "; a Sentinel's own are set with sentinel_user and sentinel_pass"
-            } else {
-                ""
-            };
-            Err(Failed { reason: format!("{}{hint}", failed.reason).into(), ..failed })
-        }
-    }
-}
-
-/// Reads the marker, which the slot's owner serves and every other node redirects.
-async fn ask_cluster(
-    dialer: &mut Dialer,
-    settings: &Settings,
-    server: &Address,
-    seed: &Endpoint,
-) -> Result<Endpoint, Failed> {
-    match ask(dialer, settings, server, &command!("GET", names::marker(&settings.prefix))).await {
-        Err(error) if !matches!(error.code(), Some("ASK" | "WRONGTYPE")) => redirect(&error, server, seed)
-            .ok_or_else(|| Failed::of(&error, server, true, dialer.resolver.is_unknown)),
-        _ => Ok(seed.clone()),
-    }
-}
-
-/// One command on a connection of its own.
-async fn ask(
-    dialer: &mut Dialer,
-    settings: &Settings,
-    server: &Address,
-    question: &Cmd,
-) -> RedisResult<Value> {
-    let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-    let info = server.with_protocol(ProtocolVersion::RESP2);
-    let mut connected = dialer.connect(&settings.connection, info, config, &Arc::default()).await?;
-    connected.io.run(query(&connected.connection, question.clone())).await?
-}
-
-/// Where a `MOVED` error points, if it came from the server at `from`.
-pub(crate) fn redirect(error: &RedisError, address: &Address, from: &Endpoint) -> Option<Endpoint> {
-    let (_slot, target) = error.detail().filter(|_| error.code() == Some("MOVED"))?.split_once(' ')?;
-    split_endpoint(&address.redact(target), &from.host)
-}
-
-/// Parses `host:port` as servers write it: an IPv6 address may lack brackets, and an empty host means `same_host`.
-fn split_endpoint(text: &str, same_host: &str) -> Option<Endpoint> {
-    let (host, port) = text.rsplit_once(':')?;
-    Endpoint::new(if host.is_empty() { same_host } else { host }, port.parse().ok()?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_tcp_addresses_are_followed() {
-        let (address, from) = (Address::parse("redis://:Zebra@a").unwrap(), Endpoint::new("a", 1).unwrap());
-        for (reply, target) in [
-            ("MOVED 3999 10.0.0.2:6381", Some("10.0.0.2:6381")),
-            ("MOVED 3999 ::1:6381", Some("[::1]:6381")),
-            ("MOVED 3999 :6381", Some("a:6381")),
-            ("MOVED 3999 ?:6381", None),
-            ("MOVED 3999 /run/redis.sock:1", None),
-            ("MOVED 3999 b:0", None),
-            ("MOVED 3999 Zebra:1", None),
-            ("ASK 3999 b:1", None),
-        ] {
-            let parsed = redis::parse_redis_value(format!("-{reply}\r\n").as_bytes());
-            let error = parsed.and_then(Value::extract_error).unwrap_err();
-            assert_eq!(
-                redirect(&error, &address, &from).map(|it| it.to_string()).as_deref(),
-                target,
-                "{reply}"
-            );
-        }
-    }
+    Err(Aborted::Unusable(Failed::away("this address now belongs to another cluster".into())))
 }

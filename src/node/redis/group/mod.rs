@@ -5,4 +5,7 @@
 pub(super) mod confirm;
 pub(super) mod discovery;
 pub(super) mod monitor;
+pub(super) mod poll;
 pub(super) mod replicate;
+pub(super) mod seed;
+pub(super) mod watch;

@@ -1,6 +1,5 @@
-//! Keeps one connection confirmed, and looks for a successor while that fails.
+//! Keeps one connection confirmed.
 
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::FutureExt;
@@ -9,19 +8,10 @@ use redis::RedisResult;
 use tokio::time::Instant as TokioInstant;
 
 use super::confirm::{Kind, Verdict, confirm};
-use super::discovery::Locator;
 use crate::node::redis::handshake::Link;
 use crate::node::redis::settings::Settings;
-use crate::node::topology::Endpoint;
 use crate::protocol::group::{ACK_TIMEOUT, Confirmation, Schedule};
 use crate::protocol::message::ServerMessage;
-
-/// How a connection's server was found.
-#[derive(Clone, Debug)]
-pub(crate) struct Discovered {
-    pub(crate) locator: Arc<Locator>,
-    pub(crate) primary: Endpoint,
-}
 
 /// Why the session should end.
 pub(crate) enum Leave {
@@ -40,7 +30,6 @@ pub(crate) struct Monitor<'a> {
     /// Why the last confirmation failed.
     failure: Option<ServerMessage>,
     job: Option<BoxFuture<'a, RedisResult<Verdict>>>,
-    search: Option<BoxFuture<'a, ()>>,
     blocked_until: TokioInstant,
 }
 
@@ -56,7 +45,6 @@ impl<'a> Monitor<'a> {
             confirmation: Confirmation::default(),
             failure: None,
             job: None,
-            search: None,
             blocked_until: TokioInstant::now(),
         };
         monitor.handle_verdict(first);
@@ -68,6 +56,11 @@ impl<'a> Monitor<'a> {
         self.blocked_until
     }
 
+    /// Whether confirmations suggest that another server may be the primary.
+    pub(crate) fn should_search(&self) -> bool {
+        self.schedule.should_search(self.settings.clock.now())
+    }
+
     /// Requests are about to be sent. Poll before sending them.
     pub(crate) fn before_requests(&mut self, link: &Link) {
         self.schedule.handle_requests(self.settings.clock.now());
@@ -77,7 +70,7 @@ impl<'a> Monitor<'a> {
     /// Starts what is due. Poll afterwards.
     pub(crate) fn tick(&mut self, link: &Link) -> Result<(), Leave> {
         self.confirm_if_due(link);
-        let (settings, now) = (self.settings, self.settings.clock.now());
+        let now = self.settings.clock.now();
         if self.schedule.is_failing(now) {
             let reason = self.failure.clone().unwrap_or_else(|| "the primary does not reply".into());
             self.publish(Some(reason.clone()));
@@ -85,24 +78,11 @@ impl<'a> Monitor<'a> {
                 return Err(Leave::Unconfirmed(reason));
             }
         }
-        match &link.discovered {
-            _ if !self.schedule.should_search(now) => self.search = None,
-            Some(discovered) if self.search.is_none() => {
-                let (Discovered { locator, primary }, address) = (discovered.clone(), link.address.clone());
-                let search =
-                    async move { locator.redirect_to(locator.successor(settings, &address, &primary).await) };
-                self.search = Some(search.boxed());
-            }
-            _ => {}
-        }
         Ok(())
     }
 
     /// Sends a new confirmation and applies a finished one. Must be called before the replies behind it are counted.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Result<(), Leave> {
-        if self.search.take_if(|search| search.poll_unpin(cx).is_ready()).is_some() {
-            return Err(Leave::Replaced);
-        }
         let Some(Poll::Ready(result)) = self.job.as_mut().map(|job| job.poll_unpin(cx)) else {
             return Ok(());
         };

@@ -59,6 +59,9 @@ pub(super) async fn run(
     probe.info.redact(address);
     check_role(connection, settings, address, &probe.info).await?;
     health.log.note_missing(&permissions.missing);
+    if address.topology().confirm.is_none() && !probe.info.replicas.is_empty() {
+        health.log.lacks_confirm = !supports_confirm(connection).await?;
+    }
     health.handle_probe(&probe);
     health.share_lists(&mut probe, &settings.lists_in_use);
     let needs_marker = health.needs_marker();
@@ -116,6 +119,26 @@ pub(super) async fn run(
         client_id,
         confirmation,
     })
+}
+
+/// Fails if the server is a Sentinel.
+pub(super) async fn reject_sentinel(
+    connection: &MultiplexedConnection,
+    settings: &Settings,
+    address: &Address,
+) -> Result<(), Aborted> {
+    let mut info = Info::default();
+    info.read(&query(connection, command!("INFO", "server")).await?.unwrap_or(Value::Nil));
+    check_role(connection, settings, address, &info).await
+}
+
+/// Whether `confirm` could work here, given the right permissions. Hosted services may lack `WAIT`, or emulate replication.
+async fn supports_confirm(connection: &MultiplexedConnection) -> RedisResult<bool> {
+    let commands = [Some(command!("WAIT", 0, 1)), Some(command!("INFO", "stats"))];
+    let [wait, stats] = query_some(connection, commands).await?;
+    let mut info = Info::default();
+    info.read(&stats.and_then(Result::ok).unwrap_or(Value::Nil));
+    Ok(info.syncs().is_some() && !matches!(wait, Some(Err(error)) if error.code() == Some("ERR")))
 }
 
 /// Rejects a Sentinel, and a replica in place of a group's primary.

@@ -23,7 +23,7 @@ pub(crate) struct Failed {
 }
 
 /// Why a handshake ended without a usable connection.
-pub(super) enum Aborted {
+pub(crate) enum Aborted {
     Error(RedisError),
     /// The server works, but cannot serve as this node.
     Unusable(Failed),

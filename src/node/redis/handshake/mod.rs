@@ -14,19 +14,22 @@ use redis::{AsyncConnectionConfig, ProtocolVersion, RedisError};
 
 use self::credentials::Fetch;
 pub(super) use self::exchange::Negotiated;
-pub(super) use self::failure::Failed;
 pub(crate) use self::failure::REJECTED;
-use self::failure::{Aborted, Understood, hello_understood};
+pub(super) use self::failure::{Aborted, Failed};
+use self::failure::{Understood, hello_understood};
 use self::pushes::{Pushes, Subscription};
 use super::address::Address;
 use super::connect::bounds::Unread;
 use super::connect::{Connected, Dialer};
-use super::group::discovery::{Locator, redirect};
-use super::group::monitor::Discovered;
+use super::group::discovery::{Locator, Named, members};
+use super::group::seed::{Server, redirect};
+use super::group::watch::Discovered;
 use super::probe::health::Health;
+use super::query::is_unknown_command;
 use super::settings::Settings;
 use crate::config::LONGEST_CONNECT;
 use crate::protocol::reconnect::Failure;
+use crate::protocol::restart::Id;
 
 /// How many servers one attempt tries, following `MOVED` or news of a successor.
 const MAX_REDIRECTS: usize = 5;
@@ -49,20 +52,36 @@ pub(super) struct Connector {
     dialer: Dialer,
     credentials: Fetch,
     locator: Option<Arc<Locator>>,
-    warned_of_insecure: bool,
+    /// The IDs of the cluster seeds that named the server, one of which it must know.
+    seed_ids: Vec<Id>,
+    /// The IDs of the cluster nodes that the server of the last attempt knew.
+    members: Vec<Id>,
     has_connected: bool,
     /// An error that is not about `HELLO`, since RESP2 got it as well.
     not_about_hello: Option<String>,
 }
 
 impl Connector {
-    pub(super) async fn connect(&mut self, settings: &Settings, health: &mut Health) -> Result<Link, Failed> {
-        if settings.address.is_insecure() && !std::mem::replace(&mut self.warned_of_insecure, true) {
+    /// Also warns of the settings that weaken this node.
+    pub(super) fn new(settings: &Settings) -> Self {
+        let Settings { node, address, delay, .. } = settings;
+        if address.is_insecure() {
             tracing::warn!(
-                safety = true, node = %settings.node, address = %settings.address.name(),
+                safety = true, %node, address = %address.name(),
                 "#insecure: the certificate is not verified, so anyone on the path can read the password and forge grants"
             );
         }
+        if delay.is_none() && address.topology().required_acks().is_some() {
+            tracing::warn!(
+                safety = true, %node, address = %address.name(),
+                "`without_restart_delay` turns off the guarantee of confirm: after a failover, the new primary can grant \
+                 a lock that is still held"
+            );
+        }
+        Self { dialer: Dialer::for_node(address.topology()), ..Self::default() }
+    }
+
+    pub(super) async fn connect(&mut self, settings: &Settings, health: &mut Health) -> Result<Link, Failed> {
         // A provider shows no progress, so only the overall limit applies to it.
         let overall = settings.connect_timeout.unwrap_or(LONGEST_CONNECT);
         let deadline = tokio::time::sleep(overall);
@@ -103,12 +122,18 @@ impl Connector {
         health: &mut Health,
         locator: Arc<Locator>,
     ) -> Result<Link, Failed> {
-        let (mut primary, mut tried) = (locator.primary(settings, address).await?, Vec::new());
+        let mut named = locator.primary(settings, address).await?;
+        let mut primary = named.choice.primary.clone();
+        let mut tried = Vec::new();
         while tried.len() < MAX_REDIRECTS {
-            tried.push(primary.to_string());
-            let (server, unread) = (address.at(&primary), Arc::<Unread>::default());
+            tried.push(address.redact(&primary.to_string()));
+            let server = address.at(&primary.endpoint);
+            let unread = Arc::<Unread>::default();
+            self.dialer.addresses.clone_from(&primary.addresses);
+            self.seed_ids.clone_from(&named.seed_ids);
+            self.members.clear();
             // A frozen primary would hide its successor for a whole timeout. A server that makes progress is not given up, since
-            // the seed that names another may be the one that is out of date.
+            // the seeds that name another may be out of date.
             let overtaken = async {
                 loop {
                     let progress = unread.progress();
@@ -123,30 +148,53 @@ impl Connector {
                 result = self.connect_to(settings, &server, health, &unread) => Ok(result),
                 successor = overtaken => Err(successor),
             };
-            primary = match result {
+            match result {
                 Ok(Ok(link)) => {
-                    settings.node_table.update_group(settings.node, |group| {
-                        group.primary = Some(primary.to_string().into())
-                    });
+                    // A name that has led to the server is no echo of the password, even if it contains it.
+                    let shown = Some(primary.to_string().into());
+                    settings.node_table.update_group(settings.node, |group| group.primary = shown);
+                    locator.handle_connected(named.choice, std::mem::take(&mut self.members));
                     return Ok(Link { discovered: Some(Discovered { locator, primary }), ..link });
                 }
-                Ok(Err((failed, error))) => match error.and_then(|error| redirect(&error, address, &primary))
-                {
-                    Some(owner) if address.topology().is_cluster() => owner,
-                    _ => {
-                        return Err(Failed {
-                            reason: format!("primary {primary}: {}", failed.reason).into(),
-                            ..failed
-                        });
+                Ok(Err((failed, error))) => match error.and_then(|error| redirect(&error, &primary)) {
+                    // Only a server that is known to be in the seeds' cluster may lead the client on.
+                    Some(owner) if !self.seed_ids.is_empty() && !self.members.is_empty() => primary = owner,
+                    Some(_) if address.topology().is_cluster() => {
+                        let failed = Failed::away("it does not own the slot".into());
+                        return Err(self.explain(failed, &primary, &named, address));
                     }
+                    _ => return Err(self.explain(failed, &primary, &named, address)),
                 },
-                Err(successor) => successor,
-            };
+                Err(successor) => {
+                    primary = successor.choice.primary.clone();
+                    named = successor;
+                }
+            }
         }
         Err(Failed::away(format!(
             "redirect loop: the servers disagree on the primary ({})",
             tried.join(" → ")
         )))
+    }
+
+    /// Adds who named the `primary`, and what to do if this client has never been able to reach a server of the group.
+    fn explain(&self, failed: Failed, primary: &Server, named: &Named, address: &Address) -> Failed {
+        let primary = address.redact(&primary.to_string());
+        let mut reason = format!("primary {primary}, announced by {}: {}", named.seed, failed.reason);
+        if !self.has_connected && !self.dialer.is_accepted {
+            let settings = if address.topology().is_cluster() {
+                "cluster-announce-ip and cluster-announce-port"
+            } else {
+                "replica-announce-ip and replica-announce-port, and the address in `sentinel monitor`"
+            };
+            let scheme = if address.is_tls() { "rediss" } else { "redis" };
+            let confirm = address.topology().confirm.unwrap_or(1);
+            reason += &format!(
+                " (if the server runs, but clients need another address for it, as with published container ports: set \
+                 {settings}, or give the primary as {scheme}://HOST:PORT?confirm={confirm})"
+            );
+        }
+        Failed { reason: reason.into(), ..failed }
     }
 
     /// Connects to one server. A failure comes with the server's error, if there was one.
@@ -203,6 +251,10 @@ impl Connector {
             let (info, config) = (address.with_protocol(protocol), config(settings, pushes.as_ref()));
             let mut connected = match self.dialer.connect(&settings.connection, info, config, unread).await {
                 Ok(connected) => connected,
+                Err(error) if address.database() != 0 && lacks_select(&error) => {
+                    self.reject_sentinel(settings, address, unread).await?;
+                    return Err(error.into());
+                }
                 Err(error) => match hello_understood(&error, address.has_password()) {
                     _ if pushes.is_none() => break error,
                     Understood::Yes => break error,
@@ -213,6 +265,9 @@ impl Connector {
                     }
                 },
             };
+            if address.topology().is_cluster() {
+                self.members = connected.io.run(members(&connected.connection, &self.seed_ids)).await?;
+            }
             let exchange = exchange::run(
                 &connected.connection,
                 settings,
@@ -242,6 +297,25 @@ impl Connector {
         }
         Err(error.into())
     }
+
+    /// Fails if the server is a Sentinel. Those have no databases, so the handshake has ended before it could notice.
+    async fn reject_sentinel(
+        &mut self,
+        settings: &Settings,
+        address: &Address,
+        unread: &Arc<Unread>,
+    ) -> Result<(), Aborted> {
+        let (user, password) = address.credentials();
+        let info = address.with_login(user, password).with_protocol(ProtocolVersion::RESP2);
+        let mut connected =
+            self.dialer.connect(&settings.connection, info, config(settings, None), unread).await?;
+        connected.io.run(exchange::reject_sentinel(&connected.connection, settings, address)).await
+    }
+}
+
+/// Whether the server does not know `SELECT`.
+fn lacks_select(error: &RedisError) -> bool {
+    is_unknown_command(error) && error.to_string().contains("SELECT")
 }
 
 fn config(settings: &Settings, pushes: Option<&Arc<Pushes>>) -> AsyncConnectionConfig {

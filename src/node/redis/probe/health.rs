@@ -242,8 +242,9 @@ impl Health {
     fn keep_replicas(&mut self, probe: &Probe) {
         let info = &probe.info;
         if info.role.is_none() {
-            if probe.forbidden.contains(&"INFO") && self.node_table.group(self.node).confirm.is_none() {
-                self.log.unknown_replicas();
+            let is_forbidden = probe.forbidden.contains(&"INFO");
+            if (probe.whole || is_forbidden) && self.node_table.group(self.node).confirm.is_none() {
+                self.log.unknown_replicas(is_forbidden);
             }
             return;
         }
@@ -252,7 +253,7 @@ impl Health {
             group.confirm
         });
         if confirm.flatten().is_none() && info.role == Some(Role::Primary) {
-            self.log.unconfirmed_replicas(info.replicas.len());
+            self.log.unconfirmed_replicas(info);
         }
     }
 

@@ -7,7 +7,7 @@ use redis::Value;
 
 use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, NativeDelete};
-use crate::node::redis::sanitize::word;
+use crate::node::redis::sanitize::{shown, word};
 use crate::protocol::restart::Role;
 use crate::registry::Replica;
 
@@ -171,8 +171,10 @@ fn attribute<'a>(line: &'a str, name: &str) -> Option<&'a str> {
 fn replica(line: &str) -> Replica {
     let [ip, port, state, offset, lag] =
         ["ip", "port", "state", "offset", "lag"].map(|name| attribute(line, name).unwrap_or("?"));
+    let address = if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") };
     Replica {
-        address: word(&if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }),
+        address: word(&address),
+        announced: shown(&address),
         // A replica is listed as online while it still loads the snapshot.
         is_syncing: state != "online" || offset == "0",
         is_silent: lag.parse().is_ok_and(|lag: u64| lag > MAX_REPLICA_LAG),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::info::Info;
 use super::reading::{MarkerValue, Probe};
 use crate::metrics;
 use crate::node::redis::permissions::lost;
@@ -25,6 +26,8 @@ pub(crate) struct Log {
     /// Whether the node had no vote after the last probe.
     is_excluded: bool,
     warned_of_replicas: bool,
+    /// The server is known to lack a command that `confirm` needs.
+    pub(crate) lacks_confirm: bool,
 }
 
 impl Log {
@@ -41,6 +44,7 @@ impl Log {
             unmarked,
             is_excluded,
             warned_of_replicas,
+            lacks_confirm: false,
         }
     }
 
@@ -76,24 +80,34 @@ impl Log {
     }
 
     /// Warns once about a primary with replicas whose address has no `confirm`.
-    pub(super) fn unconfirmed_replicas(&mut self, replicas: usize) {
-        if replicas > 0 && !std::mem::replace(&mut self.warned_of_replicas, true) {
-            tracing::warn!(
-                safety = true, node = %self.node, address = %self.address, replicas,
-                "this node has replicas, so a failover can give a lock two holders: add confirm={} to the query of its \
-                 address, or confirm=0 to accept the risk",
-                replicas.div_ceil(2)
-            );
+    pub(super) fn unconfirmed_replicas(&mut self, info: &Info) {
+        let replicas = info.replicas.len();
+        if replicas == 0 || std::mem::replace(&mut self.warned_of_replicas, true) {
+            return;
         }
+        let advice = if self.lacks_confirm || info.replication.is_none() {
+            "this server does not support confirm; use fencing, and add confirm=0 to the query of its address"
+                .into()
+        } else {
+            format!("add confirm={} to the query of its address, or confirm=0", replicas.div_ceil(2))
+        };
+        tracing::warn!(
+            safety = true, node = %self.node, address = %self.address, replicas,
+            "this node has replicas, so a failover can give a lock two holders: {advice} to accept the risk"
+        );
     }
 
-    /// Warns once about a server that withholds `INFO`, and whose address has no `confirm`.
-    pub(super) fn unknown_replicas(&mut self) {
+    /// Warns once about a server that does not report its replication, and whose address has no `confirm`.
+    pub(super) fn unknown_replicas(&mut self, is_info_forbidden: bool) {
+        let advice = if is_info_forbidden {
+            "allow INFO, or add confirm=0 to the query of its address if it has none"
+        } else {
+            "its INFO hides replication; add confirm=0 to the query of its address to accept the risk"
+        };
         if !std::mem::replace(&mut self.warned_of_replicas, true) {
             tracing::warn!(
                 safety = true, node = %self.node, address = %self.address,
-                "cannot check this node for replicas, with which a failover can give a lock two holders: allow INFO, or \
-                 add confirm=0 to the query of its address if it has none"
+                "cannot check this node for replicas, with which a failover can give a lock two holders: {advice}"
             );
         }
     }

@@ -20,6 +20,7 @@ use self::liveness::{Liveness, Silence};
 use self::refresh::Change;
 use super::group::monitor::{Leave, Monitor};
 use super::group::replicate::Replicator;
+use super::group::watch::Watch;
 use super::handshake::Link;
 use super::handshake::pushes::Subscription;
 use super::pipeline::late_extensions::LateExtensions;
@@ -99,6 +100,8 @@ pub(super) struct Session<'a> {
     monitor: Option<Monitor<'a>>,
     /// Likewise.
     replicator: Option<Replicator<'a>>,
+    /// Only for a primary that seeds have named.
+    watch: Option<Watch<'a>>,
     liveness: Liveness,
     coalescing: Coalescing,
     changes: BoxStream<'a, Change>,
@@ -139,6 +142,7 @@ impl<'a> Session<'a> {
             prober: Prober::new(settings, health, old_connections, connection.clone(), negotiated.tracked),
             monitor,
             replicator: Replicator::new(settings),
+            watch: link.discovered.clone().map(|discovered| Watch::new(settings, discovered)),
             liveness: Liveness::new(settings.connection.probe_interval, now),
             coalescing: Coalescing::default(),
             changes: refresh::changes(settings, &link),
@@ -179,6 +183,9 @@ impl<'a> Session<'a> {
         self.poll_prober(cx)?;
         if let Some(replicator) = &mut self.replicator {
             replicator.poll(&self.link, cx);
+        }
+        if self.watch.as_mut().is_some_and(|watch| watch.poll_replaced(cx)) {
+            return Err(Leave::Replaced.into());
         }
         if callers_gone && self.pipeline.waiting_since().is_none() { Err(Ended::ClientGone) } else { Ok(()) }
     }
@@ -313,6 +320,9 @@ impl<'a> Session<'a> {
         self.prober.tick(now, self.pipeline.capabilities);
         if let Some(monitor) = &mut self.monitor {
             monitor.tick(&self.link)?;
+        }
+        if let Some(watch) = &mut self.watch {
+            watch.tick(&self.link.address, self.monitor.as_ref().is_some_and(Monitor::should_search));
         }
         match self.changes.poll_next_unpin(cx) {
             Poll::Ready(Some(Change::NameMoved)) => {

@@ -1,0 +1,263 @@
+//! Asks one Sentinel or cluster node for a group's primary.
+//!
+//! The `redis` crate's own Sentinel and cluster clients are not used, because they bypass the limits on replies and resend
+//! commands to other servers.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::{AsyncConnectionConfig, Cmd, ProtocolVersion, RedisError, RedisResult, Value};
+
+use crate::config::ConnectionOptions;
+use crate::node::redis::address::Address;
+use crate::node::redis::connect::Dialer;
+use crate::node::redis::handshake::Failed;
+use crate::node::redis::names;
+use crate::node::redis::probe::info::Info;
+use crate::node::redis::query::{Response, command, is_unknown_command, query_some};
+use crate::node::topology::{Endpoint, Sentinel};
+use crate::protocol::restart::Id;
+
+/// A seed or a primary.
+#[derive(Clone, Debug)]
+pub(crate) struct Server {
+    pub(crate) endpoint: Endpoint,
+    /// Where to connect. Empty if the host is a name that has not been resolved.
+    pub(crate) addresses: Vec<SocketAddr>,
+    /// Whether its name also leads to other servers.
+    is_one_of_several: bool,
+    /// Its cluster node ID, if it is a seed that has named itself.
+    id: Option<Id>,
+}
+
+impl Server {
+    pub(crate) fn new(endpoint: Endpoint) -> Self {
+        let address = endpoint.host.parse().ok().map(|ip| SocketAddr::new(ip, endpoint.port));
+        Self { addresses: address.into_iter().collect(), endpoint, is_one_of_several: false, id: None }
+    }
+
+    /// The servers behind a name. One IPv4 and one IPv6 address are taken for the same server, which must not vote twice.
+    pub(super) fn behind(endpoint: &Endpoint, addresses: Vec<SocketAddr>) -> Vec<Self> {
+        let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
+        let is_one_of_several = ipv4 > 1 || addresses.len() - ipv4 > 1;
+        let server = |addresses| Self { endpoint: endpoint.clone(), addresses, is_one_of_several, id: None };
+        if is_one_of_several {
+            addresses.into_iter().map(|address| server(vec![address])).collect()
+        } else {
+            vec![server(addresses)]
+        }
+    }
+
+    pub(super) fn shares_address(&self, other: &Self) -> bool {
+        self.addresses.iter().any(|address| other.addresses.contains(address))
+    }
+
+    /// The host and port that lead to this server only.
+    pub(crate) fn own_endpoint(&self) -> Endpoint {
+        match self.addresses.first().filter(|_| self.is_one_of_several) {
+            Some(address) => Endpoint { host: address.ip().to_string(), port: address.port() },
+            None => self.endpoint.clone(),
+        }
+    }
+}
+
+/// Seeds may spell one server's address differently, and the proxies behind a hosted cluster's name all claim the slot.
+impl PartialEq for Server {
+    fn eq(&self, other: &Self) -> bool {
+        let have_other_ids = self.id.zip(other.id).is_some_and(|(mine, theirs)| mine != theirs);
+        self.shares_address(other) || (self.endpoint == other.endpoint && !have_other_ids)
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.own_endpoint().fmt(f)
+    }
+}
+
+/// What a seed says. A field is `None` if it does not apply, or the seed withholds it.
+#[derive(Clone, Debug)]
+pub(crate) struct Reply {
+    pub(crate) primary: Server,
+    /// A Sentinel's configuration epoch for the group.
+    pub(crate) epoch: Option<u64>,
+    /// How long a Sentinel takes to declare the primary down.
+    pub(crate) down_after: Option<Duration>,
+    /// A cluster node's own ID.
+    pub(crate) id: Option<Id>,
+    /// A remembered replica's present and previous replication ID.
+    pub(crate) histories: [Option<Arc<str>>; 2],
+}
+
+/// What is needed to ask the seeds of one node.
+#[derive(Clone, Copy)]
+pub(crate) struct Asker<'a> {
+    /// With the current credentials.
+    pub(crate) address: &'a Address,
+    pub(crate) options: &'a ConnectionOptions,
+    pub(crate) prefix: &'a [u8],
+    /// For a name lookup, and again for a seed's reply.
+    pub(crate) timeout: Duration,
+}
+
+impl Asker<'_> {
+    pub(super) async fn ask(self, seed: &Server, is_configured: bool) -> Result<Reply, Failed> {
+        let discovery = self.address.topology().discovery.as_ref();
+        let asked = async {
+            match discovery.and_then(|discovery| discovery.sentinel.as_ref()) {
+                Some(sentinel) => self.ask_sentinel(seed, sentinel).await,
+                None => self.ask_cluster(seed, is_configured).await,
+            }
+        };
+        let timed_out = |_| Err(Failed::away(format!("no reply within {:?}", self.timeout)));
+        tokio::time::timeout(self.timeout, asked).await.unwrap_or_else(timed_out)
+    }
+
+    /// Sentinels without credentials of their own are asked without any, and then with those of the data servers.
+    async fn ask_sentinel(self, seed: &Server, sentinel: &Sentinel) -> Result<Reply, Failed> {
+        let ask = async |login: &Address| {
+            let questions = ["GET-MASTER-ADDR-BY-NAME", "MASTER"];
+            let questions = questions.map(|question| Some(command!("SENTINEL", question, &sentinel.group)));
+            let [primary, state] = self.send(seed, login, questions).await?;
+            RedisResult::Ok((primary.unwrap_or(Ok(Value::Nil))?, value(state)))
+        };
+        let mut login = self.address.with_login(sentinel.user.as_deref(), sentinel.password.as_deref());
+        let mut replies = ask(&login).await;
+        if replies.as_ref().is_err_and(|error| error.code() == Some("NOAUTH")) && self.address.has_password()
+        {
+            let (user, password) = self.address.credentials();
+            login = self.address.with_login(user, password);
+            replies = ask(&login).await;
+        }
+        let (primary, state) = replies.map_err(|error| sentinel_failure(&error, &login))?;
+        if primary == Value::Nil {
+            let listed = self.send(seed, &login, [Some(command!("INFO", "sentinel"))]).await;
+            let mut info = Info::default();
+            info.read(&value(listed.ok().and_then(|[listed]| listed)));
+            info.redact(&login);
+            let known = if info.groups.is_empty() {
+                String::new()
+            } else {
+                format!(", only {}", info.groups.join(", "))
+            };
+            return Err(Failed::misconfigured(format!(
+                "it monitors no group named {}{known}",
+                sentinel.group
+            )));
+        }
+        let primary = redis::from_redis_value::<(String, u16)>(primary)
+            .ok()
+            .and_then(|(host, port)| Endpoint::new(&host, port))
+            .ok_or_else(|| Failed::refused("its reply is not a host and a port".into()))?;
+        let state: HashMap<String, String> = redis::from_redis_value(state).unwrap_or_default();
+        let number = |field: &str| state.get(field)?.parse().ok();
+        Ok(Reply {
+            primary: Server::new(primary),
+            epoch: number("config-epoch"),
+            down_after: number("down-after-milliseconds").map(Duration::from_millis),
+            id: None,
+            histories: Default::default(),
+        })
+    }
+
+    /// Reads the marker, which the slot's owner serves and every other node redirects.
+    async fn ask_cluster(self, seed: &Server, is_configured: bool) -> Result<Reply, Failed> {
+        let failed = |error| Failed::of(&error, self.address, true, false);
+        let questions = [
+            Some(command!("GET", names::marker(self.prefix))),
+            Some(command!("CLUSTER", "MYID")),
+            (!is_configured).then(|| command!("INFO", "replication")),
+        ];
+        let [marker, id, replication] = self.send(seed, self.address, questions).await.map_err(failed)?;
+        let id = match value(id) {
+            Value::BulkString(id) => Some(Id::of(&id)),
+            _ => None,
+        };
+        let primary = match marker {
+            Some(Err(error)) if !matches!(error.code(), Some("ASK" | "WRONGTYPE")) => {
+                redirect(&error, seed).ok_or_else(|| failed(error))?
+            }
+            _ => Server { id, ..seed.clone() },
+        };
+        let mut info = Info::default();
+        info.read(&value(replication));
+        info.redact(self.address);
+        Ok(Reply { primary, epoch: None, down_after: None, id, histories: [info.replication, info.former] })
+    }
+
+    /// One round trip on a connection of its own.
+    async fn send<const N: usize>(
+        self,
+        seed: &Server,
+        login: &Address,
+        commands: [Option<Cmd>; N],
+    ) -> RedisResult<[Option<Response>; N]> {
+        let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+        let info = login.at(&seed.endpoint).with_protocol(ProtocolVersion::RESP2);
+        let mut dialer = Dialer::for_node(login.topology());
+        dialer.addresses.clone_from(&seed.addresses);
+        let mut connected = dialer.connect(self.options, info, config, &Arc::default()).await?;
+        connected.io.run(query_some(&connected.connection, commands)).await
+    }
+}
+
+/// The reply to an optional question; nil if there is none.
+fn value(response: Option<Response>) -> Value {
+    response.and_then(Result::ok).unwrap_or(Value::Nil)
+}
+
+fn sentinel_failure(error: &RedisError, login: &Address) -> Failed {
+    if is_unknown_command(error) {
+        return Failed::misconfigured("it is not a Sentinel; those usually listen on port 26379".into());
+    }
+    let failed = Failed::of(error, login, true, false);
+    let hint = if failed.is_rejected() {
+        "; a Sentinel's own are set with sentinel_user and sentinel_pass"
+    } else {
+        ""
+    };
+    Failed { reason: format!("{}{hint}", failed.reason).into(), ..failed }
+}
+
+/// Where a `MOVED` error of the server `from` points.
+pub(crate) fn redirect(error: &RedisError, from: &Server) -> Option<Server> {
+    let (_slot, target) = error.detail().filter(|_| error.code() == Some("MOVED"))?.split_once(' ')?;
+    Endpoint::announced(target, &from.own_endpoint().host).map(Server::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_tcp_addresses_are_followed() {
+        let from = Server::new(Endpoint::new("a", 1).unwrap());
+        for (reply, target) in [
+            ("MOVED 3999 10.0.0.2:6381", Some("10.0.0.2:6381")),
+            ("MOVED 3999 ::1:6381", Some("[::1]:6381")),
+            ("MOVED 3999 :6381", Some("a:6381")),
+            ("MOVED 3999 ?:6381", None),
+            ("MOVED 3999 /run/redis.sock:1", None),
+            ("MOVED 3999 b:0", None),
+            ("ASK 3999 b:1", None),
+        ] {
+            let parsed = redis::parse_redis_value(format!("-{reply}\r\n").as_bytes());
+            let error = parsed.and_then(Value::extract_error).unwrap_err();
+            assert_eq!(redirect(&error, &from).map(|it| it.to_string()).as_deref(), target, "{reply}");
+        }
+    }
+
+    #[test]
+    fn a_dual_stack_host_is_one_server() {
+        let servers = |addresses: &[&str]| {
+            let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
+            let servers = Server::behind(&Endpoint::new("a", 1).unwrap(), addresses);
+            servers.iter().map(Server::to_string).collect::<Vec<_>>()
+        };
+        assert_eq!(servers(&["10.0.0.1:1", "[::1]:1"]), ["a:1"]);
+        assert_eq!(servers(&["10.0.0.1:1", "10.0.0.2:1"]), ["10.0.0.1:1", "10.0.0.2:1"]);
+    }
+}

@@ -1,0 +1,69 @@
+//! Keeps asking the seeds whether a connection's server is still the primary (rule G6).
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::time::Instant as TokioInstant;
+
+use super::discovery::{Locator, Named};
+use super::seed::Server;
+use crate::node::redis::address::Address;
+use crate::node::redis::settings::Settings;
+use crate::protocol::group::discovery::recheck_pause;
+
+/// How a connection's server was found.
+#[derive(Clone, Debug)]
+pub(crate) struct Discovered {
+    pub(crate) locator: Arc<Locator>,
+    pub(crate) primary: Server,
+}
+
+/// The searches of one connection.
+pub(crate) struct Watch<'a> {
+    settings: &'a Settings,
+    discovered: Discovered,
+    connected: TokioInstant,
+    last_check: TokioInstant,
+    is_failing: bool,
+    search: Option<BoxFuture<'a, Option<Named>>>,
+}
+
+impl<'a> Watch<'a> {
+    pub(crate) fn new(settings: &'a Settings, discovered: Discovered) -> Self {
+        let now = TokioInstant::now();
+        Self { settings, discovered, connected: now, last_check: now, is_failing: false, search: None }
+    }
+
+    /// Searches without end while the primary `is_failing`, and otherwise now and then. Poll afterwards.
+    pub(crate) fn tick(&mut self, address: &Address, is_failing: bool) {
+        if std::mem::replace(&mut self.is_failing, is_failing) != is_failing {
+            self.search = None;
+        }
+        let is_due = self.last_check.elapsed() >= recheck_pause(self.last_check - self.connected);
+        if self.search.is_some() || !(is_failing || is_due) {
+            return;
+        }
+        let settings = self.settings;
+        let Discovered { locator, primary } = self.discovered.clone();
+        let address = address.clone();
+        self.search = Some(if is_failing {
+            async move { Some(locator.successor(settings, &address, &primary).await) }.boxed()
+        } else {
+            async move { locator.recheck(settings, &address, &primary).await }.boxed()
+        });
+    }
+
+    /// Whether another server is the primary. The next connection then goes there.
+    pub(crate) fn poll_replaced(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(Poll::Ready(named)) = self.search.as_mut().map(|search| search.poll_unpin(cx)) else {
+            return false;
+        };
+        self.search = None;
+        self.last_check = TokioInstant::now();
+        let Some(named) = named else { return false };
+        self.discovered.locator.redirect_to(named);
+        true
+    }
+}

@@ -1,0 +1,199 @@
+//! Chooses a group's primary from the replies of its seeds (rule G6).
+//!
+//! A confirmation proves that a server is the primary of *some* group. Only the seeds tie it to the configured one, and
+//! any of them may be out of date: it can name an address that has since been given to another group. So the seeds vote.
+
+use std::time::Duration;
+
+/// One seed's reply. `P` identifies a server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Vote<P> {
+    pub primary: P,
+    /// A Sentinel's configuration epoch, which each failover raises.
+    pub epoch: Option<u64>,
+    /// Whether the seed is part of the node's address. Otherwise it is a replica that the client remembers.
+    pub is_configured: bool,
+    /// Whether the seed failed the check that it is in the same cluster as the last primary.
+    pub is_foreign: bool,
+}
+
+/// The primary that a search has chosen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Choice<P> {
+    pub primary: P,
+    /// The highest epoch under which it was named.
+    pub epoch: Option<u64>,
+    /// Whether more than half of the configured seeds named it.
+    pub has_majority: bool,
+}
+
+/// The state of a search.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict<P> {
+    Chosen(Choice<P>),
+    /// The awaited seeds could still change the result.
+    Pending,
+    /// Several servers have the same support. Choosing one could split the clients between two groups.
+    Tied,
+    /// No vote counts.
+    NoVotes,
+}
+
+impl<P: PartialEq> Vote<P> {
+    /// Whether this vote contradicts what the client knew when it chose the `last` primary.
+    pub fn is_suspect(&self, last: Option<&Choice<P>>) -> bool {
+        let is_outdated = |last: &Choice<P>| self.primary != last.primary && is_older(self.epoch, last.epoch);
+        self.is_foreign || last.is_some_and(is_outdated)
+    }
+}
+
+impl<P: PartialEq> Choice<P> {
+    /// Whether to leave the `current` primary for this one although it still works. A minority of the seeds needs proof of
+    /// a later failover, or one stale seed could move the client whenever the others are down.
+    pub fn replaces(&self, current: &Self) -> bool {
+        self.primary != current.primary && (self.has_majority || is_older(current.epoch, self.epoch))
+    }
+}
+
+fn is_older(epoch: Option<u64>, other: Option<u64>) -> bool {
+    epoch.zip(other).is_some_and(|(epoch, other)| epoch < other)
+}
+
+/// Decides a search in which `awaited` seeds have neither replied nor failed. The address has `configured` seeds in all.
+///
+/// A majority of the configured seeds always wins, so that a client can leave a foreign group or follow a rebuilt one.
+/// Otherwise suspect votes are dropped, and the most votes win, then the highest epoch.
+pub fn decide<P: PartialEq + Clone>(
+    votes: &[Vote<P>],
+    configured: usize,
+    awaited: usize,
+    last: Option<&Choice<P>>,
+) -> Verdict<P> {
+    let of_configured = rank(votes.iter().filter(|vote| vote.is_configured));
+    if let Some(leader) = of_configured.first().filter(|leader| 2 * leader.votes > configured) {
+        return Verdict::Chosen(leader.choice(true));
+    }
+    let ranking = rank(votes.iter().filter(|vote| !vote.is_suspect(last)));
+    let Some((leader, rivals)) = ranking.split_first() else {
+        return if awaited > 0 { Verdict::Pending } else { Verdict::NoVotes };
+    };
+    let is_ahead =
+        |rival: &Candidate<'_, P>| leader.votes > rival.votes || is_older(rival.epoch, leader.epoch);
+    if awaited > 0 && leader.votes <= rivals.first().map_or(0, |rival| rival.votes) + awaited {
+        Verdict::Pending
+    } else if rivals.iter().all(is_ahead) {
+        Verdict::Chosen(leader.choice(false))
+    } else {
+        Verdict::Tied
+    }
+}
+
+/// A server with the votes for it.
+struct Candidate<'a, P> {
+    primary: &'a P,
+    votes: usize,
+    epoch: Option<u64>,
+}
+
+impl<P: Clone> Candidate<'_, P> {
+    fn choice(&self, has_majority: bool) -> Choice<P> {
+        Choice { primary: self.primary.clone(), epoch: self.epoch, has_majority }
+    }
+}
+
+/// The named servers, the best supported first.
+fn rank<'a, P: PartialEq>(votes: impl Iterator<Item = &'a Vote<P>>) -> Vec<Candidate<'a, P>> {
+    let mut ranking: Vec<Candidate<'a, P>> = Vec::new();
+    for vote in votes {
+        match ranking.iter_mut().find(|candidate| *candidate.primary == vote.primary) {
+            Some(candidate) => {
+                candidate.votes += 1;
+                candidate.epoch = candidate.epoch.max(vote.epoch);
+            }
+            None => ranking.push(Candidate { primary: &vote.primary, votes: 1, epoch: vote.epoch }),
+        }
+    }
+    ranking.sort_by_key(|candidate| std::cmp::Reverse((candidate.votes, candidate.epoch)));
+    ranking
+}
+
+/// How long a search waits for the other seeds after the first vote that counts, if each has `timeout` to reply.
+pub fn straggler_wait(timeout: Duration) -> Duration {
+    (timeout / 2).min(Duration::from_secs(1))
+}
+
+/// The pause until the seeds are asked again about a primary that works, on a connection of this `age`.
+///
+/// Only a new connection can reach a foreign server, and the seeds then take a failover's time to name another. With
+/// Sentinel's default of 30 s, the client leaves before the successor's grants count. Later checks are rare, to spare the
+/// seeds.
+pub fn recheck_pause(age: Duration) -> Duration {
+    (age / 16).clamp(Duration::from_secs(1), Duration::from_secs(30))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn vote(primary: char, epoch: impl Into<Option<u64>>) -> Vote<char> {
+        Vote { primary, epoch: epoch.into(), is_configured: true, is_foreign: false }
+    }
+
+    fn choice(primary: char, epoch: impl Into<Option<u64>>, has_majority: bool) -> Choice<char> {
+        Choice { primary, epoch: epoch.into(), has_majority }
+    }
+
+    /// In no order of the replies does one seed of three decide, whatever its epoch. The third is not awaited needlessly.
+    #[test]
+    fn a_majority_decides_at_once() {
+        let (ours, stale) = (vote('a', 1), vote('x', 9));
+        let chosen = Verdict::Chosen(choice('a', 1, true));
+        assert_eq!(decide(std::slice::from_ref(&stale), 3, 2, None), Verdict::Pending);
+        assert_eq!(decide(&[stale.clone(), ours.clone()], 3, 1, None), Verdict::Pending);
+        assert_eq!(decide(&[stale, ours.clone(), ours.clone()], 3, 0, None), chosen);
+        assert_eq!(decide(&[ours.clone(), ours], 3, 1, None), chosen);
+    }
+
+    #[test]
+    fn only_a_later_epoch_breaks_a_tie() {
+        let tie = |first: Option<u64>, second: Option<u64>| {
+            decide(&[vote('a', first), vote('b', second)], 3, 0, None)
+        };
+        assert_eq!(tie(Some(1), Some(2)), Verdict::Chosen(choice('b', 2, false)));
+        for (first, second) in [(Some(1), Some(1)), (None, Some(1)), (None, None)] {
+            assert_eq!(tie(first, second), Verdict::Tied);
+        }
+    }
+
+    #[test]
+    fn suspect_votes_count_only_in_a_majority() {
+        let last = choice('a', 5, true);
+        for suspect in [vote('x', 4), Vote { is_foreign: true, ..vote('x', None) }] {
+            let votes = [suspect.clone(), suspect];
+            assert_eq!(decide(&votes[..1], 3, 0, Some(&last)), Verdict::NoVotes);
+            assert!(matches!(
+                decide(&votes, 3, 0, Some(&last)),
+                Verdict::Chosen(Choice { primary: 'x', .. })
+            ));
+        }
+        assert_eq!(decide(&[vote('a', 0)], 3, 0, Some(&last)), Verdict::Chosen(choice('a', 0, false)));
+    }
+
+    /// Remembered replicas stand in for a hung seed, but cannot outvote the configured ones.
+    #[test]
+    fn remembered_replicas_are_no_majority() {
+        let replica = Vote { is_configured: false, ..vote('b', None) };
+        let votes = [replica.clone(), replica, vote('a', None)];
+        assert_eq!(decide(&votes[..2], 1, 1, None), Verdict::Chosen(choice('b', None, false)));
+        assert_eq!(decide(&votes, 1, 0, None), Verdict::Chosen(choice('a', None, true)));
+    }
+
+    #[test]
+    fn a_working_primary_yields_to_a_majority_or_a_later_epoch() {
+        let current = choice('a', 5, false);
+        assert!(choice('b', 0, true).replaces(&current) && choice('b', 6, false).replaces(&current));
+        for other in [choice('b', 5, false), choice('b', None, false), choice('a', 6, true)] {
+            assert!(!other.replaces(&current), "{other:?}");
+        }
+    }
+}
