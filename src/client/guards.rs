@@ -95,8 +95,12 @@ pub(super) async fn release_all(locks: Vec<LockGuard>) -> Result<(), ReleaseErro
 }
 
 /// Implements [`Guard`], and its methods as inherent ones, for a struct with the field `locks: Vec<LockGuard>`.
+/// `ignores_loss` tells for a guard whether its release succeeds even if the lock is gone.
 macro_rules! impl_guard {
     ($name:ident) => {
+        impl_guard!($name, ignores_loss: |_| false);
+    };
+    ($name:ident, ignores_loss: $ignores_loss:expr) => {
         impl $name {
             /// The remaining validity, or zero once the lock is lost. See [`LockGuard::remaining`].
             pub fn remaining(&self) -> std::time::Duration {
@@ -120,7 +124,13 @@ macro_rules! impl_guard {
 
             /// Releases the lock. Errors and cancellation are those of [`LockGuard::release`].
             pub async fn release(self) -> Result<(), $crate::ReleaseError> {
-                $crate::client::guards::release_all(self.locks).await
+                use $crate::ReleaseError::{Expired, TakenOver};
+                let ignores_loss: fn(&Self) -> bool = $ignores_loss;
+                let ignores_loss = ignores_loss(&self);
+                match $crate::client::guards::release_all(self.locks).await {
+                    Err(Expired { .. } | TakenOver { .. }) if ignores_loss => Ok(()),
+                    released => released,
+                }
             }
         }
 

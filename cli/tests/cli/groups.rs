@@ -46,6 +46,16 @@ fn nodes_and_doctor_explain_a_sentinel_group() {
 }
 
 #[test]
+fn a_job_says_that_it_waits_for_a_missing_replica() {
+    let group = Group::start(2, 0);
+    let urls = [format!("{}?confirm=1", group[0].url())];
+    let args = ["--no-restart-delay", "run", "--once", "1", "--attempts", "1", "job", "--", "echo", "ran"];
+    let output = run_to_end(cli_with(&urls, &args));
+    assert_eq!((code(&output), out(&output).trim()), (0, "ran"), "{output:?}");
+    assert!(err(&output).contains("waiting for its start to be recorded"), "{output:?}");
+}
+
+#[test]
 fn a_cluster_slot_is_a_healthy_node() {
     let Some(cluster) = Sharded::start() else { return };
     let urls = [format!("{}?confirm=1", cluster.url())];

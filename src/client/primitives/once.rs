@@ -289,6 +289,7 @@ impl OnceRequest {
                         locks: lock.into_iter().collect(),
                         job: job.into(),
                         has_failure_reason: AtomicBool::new(false),
+                        met_failover: AtomicBool::new(false),
                     }));
                 }
                 Step::End(end) => {
@@ -423,6 +424,8 @@ pub struct OnceGuard {
     locks: Vec<LockGuard>,
     job: Box<Job>,
     has_failure_reason: AtomicBool,
+    /// See [`Job::met_failover`].
+    met_failover: AtomicBool,
 }
 
 impl OnceGuard {
@@ -453,6 +456,7 @@ impl OnceGuard {
             let replies = exchange(shared, batch.clone()).await;
             step = job.handle_replies(&replies, context(shared, self.remaining()));
         }
+        self.met_failover.fetch_or(job.met_failover(), Ordering::Relaxed);
         let recorded = step == Step::End(End::Finished { recorded: true });
         if succeeded && !recorded {
             tracing::warn!(key = %self.locks[0].key(), "too few nodes recorded the job as done: it may run again");
@@ -471,4 +475,4 @@ impl OnceGuard {
     }
 }
 
-impl_guard!(OnceGuard);
+impl_guard!(OnceGuard, ignores_loss: |guard| guard.met_failover.load(Ordering::Relaxed));

@@ -116,6 +116,21 @@ async fn a_job_on_an_isolated_primary_moves_to_the_successor_with_its_attempt() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_success_reaches_the_successor_even_if_the_lock_ends_meanwhile() {
+    let group = Group::start(3, 1);
+    let redlock = voting_client(group.url()).await;
+    let job = || redlock.lock("job").once_per("today", PATIENCE);
+
+    let ran = job().run(async |_| {
+        group.isolate(0);
+        io::Result::Ok(())
+    });
+    let ran = ran.await;
+    assert!(matches!(ran, Ok(Once::Ran { recorded: true, .. })), "{ran:?}");
+    assert!(group.primary() != 0 && job().success().await.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_runs_while_a_replica_is_hung_down_or_restarting() {
     let group = Group::start(3, 0);
     let redlock = voting_client(confirmed(group[0].url())).await;

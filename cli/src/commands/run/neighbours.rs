@@ -4,6 +4,7 @@ use futures::future::join_all;
 use redquorum::Redlock;
 
 use super::job::Job;
+use crate::client::identity::identity;
 use crate::client::lock_view::{LockView, State};
 use crate::client::permits::Permits;
 use crate::output::json::Event;
@@ -28,7 +29,14 @@ impl Job<'_> {
             return;
         };
         let (state, holder) = (found.state().name(), found.value().map(str::to_owned));
-        let text = format!("waiting for lock \"{key}\": {}", found.summary());
+        let text = match found.details().metadata == Some(identity(self.args.reason.as_deref())) {
+            true if self.period.is_some() => {
+                format!(
+                    "job \"{key}\" has the lock, and is waiting for its start to be recorded: a node or replica is missing"
+                )
+            }
+            _ => format!("waiting for lock \"{key}\": {}", found.summary()),
+        };
         self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
     }
 

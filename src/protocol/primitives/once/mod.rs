@@ -143,6 +143,9 @@ pub struct Job {
     /// The lock's value on the nodes.
     owner: Vec<u8>,
     relocks: u32,
+    /// Whether the lock was valid when the work ended.
+    has_ended_locked: bool,
+    met_failover: bool,
     /// When the current read was sent.
     sent: Instant,
     /// Until when the start or the success is retried.
@@ -193,6 +196,8 @@ impl Job {
             state: State::Before(Step::Connect),
             owner: Vec::new(),
             relocks: 0,
+            has_ended_locked: false,
+            met_failover: false,
             sent: Instant::default(),
             deadline: Instant::default(),
             history: History::default(),
@@ -203,6 +208,12 @@ impl Job {
     /// The number of the attempt that [`Step::Start`] begins, from 1.
     pub fn attempt(&self) -> u32 {
         self.run.attempt
+    }
+
+    /// Whether the work succeeded under a valid lock, and a group then failed to take the record at once. The lock may not
+    /// outlive such a failover, but that loss no longer concerns the work.
+    pub fn met_failover(&self) -> bool {
+        self.met_failover
     }
 
     /// Begins by reading the records without the lock. If the period is already done, the caller then need not wait
@@ -257,6 +268,7 @@ impl Job {
     pub fn handle_result(&mut self, result: Result<(), String>, context: Context) -> Step {
         let has_succeeded = result.is_ok();
         self.run.ended = Some((context.wall, result));
+        self.has_ended_locked = !context.validity.is_zero();
         if has_succeeded {
             let allowance = if context.groups.is_empty() { Duration::ZERO } else { FAILOVER_ALLOWANCE };
             self.deadline = context.now.after(context.validity).after(allowance);
@@ -421,6 +433,7 @@ impl Job {
     }
 
     fn retry_success(&mut self, context: Context) -> Step {
+        self.met_failover = self.has_ended_locked && !context.groups.is_empty();
         match context.now < self.deadline {
             true => self.record_success(RECORD_RETRY_PAUSE, context),
             false => Step::End(End::Finished { recorded: false }),
