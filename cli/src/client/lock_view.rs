@@ -195,6 +195,8 @@ impl LockView {
         };
         let (answered, needed, nodes) = (self.answered(), self.needed(), self.nodes().len());
         let young = self.votes.iter().filter(|vote| matches!(vote, NodeVote::TooYoung { .. })).count();
+        let unconfirmed = (1..).zip(&self.votes).filter(|(_, vote)| **vote == NodeVote::Unconfirmed);
+        let unconfirmed: Vec<_> = unconfirmed.map(|(number, _)| format!("n{number}")).collect();
         match (self.state(), self.holder().zip(self.remaining())) {
             (_, Some((holder, Expiry::In(left)))) => {
                 format!("held by {holder} for another {}, {waiting}", time(left))
@@ -204,6 +206,10 @@ impl LockView {
             _ if answered < needed => {
                 format!("not known: {answered} of {nodes} nodes answered, need {needed}")
             }
+            _ if !unconfirmed.is_empty() => format!(
+                "not known: the primary of {} is not confirmed by its replicas, so it may have been replaced",
+                unconfirmed.join(", ")
+            ),
             _ if young > 0 => {
                 format!("not known: {young} of {answered} replying nodes are in their restart delay")
             }

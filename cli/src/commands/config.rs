@@ -6,6 +6,7 @@ use redquorum::NodeAddress;
 
 use crate::config::args::GlobalArgs;
 use crate::config::duration::Wait;
+use crate::config::endpoint::shown_address;
 use crate::config::tls::PemFile;
 use crate::config::{Config, RestartDelay, TTL};
 use crate::exit::Failure;
@@ -32,11 +33,11 @@ pub fn run(global: &GlobalArgs, output: &Output) -> Result<(), Failure> {
     for json::Setting { setting, value, from } in &settings {
         table.row([plain(setting), plain(value), plain(from)]);
     }
-    output.show(&table)
+    output.show_records(&table)
 }
 
 fn values(config: &Config) -> Vec<(&'static str, String)> {
-    let list = |nodes: &[NodeAddress]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let list = |nodes: &[NodeAddress]| nodes.iter().map(shown_address).collect::<Vec<_>>().join(", ");
     let duration = |duration: Duration| format!("{duration:?}");
     let timeout = |timeout: Option<Duration>| timeout.map_or("adaptive".to_owned(), duration);
     let pem = |file: &Option<PemFile>| file.as_ref().map(|file| file.path.display().to_string());

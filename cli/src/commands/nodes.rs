@@ -11,6 +11,7 @@ use crate::client::nodes::{
 };
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
+use crate::config::endpoint::shown_address;
 use crate::exit::{self, Failure};
 use crate::output::Output;
 use crate::output::file::{ANYONE, AtomicFile};
@@ -44,8 +45,8 @@ The nodes are looked for in this order; the first place that names any is used:
      and /etc/redquorum.toml
 
 A primary with replicas is one node, which survives a failover with these addresses:
-  redis+sentinel://s1:26379/mymaster?addr=s2:26379&addr=s3:26379
-  redis+cluster://n1:6379?addr=n2:6379&confirm=1   (with a prefix such as {locks}:)
+  redis+sentinel://s1:26379,s2:26379,s3:26379/mymaster
+  redis+cluster://n1:6379,n2:6379,n3:6379?confirm=1   (with a prefix such as {locks}:)
   redis://primary:6379?confirm=1
 
 An example file:
@@ -92,7 +93,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         let nodes: Vec<_> = (1..).zip(&nodes).map(|(number, node)| node.value(number)).collect();
         output.value(&json::Nodes { needed, voting, nodes })?;
     } else if !args.check {
-        show(output, &nodes)?;
+        show(output, &config, &nodes)?;
     }
     for (index, node) in nodes.iter().enumerate().filter(|_| !args.check) {
         if let NodeVote::SameServer { earlier } = node.status.vote {
@@ -153,11 +154,12 @@ fn metrics(nodes: &[NodeProbe]) -> String {
     text.text
 }
 
-fn show(output: &Output, nodes: &[NodeProbe]) -> Result<(), Failure> {
+fn show(output: &Output, config: &Config, nodes: &[NodeProbe]) -> Result<(), Failure> {
     let is_changing = nodes.iter().any(|node| node.status.list != NodeList::Present);
     let heads = ["", "node", "state", "vote", "server", "up for", "round trip", "list"];
     let mut table = Table::new(&heads[..if is_changing { 8 } else { 7 }]);
     let none = || "-".to_owned();
+    let addresses: Vec<_> = config.all_nodes().collect();
     for (index, NodeProbe { status: node, refused }) in nodes.iter().enumerate() {
         let (state, tone) = match (&node.health, refused) {
             (Health::Up, Some(_)) => ("refuses locks".to_owned(), Tone::Bad),
@@ -167,7 +169,10 @@ fn show(output: &Output, nodes: &[NodeProbe]) -> Result<(), Failure> {
         let (vote, vote_tone) = if refused.is_some() { ("-".to_owned(), Tone::Faint) } else { vote(node) };
         let cells = [
             plain(format!("n{}", index + 1)),
-            plain(&*node.address),
+            match addresses.get(index).filter(|address| address.is_group()) {
+                Some(_) => plain("group"),
+                None => plain(&*node.address),
+            },
             cell(tone, state),
             cell(vote_tone, vote),
             plain(node.version.as_deref().map_or_else(none, str::to_owned)),
@@ -177,8 +182,13 @@ fn show(output: &Output, nodes: &[NodeProbe]) -> Result<(), Failure> {
         table.row(cells.into_iter().chain(is_changing.then(|| plain(list_name(node.list)))));
     }
     output.show(&table)?;
-    // A server may have much to say: there is no room for it in a column.
+    // Neither a group's address nor what a server says fits into a column.
     for (number, NodeProbe { status: node, refused }) in (1..).zip(nodes) {
+        let mut label = format!("n{number}");
+        let address = addresses.get(number - 1).map(|address| shown_address(address));
+        if let Some(address) = address.filter(|address| **address != *node.address) {
+            output.line(format!("{:<4}{address}", std::mem::take(&mut label)))?;
+        }
         let (why, tone) = match (&node.health, refused, &node.group) {
             (Health::Down(why), ..) | (Health::Up, Some(why), _) => (strip_errno(why), Tone::Bad),
             (.., Some(group)) if group.unconfirmed.is_some() => (group.to_string(), Tone::Bad),
@@ -187,9 +197,8 @@ fn show(output: &Output, nodes: &[NodeProbe]) -> Result<(), Failure> {
             }
             _ => continue,
         };
-        for (index, line) in wrap(&why, usize::from(width()).saturating_sub(4)).into_iter().enumerate() {
-            let name = if index == 0 { format!("n{number}") } else { String::new() };
-            output.line(format!("{name:<4}{}", output.paint(tone, &line)))?;
+        for line in wrap(&why, usize::from(width()).saturating_sub(4)) {
+            output.line(format!("{:<4}{}", std::mem::take(&mut label), output.paint(tone, &line)))?;
         }
     }
     Ok(())

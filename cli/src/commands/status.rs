@@ -90,6 +90,9 @@ impl Named {
             output.line("")?;
             output.show_records(&history::table(runs, lock))?;
         }
+        if history.is_none() && self.state() == State::Unknown {
+            output.line("\nA job's history cannot be read either.")?;
+        }
         Ok(())
     }
 

@@ -138,6 +138,12 @@ impl Endpoint {
     }
 }
 
+/// A node's name, or its whole address if that has seeds or `confirm`.
+pub fn shown_address(node: &NodeAddress) -> String {
+    let url = node.redacted_url();
+    if node.is_group() || url.contains("confirm=") { url } else { node.to_string() }
+}
+
 /// A key that a shell and a terminal can take as it is.
 fn readable(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key).ok().filter(|key| !key.chars().any(needs_escape))

@@ -56,6 +56,10 @@ pub fn strip_errno(text: &str) -> String {
 
 /// A text as one word of `sh`, `bash` and `zsh`, which the program gets as it is.
 pub fn shell_quote(word: &str) -> String {
+    if word.contains(needs_escape) {
+        let octal: String = word.bytes().map(|byte| format!("\\{byte:03o}")).collect();
+        return format!("\"$(printf '{octal}')\"");
+    }
     // `=` begins a path in zsh, and `~` one in all.
     let harmless = |byte: u8| byte.is_ascii_alphanumeric() || b":_.-/@+,%".contains(&byte);
     match !word.is_empty() && word.bytes().all(harmless) {
@@ -147,6 +151,7 @@ mod tests {
             ("it's", "'it'\\''s'"),
             ("=x", "'=x'"),
             ("", "''"),
+            ("a\x1b", "\"$(printf '\\141\\033')\""),
         ] {
             assert_eq!(shell_quote(word), shown);
         }

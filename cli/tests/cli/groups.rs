@@ -29,7 +29,11 @@ fn nodes_and_doctor_explain_a_sentinel_group() {
     assert_eq!((&node["vote"], &node["group"]["primary"]), (&json!("counts"), &json!(primary)), "{nodes:#}");
     assert_eq!(node["group"]["replicas"].as_array().map(Vec::len), Some(2));
     let (code_when_healthy, found, diagnosis) = diagnose(&urls, &[]);
-    assert_eq!((code_when_healthy, Vec::from_iter(found)), (0, vec!["group".to_owned()]), "{diagnosis:#}");
+    assert_eq!(
+        (code_when_healthy, Vec::from_iter(found)),
+        (0, ["failover-ttl", "group"].map(String::from).to_vec()),
+        "{diagnosis:#}"
+    );
     assert!(finding(&diagnosis, "group")["what"].as_str().expect("text").contains(&primary));
 
     group[2].kill9();
@@ -62,8 +66,13 @@ fn a_cluster_slot_is_a_healthy_node() {
 
     let untagged = run_to_end(cli_with(&urls, &["run", "job", "--", "true"]));
     assert!(code(&untagged) == 64 && text(&untagged).contains("hash tag"), "{untagged:?}");
-    let (code, found, diagnosis) = diagnose(&urls, &["--no-restart-delay", "--prefix", Sharded::PREFIX]);
-    assert_eq!((code, Vec::from_iter(found)), (0, vec!["group".to_owned()]), "{diagnosis:#}");
+    let args = ["--ttl", "1s", "--prefix", Sharded::PREFIX];
+    let first = run_to_end(cli_with(&urls, &[&["run"], &args[..], &["job", "--", "true"]].concat()));
+    assert_eq!(code(&first), 0, "{first:?}");
+    let (code, found, diagnosis) =
+        diagnose(&urls, &["--restart-delay", "1s", "--ttl", "1s", "--prefix", Sharded::PREFIX]);
+    let notes = ["failover-ttl", "full-coverage", "group"].map(String::from).to_vec();
+    assert_eq!((code, Vec::from_iter(found)), (0, notes), "{diagnosis:#}");
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod doctor;
 mod doctor_fixes;
 mod documentation;
 mod general;
+mod group_doctor;
 mod groups;
 mod holders;
 mod jobs;

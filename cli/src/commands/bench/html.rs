@@ -11,8 +11,8 @@ use super::plot::{CURVES, against_load, both, escaped, ridges, shares, timeline}
 use super::results::{Measured, shortfalls};
 use super::series::{PERCENTILES, Series, tail};
 use super::step::Step;
-use super::what_if::WhatIf;
-use crate::output::format::{time, timestamp};
+use super::what_if::{ONE_NODE, WhatIf};
+use crate::output::format::{self, time, timestamp};
 
 const STYLE: &str = "
 :root { color-scheme: light dark; --page: #fbfaf8; --card: #fff; --ink: #1d1b19; --faint: #6d6862; --line: #e6e2dc;
@@ -81,7 +81,8 @@ pub fn page(measured: &Measured) -> String {
     let count = nodes.len();
     let needed = count / 2 + 1;
     let mut body = format!(
-        "<h1>Locks on {count} nodes</h1><p>The quorum is {needed}. {asked} locks in each part, measured on {}.</p>",
+        "<h1>Locks on {}</h1><p>The quorum is {needed}. {asked} locks in each part, measured on {}.</p>",
+        format::count(count, "node"),
         timestamp().split('T').next().unwrap_or_default()
     );
     for text in shortfalls(measured) {
@@ -96,6 +97,8 @@ pub fn page(measured: &Measured) -> String {
     if let Some(slowed) = slowed {
         cards.push((time(slowed.quorum.percentile(50.0)), "median with one slow node"));
     }
+    let failed = uncontended.failed + contended.failed + slowed.as_ref().map_or(0, |slowed| slowed.failed);
+    cards.push((failed.to_string(), "failed requests"));
     add_cards(&mut body, cards);
 
     section(
@@ -105,7 +108,7 @@ pub fn page(measured: &Measured) -> String {
          marks the 99th percentile. Time is on a log scale and height on a square-root scale, which keeps outliers visible.",
         &spread(uncontended),
     );
-    if let Some(what_if) = what_if {
+    if let Some(what_if) = what_if.as_ref().filter(|_| count > 1) {
         add_what_if(&mut body, "What if a node is lost", what_if);
     }
     if let Some(slowed) = slowed {
@@ -161,9 +164,9 @@ pub fn page(measured: &Measured) -> String {
 pub fn load_page(load: &Load) -> String {
     let Load { nodes, duration, steps, .. } = load;
     let mut body = format!(
-        "<h1>Load on {} nodes</h1><p>The quorum is {}. Requests started on a schedule, for {} at each rate, and latency counts \
+        "<h1>Load on {}</h1><p>The quorum is {}. Requests started on a schedule, for {} at each rate, and latency counts \
          from the scheduled start. Measured on {}.</p>",
-        nodes.len(),
+        format::count(nodes.len(), "node"),
         nodes.len() / 2 + 1,
         time(*duration),
         timestamp().split('T').next().unwrap_or_default()
@@ -177,6 +180,8 @@ pub fn load_page(load: &Load) -> String {
             if step.latency.has(99.0) { card("99th percentile", 99.0) } else { card("slowest", 100.0) };
         cards.extend([card("median", 50.0), slow]);
     }
+    let failed: usize = steps.iter().map(|step| step.failed.len()).sum();
+    cards.push((failed.to_string(), "failed requests".to_owned()));
     cards.extend(
         load.what_if().and_then(|(_, what_if)| Some((time(what_if.ttl?), "shortest safe TTL".to_owned()))),
     );
@@ -209,7 +214,7 @@ pub fn load_page(load: &Load) -> String {
         legend_entry("accent", "not granted")
     );
     section(&mut body, "Latency over time", &text, &steps.iter().map(plot).collect::<String>());
-    if let Some((rate, what_if)) = load.what_if() {
+    if let Some((rate, what_if)) = load.what_if().filter(|_| nodes.len() > 1) {
         add_what_if(&mut body, &format!("What if a node is lost, at {rate}/s"), what_if);
     }
     document(body, nodes)
@@ -256,7 +261,10 @@ fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
 
 /// The body with its footer, in a whole document.
 fn document(mut body: String, nodes: &[NodeStatus]) -> String {
-    let count = nodes.len();
+    if nodes.len() == 1 {
+        section(&mut body, "TTL", ONE_NODE, "");
+    }
+    let count = format::count(nodes.len(), "node");
     let servers = nodes.iter().enumerate().map(|(index, node)| {
         let (server, persistence) = (node.version.as_deref().unwrap_or("unknown"), node.persistence.as_ref());
         let persistence = persistence.map(|persistence| format!(", {persistence}")).unwrap_or_default();
@@ -270,7 +278,7 @@ fn document(mut body: String, nodes: &[NodeStatus]) -> String {
     );
     format!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width, \
-         initial-scale=1\"><title>Locks on {count} nodes</title><style>{STYLE}</style></head><body><main>{body}</main></body></html>\n"
+         initial-scale=1\"><title>Locks on {count}</title><style>{STYLE}</style></head><body><main>{body}</main></body></html>\n"
     )
 }
 

@@ -8,7 +8,7 @@ use redquorum::{NodeStatus, Redlock};
 
 use super::open_loop::{self, Schedule};
 use super::step::Step;
-use super::what_if::WhatIf;
+use super::what_if::{ONE_NODE, WhatIf};
 use super::{bar, show_what_if, show_wrapped};
 use crate::client::nodes::{NodeProbe, try_all_nodes};
 use crate::config::duration::{Wait, parse_duration, parse_wait};
@@ -171,6 +171,7 @@ impl Load {
             None => "No rate was sustained.".to_owned(),
         })?;
         match self.what_if() {
+            _ if self.nodes.len() == 1 => show_wrapped(output, Tone::Plain, ONE_NODE),
             Some((rate, what_if)) => show_what_if(output, &format!("what if, {rate}/s"), what_if),
             None => Ok(()),
         }

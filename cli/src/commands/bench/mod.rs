@@ -25,7 +25,7 @@ use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
 use crate::exit::{self, Failure};
 use crate::output::file::{ANYONE, AtomicFile};
-use crate::output::format::{millis, time, wrap};
+use crate::output::format::{count, millis, time, wrap};
 use crate::output::style::{Tone, width};
 use crate::output::table::{Table, cell};
 use crate::output::{Output, json};
@@ -34,7 +34,7 @@ use load::LoadArgs;
 use measure::{Pace, Uncontended};
 use results::{Measured, shortfalls};
 use series::{PERCENTILES, Series, tail};
-use what_if::WhatIf;
+use what_if::{ONE_NODE, WhatIf};
 
 /// Measures locks on these nodes.
 ///
@@ -44,7 +44,7 @@ use what_if::WhatIf;
 /// With --rate, requests start on a schedule instead, and latency counts from the scheduled start. That shows outages and
 /// overload. Ctrl-C then reports what was measured.
 ///
-/// Both predict the latency without each node and suggest a TTL. It uses keys of its own, and leaves none behind.
+/// With several nodes, both predict the latency without each node and suggest a TTL. It uses keys of its own, and leaves none behind.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "Examples:\n  redquorum bench\n  redquorum bench --count 5000 --contenders 16 --html bench.html\n  redquorum bench --rate 200 --duration 1m --csv samples.csv\n  redquorum bench --rate 1000,2000,4000,8000 --html load.html\n  redquorum bench --json > bench.json"
@@ -204,8 +204,8 @@ async fn slowed(
 fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
     let needed = measured.nodes.len() / 2 + 1;
     output.line(format!(
-        "{} nodes, quorum {needed}; {} locks in each part\n",
-        measured.nodes.len(),
+        "{}, quorum {needed}; {} locks in each part\n",
+        count(measured.nodes.len(), "node"),
         measured.count
     ))?;
     let part = |title: &str, series: &[&Series], highlight: &str| -> Result<(), Failure> {
@@ -239,6 +239,9 @@ fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
     shortfalls(measured).iter().try_for_each(|text| show_wrapped(output, Tone::Bad, text))?;
     if measured.slowed.is_none() {
         output.line("No node was slowed down: that takes two nodes, one of them at redis://")?;
+    }
+    if measured.nodes.len() == 1 {
+        return show_wrapped(output, Tone::Plain, ONE_NODE);
     }
     measured.what_if.iter().try_for_each(|what_if| show_what_if(output, "what if", what_if))
 }

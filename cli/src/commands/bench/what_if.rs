@@ -25,6 +25,10 @@ const STALL: Duration = Duration::from_millis(100);
 pub const TTL_RULE: &str = "5 times the slowest acquire, measured or predicted without any one node, and at least 100 ms, \
     which leaves a renewal time for three such rounds. Add your process's longest pause";
 
+/// What is said in place of the table and the TTL if there is only one node.
+pub const ONE_NODE: &str = "No TTL is suggested for one node or group: a lock must outlast its restart or failover, \
+    which was not measured. For a group, `redquorum doctor` says how long that TTL is.";
+
 /// The same rounds without some nodes.
 pub struct Scenario {
     /// Counted from zero.
@@ -39,7 +43,8 @@ pub struct WhatIf {
     pub worst_pair: Option<Scenario>,
     /// For each node, the rounds in which its grant completed the quorum.
     pub deciding: Vec<u64>,
-    /// `None` if an acquire failed, or was interrupted after a long wait: then the tail is unknown.
+    /// `None` if an acquire failed, or was interrupted after a long wait: then the tail is unknown. See also
+    /// [`ONE_NODE`].
     pub ttl: Option<Duration>,
     requests: usize,
     not_granted: usize,
@@ -54,7 +59,9 @@ impl WhatIf {
     /// `None` if no round has the nodes' times.
     pub fn of(nodes: &[NodeStatus], samples: &[Sample]) -> Option<Self> {
         let lists = lists(0..nodes.len(), |node| nodes[node].list);
-        Self::of_lists(nodes.len(), &lists.into_iter().map(|(_, list)| list).collect::<Vec<_>>(), samples)
+        let lists: Vec<_> = lists.into_iter().map(|(_, list)| list).collect();
+        let what_if = Self::of_lists(nodes.len(), &lists, samples)?;
+        Some(Self { ttl: what_if.ttl.filter(|_| nodes.len() > 1), ..what_if })
     }
 
     fn of_lists(nodes: usize, lists: &[Vec<usize>], samples: &[Sample]) -> Option<Self> {

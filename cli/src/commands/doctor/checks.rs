@@ -2,7 +2,7 @@
 //! [`super::quorum_checks`].
 
 use super::model::{Check, Finding, Level, Needs, Survey};
-use super::{group_checks, node_checks, quorum_checks};
+use super::{failover_checks, group_checks, node_checks, quorum_checks};
 
 macro_rules! check {
     ($name:literal, $level:ident, $needs:expr, $find:path, $why:literal) => {
@@ -39,6 +39,34 @@ pub const CHECKS: &[Check] = &[
         Needs::Nothing,
         group_checks::unconfirmed,
         "a primary that no majority of its group follows may have been replaced, so its grants do not count"
+    ),
+    check!(
+        "seeds-disagree",
+        Danger,
+        Needs::Nothing,
+        group_checks::seeds_disagree,
+        "a client that reaches only some of the seeds may use another group, where the same lock is free"
+    ),
+    check!(
+        "too-many-replicas",
+        Danger,
+        Needs::Nothing,
+        group_checks::too_many_replicas,
+        "a partition could leave two primaries that are both confirmed"
+    ),
+    check!(
+        "chained-replica",
+        Danger,
+        Needs::Nothing,
+        group_checks::chained_replica,
+        "the primary does not see such a server, which could confirm a second primary after a failover"
+    ),
+    check!(
+        "no-restart-delay",
+        Danger,
+        Needs::Nothing,
+        group_checks::no_restart_delay,
+        "without the delay, a new primary grants locks that are still held"
     ),
     check!(
         "same-server",
@@ -237,6 +265,20 @@ pub const CHECKS: &[Check] = &[
         "if one more server of this group fails, it grants no locks until that server is back"
     ),
     check!(
+        "seed-failed",
+        Warning,
+        Needs::Nothing,
+        group_checks::seed_failed,
+        "clients need the seeds to follow a failover, and a majority of them to outvote one that is out of date"
+    ),
+    check!(
+        "replica-unchecked",
+        Warning,
+        Needs::Nothing,
+        group_checks::replica_unchecked,
+        "after a failover, clients must be able to use this server"
+    ),
+    check!(
         "cluster",
         Warning,
         Needs::Info("redis_version"),
@@ -342,6 +384,41 @@ pub const CHECKS: &[Check] = &[
         "a group is one node; after a failover, new locks wait for the restart delay"
     ),
     check!(
+        "failover-ttl",
+        Note,
+        Needs::Nothing,
+        failover_checks::failover_ttl,
+        "a held lock cannot be renewed until the failure is detected, a successor is elected and a replica confirms it"
+    ),
+    check!(
+        "full-coverage",
+        Note,
+        Needs::Nothing,
+        failover_checks::full_coverage,
+        "with this setting, a cluster refuses every command while some slot has no primary"
+    ),
+    check!(
+        "min-replicas",
+        Note,
+        Needs::Nothing,
+        failover_checks::min_replicas,
+        "a primary refuses every lock while it has fewer replicas than this, as after a failover"
+    ),
+    check!(
+        "hidden-replica",
+        Note,
+        Needs::Nothing,
+        group_checks::hidden_replica,
+        "a replica's settings apply once it is the primary; hosted services keep their replicas private"
+    ),
+    check!(
+        "group-permission",
+        Note,
+        Needs::Nothing,
+        group_checks::optional_permissions,
+        "locks work without these permissions, but cope less well with changes in the group"
+    ),
+    check!(
         "promoted",
         Note,
         Needs::Info("role"),
@@ -361,9 +438,17 @@ fn unexplained_refusals(survey: &Survey) -> Vec<Finding> {
     if survey.topology_error.is_some() {
         return Vec::new();
     }
-    let others = CHECKS.iter().filter(|fault| {
-        fault.level == Level::Danger && !["refuses-locks", "no-majority"].contains(&fault.name)
-    });
+    const EXPLAIN_NO_REFUSAL: [&str; 6] = [
+        "refuses-locks",
+        "no-majority",
+        "seeds-disagree",
+        "too-many-replicas",
+        "chained-replica",
+        "no-restart-delay",
+    ];
+    let others = CHECKS
+        .iter()
+        .filter(|fault| fault.level == Level::Danger && !EXPLAIN_NO_REFUSAL.contains(&fault.name));
     let named: Vec<_> =
         others.flat_map(|fault| (fault.find)(survey)).filter_map(|finding| finding.node).collect();
     quorum_checks::refuses_locks(survey, &named)
@@ -401,6 +486,7 @@ mod tests {
         Survey {
             endpoints: (0..server.len()).map(endpoint).collect(),
             servers: server,
+            members: Vec::new(),
             topology_error: None,
             probes: Vec::new(),
             lists: Default::default(),

@@ -64,7 +64,12 @@ fn blind_nodes(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize> 
         Needs::Scan => server.has_all_counters,
     };
     let servers = survey.servers.iter().enumerate();
-    let blind: Vec<_> = servers.filter(|(_, server)| !provides(server)).map(|(index, _)| index).collect();
+    // Clocks, clients and counters are judged on primaries only.
+    let concerns_replicas = matches!(needs, Needs::Info(_) | Needs::Setting(_));
+    let has_blind_replica =
+        |index| concerns_replicas && survey.replicas_of(index).any(|(_, replica)| !provides(replica));
+    let blind = servers.filter(|(index, server)| !provides(server) || has_blind_replica(*index));
+    let blind: Vec<_> = blind.map(|(index, _)| index).collect();
     // A client that can lock is connected to a majority of its list, so a minority cannot hide it.
     let is_minority = lists(survey.probes.iter().enumerate(), |(_, node)| node.status.list)
         .iter()

@@ -2,7 +2,9 @@
 
 mod checks;
 mod diagnosis;
+mod failover_checks;
 mod group_checks;
+mod members;
 mod model;
 mod node_checks;
 mod probe;
@@ -12,6 +14,7 @@ mod report;
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
+use futures::future::join_all;
 use redquorum::{BuildError, Health};
 
 use crate::client::nodes::{NodeProbe, connect_observer, probe_nodes, topology_error, try_all_nodes};
@@ -23,6 +26,7 @@ use crate::exit::{self, Failure};
 use crate::output::Output;
 use checks::{CHECKS, all_checks};
 use diagnosis::diagnose;
+use members::Members;
 use model::{Check, Level, Survey};
 use probe::{ProbeError, ServerInfo};
 use report::{list, show, value};
@@ -105,7 +109,8 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
     let (probes, lists, short_prefix) = looked.await?;
     let known = config.all_nodes().filter_map(|node| config.endpoint(node)).enumerate();
     let known: Vec<_> = known.map(|(index, endpoint)| at_primary(endpoint, probes.get(index))).collect();
-    let mut servers = probe::all(&known, config, args.clocks).await;
+    let mut servers =
+        join_all(known.iter().map(|endpoint| probe::within_limit(endpoint, config, args.clocks))).await;
     for ((server, node), address) in servers.iter_mut().zip(&probes).zip(config.all_nodes()) {
         // What a seed or a Sentinel says about itself is no finding about the node.
         let is_sentinel = ["redis_mode", "server_mode"]
@@ -116,12 +121,16 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
             *server = ServerInfo { error: Some(error(why.clone())), ..ServerInfo::default() };
         }
     }
+    let members =
+        known.iter().zip(&servers).map(|(endpoint, primary)| Members::examine(config, endpoint, primary));
+    let members = join_all(members).await;
     let topology_error = topology_error(config, &probes).await;
     // The adaptive timeout follows a slow node only while a lock can still be renewed in time.
     let derived = ttl / 4;
     Ok(Survey {
         endpoints: known,
         servers,
+        members,
         topology_error,
         probes,
         lists,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use redquorum::GroupStatus;
 
+use super::members::Members;
 use super::probe::ServerInfo;
 use crate::client::nodes::NodeProbe;
 use crate::config::endpoint::Endpoint;
@@ -78,7 +79,9 @@ impl Fix {
 /// All that was found out about the nodes.
 pub struct Survey {
     pub endpoints: Vec<Endpoint>,
+    /// For a group, its primary.
     pub servers: Vec<ServerInfo>,
+    pub members: Vec<Members>,
     /// Why a client refuses to start, if the nodes are Sentinels, replicas or a misconfigured group.
     pub topology_error: Option<String>,
     /// As the library sees them; nothing if it refuses to.
@@ -103,6 +106,21 @@ impl Survey {
     /// The `confirm` of the node's address, if its server has replicas or should have.
     pub fn confirm(&self, index: usize) -> Option<u8> {
         self.probes.get(index)?.status.group.as_ref()?.confirm
+    }
+
+    /// Whether any node's primary must be confirmed. Its guarantee depends on the restart delay.
+    pub fn has_confirmed_group(&self) -> bool {
+        (0..self.probes.len()).any(|index| self.confirm(index) > Some(0))
+    }
+
+    /// The node's replicas that could be examined.
+    pub fn replicas_of(&self, index: usize) -> impl Iterator<Item = (&Endpoint, &ServerInfo)> {
+        self.members.get(index).into_iter().flat_map(Members::reachable)
+    }
+
+    /// The node's primary, and then the same replicas.
+    pub fn servers_of(&self, index: usize) -> impl Iterator<Item = (&Endpoint, &ServerInfo)> {
+        self.endpoints.get(index).zip(self.servers.get(index)).into_iter().chain(self.replicas_of(index))
     }
 
     /// The nodes that could be asked, each server once: what is wrong with it is told once.

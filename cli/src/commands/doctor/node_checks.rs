@@ -5,7 +5,7 @@ use std::time::Duration;
 use redquorum::{Health, NodeVote, Scripts};
 
 use super::model::{Finding, Fix, Survey};
-use super::probe::{Administrator, ProbeError, ServerInfo};
+use super::probe::{Administrator, ProbeError, ServerInfo, is_denial};
 use crate::config::endpoint::Endpoint;
 use crate::output::format::{shell_quote, time};
 
@@ -23,6 +23,44 @@ fn each(survey: &Survey, check: impl Fn(&Endpoint, &ServerInfo) -> Option<(Strin
     let found = survey.distinct().filter_map(|(index, endpoint, server)| {
         let (what, fix) = check(endpoint, server)?;
         Some(Finding { node: Some(index), what, fix })
+    });
+    found.collect()
+}
+
+/// Like [`each`], and also for a group's replicas: any of them may be the primary next.
+fn each_server(
+    survey: &Survey,
+    check: impl Fn(&Endpoint, &ServerInfo) -> Option<(String, Fix)>,
+) -> Vec<Finding> {
+    each_with_index(survey, |_, endpoint, server| check(endpoint, server))
+}
+
+/// The same for a check that needs the index of the node.
+fn each_with_index(
+    survey: &Survey,
+    check: impl Fn(usize, &Endpoint, &ServerInfo) -> Option<(String, Fix)>,
+) -> Vec<Finding> {
+    let of_primaries = survey.distinct().filter_map(|(index, endpoint, server)| {
+        let (what, fix) = check(index, endpoint, server)?;
+        Some(Finding { node: Some(index), what, fix })
+    });
+    of_primaries.chain(each_replica(survey, &check)).collect()
+}
+
+/// Checks each replica that could be examined. `check` also gets the index of its node.
+pub fn each_replica(
+    survey: &Survey,
+    check: impl Fn(usize, &Endpoint, &ServerInfo) -> Option<(String, Fix)>,
+) -> Vec<Finding> {
+    let nodes = survey.distinct().map(|(index, ..)| index);
+    let replicas = nodes.flat_map(|index| survey.replicas_of(index).map(move |replica| (index, replica)));
+    let found = replicas.filter_map(|(index, (endpoint, server))| {
+        let (what, fix) = check(index, endpoint, server)?;
+        Some(Finding {
+            node: Some(index),
+            what: format!("has a replica, {}, that {what}", endpoint.name),
+            fix,
+        })
     });
     found.collect()
 }
@@ -126,7 +164,7 @@ pub fn setting<'a>(server: &'a ServerInfo, name: &str) -> Option<&'a str> {
     server.settings.get(name).map(String::as_str).or_else(|| info(server, &name.replace('-', "_")))
 }
 
-fn setting_number(server: &ServerInfo, name: &str) -> Option<u64> {
+pub fn setting_number(server: &ServerInfo, name: &str) -> Option<u64> {
     setting(server, name)?.parse().ok()
 }
 
@@ -223,7 +261,7 @@ fn is_durable(server: &ServerInfo) -> bool {
 
 /// Redis 8 (8.2.3 to 8.8.0) answers on these threads before the change is in its file. Older versions and Valkey do not.
 pub fn io_threads(survey: &Survey) -> Vec<Finding> {
-    each(survey, |_, server| {
+    each_server(survey, |_, server| {
         let threads = setting_number(server, "io-threads").filter(|threads| *threads > 1)?;
         let (_, version) = server.product().filter(|(name, _)| *name == "Redis")?;
         let major = version.split('.').next()?.parse::<u32>().ok()?;
@@ -235,7 +273,7 @@ pub fn io_threads(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn aof_load_truncated(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_server(survey, |endpoint, server| {
         (is_durable(server) && setting(server, "aof-load-truncated") == Some("yes")).then(|| {
             let what = "starts with an append-only file whose end is missing".to_owned();
             (what, configure(endpoint, server, &[("aof-load-truncated", "no")]))
@@ -264,7 +302,7 @@ pub fn no_scripts(survey: &Survey) -> Vec<Finding> {
 
 /// Not of a node that speaks RESP2 only, which is another fault.
 pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_server(survey, |endpoint, server| {
         let why = server.untracked.as_ref().filter(|_| server.speaks_resp3)?;
         if let Some(("Kvrocks", _)) = server.product() {
             let fix = Fix::advice("never flush it while locks are held, and pass --ignore no-tracking");
@@ -281,7 +319,7 @@ pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn old_version(survey: &Survey) -> Vec<Finding> {
-    each(survey, |_, server| {
+    each_server(survey, |_, server| {
         let (name, version) = server.product()?;
         let least = match name {
             "Valkey" => (8, 0),
@@ -304,7 +342,7 @@ fn evicts(server: &ServerInfo) -> Option<(&str, bool)> {
 }
 
 pub fn eviction(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_server(survey, |endpoint, server| {
         let (policy, _) = evicts(server).filter(|(_, limited)| *limited)?;
         Some((
             format!("evicts keys when its memory is full ({policy})"),
@@ -314,7 +352,7 @@ pub fn eviction(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_server(survey, |endpoint, server| {
         let (policy, _) = evicts(server).filter(|(_, limited)| !limited)?;
         Some((
             format!("would evict keys ({policy}) if it had a memory limit"),
@@ -324,7 +362,7 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn memory_full(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_server(survey, |endpoint, server| {
         let (used, limit) = (info_number(server, "used_memory")?, setting_number(server, "maxmemory")?);
         (limit > 0 && used * 10 >= limit * 9).then(|| {
             let what = format!("has used {} % of its memory", used * 100 / limit);
@@ -341,7 +379,7 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn write_stopped(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_server(survey, |endpoint, server| {
         let failed = |name| info(server, name).is_some_and(|status| status != "ok");
         let misconf = server.refused.iter().any(|(_, why)| why.contains("MISCONF"));
         let what = match (failed("aof_last_write_status"), misconf) {
@@ -415,23 +453,26 @@ fn refuses_locks(survey: &Survey, index: usize, server: &ServerInfo) -> bool {
 
 /// All that is refused is told at once: one right may be behind it.
 pub fn lock_command_refused(survey: &Survey) -> Vec<Finding> {
-    let found = survey.distinct().filter(|(index, _, server)| refuses_locks(survey, *index, server));
-    let findings = found.filter_map(|(index, endpoint, server)| {
-        let (what, fix) = refusals(&survey.prefix, endpoint, &refused(server), server)?;
-        Some(Finding { node: Some(index), what, fix })
-    });
-    findings.collect()
+    let check = |index: usize, endpoint: &Endpoint, server: &ServerInfo| {
+        // Every replica refuses `WAIT`, but it checks the permission first.
+        let wait = server.wait_error.clone().filter(|why| is_denial(why) && survey.confirm(index) > Some(0));
+        let wait = wait.map(|why| ("WAIT", why));
+        let mut all = if refuses_locks(survey, index, server) { refused(server) } else { Vec::new() };
+        all.extend(&wait);
+        refusals(&survey.prefix, endpoint, &all, server)
+    };
+    each_with_index(survey, check)
 }
 
 pub fn queue_command_refused(survey: &Survey) -> Vec<Finding> {
-    let found = survey.distinct().filter(|(index, _, server)| !refuses_locks(survey, *index, server));
-    let findings = found.filter_map(|(index, endpoint, server)| {
+    each_with_index(survey, |index, endpoint, server| {
+        if refuses_locks(survey, index, server) {
+            return None;
+        }
         let others: Vec<_> =
             refused(server).into_iter().filter(|(name, _)| !FOR_LOCKS.contains(name)).collect();
-        let (what, fix) = refusals(&survey.prefix, endpoint, &others, server)?;
-        Some(Finding { node: Some(index), what, fix })
-    });
-    findings.collect()
+        refusals(&survey.prefix, endpoint, &others, server)
+    })
 }
 
 pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
@@ -453,7 +494,7 @@ pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_server(survey, |endpoint, server| {
         // The default user has just logged in with it.
         (server.reveals_password && endpoint.user() != "default").then(|| {
             let what = format!(
@@ -486,7 +527,7 @@ pub fn fsync(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_server(survey, |endpoint, server| {
         let off = setting(server, "no-appendfsync-on-rewrite") == Some("yes")
             && info(server, "aof_enabled") == Some("1");
         off.then(|| {
@@ -517,12 +558,18 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
         let all = info_number(server, "connected_slaves")?;
         let count = all.saturating_sub(u64::try_from(listed.count()).unwrap_or(u64::MAX));
         let noun = if count == 1 { "replica" } else { "replicas" };
-        let fix = format!(
-            "add confirm={} to the query of this address in every client, or use a redis+sentinel:// or redis+cluster:// \
-             address with it. If no replica is ever promoted, confirm=0 accepts the risk. If nothing needs the replicas, \
-             REPLICAOF NO ONE on each ends the replication",
-            all.div_ceil(2)
-        );
+        let fix = if server.supports_confirm() {
+            format!(
+                "add confirm={} to the query of this address in every client, or use a redis+sentinel:// or \
+                 redis+cluster:// address with it. If no replica is ever promoted, confirm=0 accepts the risk. If nothing \
+                 needs the replicas, REPLICAOF NO ONE on each ends the replication",
+                all.div_ceil(2)
+            )
+        } else {
+            "this server lacks WAIT or the replication fields of INFO, so its primary cannot be confirmed. Use \
+             independent servers, or use fencing and accept the risk with confirm=0 in the query of this address"
+                .to_owned()
+        };
         (count > 0).then(|| (format!("has {count} {noun}, but its address has no confirm"), Fix::advice(fix)))
     });
     unless(found, |index| survey.confirm(index).is_some())
@@ -547,7 +594,7 @@ pub fn cluster(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn no_wake_up(survey: &Survey) -> Vec<Finding> {
-    each(survey, |_, server| {
+    each_server(survey, |_, server| {
         (!server.speaks_resp3).then(|| {
             let fix = "take HELLO out of the renamed commands of the server's configuration, or connect without the proxy \
                         that does not know it";
@@ -557,7 +604,7 @@ pub fn no_wake_up(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn few_clients_left(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_server(survey, |endpoint, server| {
         let (now, most) = (info_number(server, "connected_clients")?, setting_number(server, "maxclients")?);
         (now * 10 >= most * 8).then(|| {
             // Many more may be more than the system gives the server.
@@ -570,7 +617,7 @@ pub fn few_clients_left(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn idle_timeout(survey: &Survey) -> Vec<Finding> {
-    each(survey, |endpoint, server| {
+    each_server(survey, |endpoint, server| {
         let seconds = setting_number(server, "timeout")
             .filter(|seconds| (1..=PROBE_INTERVAL_SECS).contains(seconds))?;
         let what = format!("closes connections that are idle for {seconds} s");
@@ -579,8 +626,14 @@ pub fn idle_timeout(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn too_young(survey: &Survey) -> Vec<Finding> {
-    let fix = "wait, if it was just set up or restarted; with --no-restart-delay it votes at once, if it surely holds nothing. \
-                If it was neither, find out why it lost its memory";
+    let skip = if survey.has_confirmed_group() {
+        ""
+    } else {
+        "; with --no-restart-delay it votes at once, if it surely holds nothing"
+    };
+    let fix = format!(
+        "wait, if it was just set up or restarted{skip}. If it was neither, find out why it lost its memory"
+    );
     let young =
         survey.distinct().filter_map(|(index, _, server)| match survey.probes.get(index)?.status.vote {
             NodeVote::TooYoung { .. } if info(server, "uptime_in_seconds").is_none() => Some(Finding {
@@ -604,7 +657,7 @@ pub fn too_young(survey: &Survey) -> Vec<Finding> {
                     });
                 }
                 let what = format!("does not vote {left}: it is new, restarted or lost data");
-                Some(Finding { node: Some(index), what, fix: Fix::advice(fix) })
+                Some(Finding { node: Some(index), what, fix: Fix::advice(&fix) })
             }
             _ => None,
         });

@@ -19,7 +19,7 @@ use crate::output::format::sanitize;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// TCP, TLS and the login take up to five round trips.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the clock is read at each end of the comparison; the quickest answer counts.
 const CLOCK_READINGS: usize = 5;
@@ -34,6 +34,9 @@ const CONNECTIONS: usize = 3;
 const SCANS: usize = 100;
 const COUNTERS: usize = 1_000;
 
+/// The most replicas of one server that are examined.
+const MAX_REPLICAS: usize = 32;
+
 /// The name of the doctor's connection.
 const CLIENT_NAME: &str = "redquorum-doctor";
 
@@ -41,10 +44,12 @@ const CLIENT_NAME: &str = "redquorum-doctor";
 const COUNTER: &[u8] = b":redquorum:fence";
 
 /// The settings that are looked at.
-const SETTINGS: [&str; 11] = [
+const SETTINGS: [&str; 15] = [
     "aclfile",
     "aof-load-truncated",
     "appendfsync",
+    "cluster-node-timeout",
+    "cluster-require-full-coverage",
     "dir",
     "io-threads",
     "no-appendfsync-on-rewrite",
@@ -52,6 +57,8 @@ const SETTINGS: [&str; 11] = [
     "maxmemory-policy",
     "maxclients",
     "min-replicas-to-write",
+    "repl-diskless-sync",
+    "repl-diskless-sync-delay",
     "timeout",
 ];
 
@@ -84,9 +91,31 @@ pub struct ServerInfo {
     pub has_all_counters: bool,
     /// Whether it is one of several shards of a cluster.
     pub is_shard: bool,
+    /// The same by the cluster's size alone. A replica redirects even in a cluster of one shard.
+    pub has_other_shards: bool,
+    /// Why it refuses `WAIT`.
+    pub wait_error: Option<String>,
+    /// Whether it refuses to list its replicas' connections.
+    pub hides_links: bool,
 }
 
 impl ServerInfo {
+    /// The host and port of each replica. A backup in progress is listed too, but has no port.
+    pub fn replicas(&self) -> Vec<(&str, u16)> {
+        let lines = (0..MAX_REPLICAS).map_while(|number| self.info.get(&format!("slave{number}")));
+        let replicas = lines.filter_map(|line| {
+            let field = |name: &str| line.split(',').find_map(|field| field.strip_prefix(name));
+            Some((field("ip=")?, field("port=")?.parse().ok().filter(|port| *port != 0)?))
+        });
+        replicas.collect()
+    }
+
+    /// Whether `confirm` could work on this primary, given the right permissions.
+    pub fn supports_confirm(&self) -> bool {
+        ["master_replid", "sync_full", "sync_partial_ok"].iter().all(|field| self.info.contains_key(*field))
+            && self.wait_error.as_deref().is_none_or(is_denial)
+    }
+
     /// The product's name and version. Compatible servers also report a Redis version that is not their own.
     pub fn product(&self) -> Option<(&'static str, &str)> {
         let fields =
@@ -170,10 +199,14 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     let is_redirected = stored.as_ref().is_err_and(|error| error.code() == Some("MOVED"));
     server.marker = stored.ok().flatten();
     let cluster = fields(&query::<String>(&mut connection, &["CLUSTER", "INFO"]).await.unwrap_or_default());
-    server.is_shard =
-        is_redirected || cluster.get("cluster_size").and_then(|size| size.parse().ok()) > Some(1_u32);
+    server.has_other_shards = cluster.get("cluster_size").and_then(|size| size.parse().ok()) > Some(1_u32);
+    server.is_shard = is_redirected || server.has_other_shards;
     server.round_trip = round_trip(&mut connection, &marker).await;
     server.refused = refused(&connection, endpoint, &config.settings(), &config.prefix).await;
+    let wait = query::<Value>(&mut connection, &["WAIT", "0", "1"]).await;
+    server.wait_error = wait.err().map(|error| endpoint.redacted(&error));
+    server.hides_links =
+        query::<Value>(&mut connection, &["CLIENT", "LIST", "TYPE", "replica"]).await.is_err();
     let settings = endpoint.info.redis_settings().clone().set_protocol(redis::ProtocolVersion::RESP3);
     let newer = connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config).await;
     server.speaks_resp3 = newer.is_ok();
@@ -425,18 +458,19 @@ async fn refused(
     refused
 }
 
-/// Finds all that all nodes tell, at the same time.
-pub async fn all(known: &[Endpoint], config: &Config, clocks: Duration) -> Vec<ServerInfo> {
-    let probes = known.iter().map(|endpoint| async move {
-        // Each answer is waited for; this is for a node that answers everything just in time.
-        timeout(clocks + 30 * REPLY_TIMEOUT, probe(endpoint, config, clocks)).await.unwrap_or_else(|_| {
-            ServerInfo {
-                error: Some(ProbeError::Unreachable("it replies too slowly to be examined".to_owned())),
-                ..ServerInfo::default()
-            }
-        })
-    });
-    futures::future::join_all(probes).await
+/// Whether an error says that the user lacks a permission.
+pub fn is_denial(error: &str) -> bool {
+    error.to_lowercase().contains("noperm")
+}
+
+/// Like [`probe`], but gives up on a server that sends each reply just in time.
+pub async fn within_limit(endpoint: &Endpoint, config: &Config, clocks: Duration) -> ServerInfo {
+    timeout(clocks + 30 * REPLY_TIMEOUT, probe(endpoint, config, clocks)).await.unwrap_or_else(|_| {
+        ServerInfo {
+            error: Some(ProbeError::Unreachable("it replies too slowly to be examined".to_owned())),
+            ..ServerInfo::default()
+        }
+    })
 }
 
 #[cfg(test)]

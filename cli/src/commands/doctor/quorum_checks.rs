@@ -268,11 +268,13 @@ fn no_majority_of(survey: &Survey, called: &str, probes: &[&NodeProbe]) -> Vec<F
                 format!(
                     "{voting} of {nodes}{called} nodes vote now, need {needed}: a quorum can vote {when}"
                 ),
-                match seen_uptime {
-                    true => {
-                        "wait for the restart delay; if the nodes were just set up and hold nothing, use --no-restart-delay"
-                    }
-                    false => "some nodes report no uptime: see the finding for each",
+                if !seen_uptime {
+                    "some nodes report no uptime: see the finding for each".to_owned()
+                } else if survey.has_confirmed_group() {
+                    format!("wait: locks are granted {when}")
+                } else {
+                    "wait for the restart delay; if the nodes were just set up and hold nothing, use --no-restart-delay"
+                        .to_owned()
                 },
             )
         }

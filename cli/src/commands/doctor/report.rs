@@ -4,7 +4,7 @@ use super::checks::all_checks;
 use super::model::{Check, Diagnosis, Finding, Level, Survey};
 use crate::config::endpoint::pasteable;
 use crate::exit::Failure;
-use crate::output::format::{count, wrap};
+use crate::output::format::{count, escape_controls, wrap};
 use crate::output::style::{Tone, width};
 use crate::output::table::{Table, plain};
 use crate::output::{Output, json};
@@ -19,7 +19,7 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
             Level::Warning => (Tone::Warning, "warning"),
             Level::Note => (Tone::Faint, "note   "),
         };
-        let head = format!("{} {}", name(survey, finding), finding.what);
+        let head = escape_controls(&format!("{} {}", name(survey, finding), finding.what));
         for (index, line) in wrap(&head, width - 9).into_iter().enumerate() {
             match index {
                 0 => output.line(format!(
@@ -47,7 +47,7 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         let commands: Vec<_> = commands.collect();
         // Words beside a command must not be copied with it.
         let note = if commands.is_empty() { "fix: " } else { "note:" };
-        for (title, lines) in [("fix: ", commands), (note, wrap(words, width - 15))] {
+        for (title, lines) in [("fix: ", commands), (note, wrap(&escape_controls(words), width - 15))] {
             for (index, line) in lines.into_iter().enumerate() {
                 let label = if index == 0 { output.paint(Tone::Good, title) } else { "     ".to_owned() };
                 output.line(format!("        {label} {line}"))?;

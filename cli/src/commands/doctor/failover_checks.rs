@@ -1,0 +1,115 @@
+//! The settings of a group's servers that decide how long a failover takes, or that stop locks.
+
+use std::time::Duration;
+
+use super::group_checks::each_group;
+use super::model::{Finding, Fix, Survey};
+use super::node_checks::{setting, setting_number};
+
+/// How long the Sentinels or the cluster take to elect a successor.
+const ELECTION: Duration = Duration::from_secs(1);
+
+/// How long a confirmed primary waits before it extends locks.
+const PREDECESSOR_WAIT: Duration = Duration::from_secs(3);
+
+/// The share of its TTL that a renewed lock has left when its primary fails, less the time to stop the work.
+const USABLE_SHARE: f64 = 0.8;
+
+/// The TTL with which a held lock outlasts a failover. With several nodes, the others keep it alive.
+pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
+    if survey.endpoints.len() > 1 {
+        return Vec::new();
+    }
+    each_group(survey, |index, group| {
+        let mut outage = ELECTION;
+        let mut causes = Vec::new();
+        let detection = detection(survey, index);
+        if let Some((time, cause)) = &detection {
+            outage = outage.saturating_add(*time);
+            causes.push(cause.clone());
+        }
+        if group.confirm > Some(0) {
+            let delay = sync_delay(survey, index);
+            outage = outage.saturating_add(PREDECESSOR_WAIT).saturating_add(Duration::from_secs(delay));
+            causes.extend((delay > 0).then(|| format!("repl-diskless-sync-delay {delay}")));
+        }
+        let ttl = (outage.as_secs_f64() / USABLE_SHARE).ceil();
+        let causes = causes.join(" and ");
+        let what = match (&detection, causes.is_empty()) {
+            (Some(_), _) => {
+                format!("needs a TTL of {ttl}s for held locks to outlast a failover, with {causes}")
+            }
+            (None, is_empty) => format!(
+                "needs a TTL of {ttl}s{}, plus 1.25 times the time to detect a failure, for held locks to outlast a \
+                 failover. That time could not be read",
+                if is_empty { String::new() } else { format!(" with {causes}") }
+            ),
+        };
+        let advice = match detection {
+            Some(_) if survey.ttl.as_secs_f64() >= ttl => format!("nothing: the TTL of {:?} is enough", survey.ttl),
+            Some(_) => format!(
+                "give every client --restart-delay {ttl}s, and then use --ttl {ttl}s; or lower these settings on all \
+                 servers. With the TTL of {:?}, a failover may end held locks",
+                survey.ttl
+            ),
+            None => "look up down-after-milliseconds, cluster-node-timeout or your provider's failover time. Every \
+                     client's --restart-delay must cover the TTL"
+                .to_owned(),
+        };
+        Some((what, Fix::advice(advice)))
+    })
+}
+
+/// How long a crash of the primary goes unnoticed, and the setting that causes this.
+fn detection(survey: &Survey, index: usize) -> Option<(Duration, String)> {
+    if let Some(time) = survey.members.get(index)?.seeds.iter().filter_map(|seed| seed.down_after).max() {
+        return Some((time, format!("down-after-milliseconds {}", time.as_millis())));
+    }
+    let in_cluster =
+        survey.servers_of(index).filter(|(_, server)| setting(server, "cluster-enabled") == Some("1"));
+    let millis = in_cluster.filter_map(|(_, server)| setting_number(server, "cluster-node-timeout")).max()?;
+    // The nodes may take half as long again to exchange their failure reports.
+    Some((Duration::from_millis(millis.saturating_add(millis / 2)), format!("cluster-node-timeout {millis}")))
+}
+
+/// The most seconds for which a successor postpones the full synchronisation of its first replica.
+fn sync_delay(survey: &Survey, index: usize) -> u64 {
+    let diskless =
+        survey.servers_of(index).filter(|(_, server)| setting(server, "repl-diskless-sync") == Some("yes"));
+    diskless.filter_map(|(_, server)| setting_number(server, "repl-diskless-sync-delay")).max().unwrap_or(0)
+}
+
+pub fn full_coverage(survey: &Survey) -> Vec<Finding> {
+    each_group(survey, |index, _| {
+        let mut shards = survey.servers_of(index).filter(|(_, server)| server.has_other_shards);
+        shards.find(|(_, server)| setting(server, "cluster-require-full-coverage") == Some("yes"))?;
+        Some((
+            "stops all locks while any shard is down: cluster-require-full-coverage yes".to_owned(),
+            Fix::advice("set it to no on every node of the cluster, if your other applications allow that"),
+        ))
+    })
+}
+
+pub fn min_replicas(survey: &Survey) -> Vec<Finding> {
+    each_group(survey, |index, group| {
+        let servers = survey.servers_of(index).filter_map(|(endpoint, server)| {
+            Some((
+                &*endpoint.name,
+                setting_number(server, "min-replicas-to-write").filter(|wanted| *wanted > 0)?,
+            ))
+        });
+        let (names, wanted): (Vec<_>, Vec<_>) = servers.unzip();
+        let wanted = wanted.into_iter().max()?;
+        let confirm = u64::from(group.confirm.unwrap_or(0));
+        let advice = if wanted <= confirm {
+            format!("nothing: confirm={confirm} needs as many replicas")
+        } else {
+            format!("lower it to {confirm} on these servers, unless your other data needs it")
+        };
+        let what = format!(
+            "stops locks while it has too few replicas: min-replicas-to-write {wanted} on {}",
+            names.join(", ")
+        );
+        Some((what, Fix::advice(advice)))
+    })
+}

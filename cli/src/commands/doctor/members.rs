@@ -1,0 +1,56 @@
+//! Examines the seeds and replicas of a replicated group. The primary is examined like any other node.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use redquorum::SeedReport;
+
+use super::probe::{self, CONNECT_TIMEOUT, ProbeError, ServerInfo};
+use crate::config::Config;
+use crate::config::endpoint::Endpoint;
+
+/// What belongs to a node besides its primary. Empty for an independent server.
+#[derive(Clone, Debug, Default)]
+pub struct Members {
+    pub seeds: Vec<SeedReport>,
+    pub replicas: Vec<(Endpoint, ServerInfo)>,
+}
+
+impl Members {
+    pub async fn examine(config: &Config, endpoint: &Endpoint, primary: &ServerInfo) -> Self {
+        if !endpoint.node.is_group() {
+            return Self::default();
+        }
+        let builder = config.settings();
+        let timeout = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
+        let replicas = primary.replicas().into_iter().map(async |(host, port)| {
+            let mut replica = endpoint.at(host, port);
+            let mut server = probe::within_limit(&replica, config, Duration::ZERO).await;
+            if server.error.is_some() {
+                // The primary may have echoed the password.
+                replica.name = endpoint.sanitize(&replica.name);
+            } else if is_unrelated(&server, primary) {
+                let why = "this address leads to a server outside the group".to_owned();
+                server = ServerInfo { error: Some(ProbeError::Unreachable(why)), ..ServerInfo::default() };
+            }
+            (replica, server)
+        });
+        let (seeds, replicas) =
+            tokio::join!(builder.diagnose_seeds(&endpoint.node, &endpoint.info, timeout), join_all(replicas));
+        Self { seeds, replicas }
+    }
+
+    /// The replicas that could be examined.
+    pub fn reachable(&self) -> impl Iterator<Item = (&Endpoint, &ServerInfo)> {
+        let replicas = self.replicas.iter().filter(|(_, server)| server.error.is_none());
+        replicas.map(|(endpoint, server)| (endpoint, server))
+    }
+}
+
+/// Behind NAT or a tunnel, a replica's announced address may lead elsewhere. A replica that is still synchronising has a
+/// replication ID of its own.
+fn is_unrelated(replica: &ServerInfo, primary: &ServerInfo) -> bool {
+    let field = |name: &str| replica.info.get(name).map(String::as_str);
+    let has_other_history = replica.info.get("master_replid") != primary.info.get("master_replid");
+    field("role") == Some("master") || (field("master_link_status") == Some("up") && has_other_history)
+}
