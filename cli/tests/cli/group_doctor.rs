@@ -38,6 +38,9 @@ fn every_seed_is_asked() {
     let mistyped = format!("127.0.0.1:{}", dead.number());
     assert_finds(&format!("{}&addr={mistyped}", group.url()), &[], "seed-failed", &["warning", &mistyped]);
 
+    let down = [format!("redis+sentinel://{mistyped}/locks")];
+    assert_eq!(findings(&down, &[], "one-node"), [""; 0], "a group that is down is still a group");
+
     let stale = Server::builder().sentinel().start();
     stale.command(&["SENTINEL", "MONITOR", Group::NAME, "127.0.0.1", &other.port().to_string(), "9"]);
     let named = format!("{} names {}", endpoint(&stale), endpoint(&other));

@@ -47,11 +47,21 @@ impl<P: PartialEq> Vote<P> {
     }
 }
 
-impl<P: PartialEq> Choice<P> {
-    /// Whether to leave the `current` primary for this one although it still works. A minority of the seeds needs proof of
-    /// a later failover, or one stale seed could move the client whenever the others are down.
-    pub fn replaces(&self, current: &Self) -> bool {
-        self.primary != current.primary && (self.has_majority || is_older(current.epoch, self.epoch))
+impl<P: PartialEq> Verdict<P> {
+    /// Whether to leave the `current` primary although it still works. `is_established` says whether a majority of the
+    /// seeds has ever led this client to its group.
+    ///
+    /// If so, a minority needs proof of a later failover, or one stale seed could move the client whenever the others are
+    /// down. If not, the client has no better knowledge than one that starts now, and does what that one would do.
+    pub fn overrules(&self, current: &Choice<P>, is_established: bool) -> bool {
+        match self {
+            Self::Chosen(choice) if choice.primary == current.primary => false,
+            Self::Chosen(choice) => {
+                choice.has_majority || !is_established || is_older(current.epoch, choice.epoch)
+            }
+            Self::Tied => !is_established,
+            Self::Pending | Self::NoVotes => false,
+        }
     }
 }
 
@@ -189,11 +199,19 @@ mod tests {
     }
 
     #[test]
-    fn a_working_primary_yields_to_a_majority_or_a_later_epoch() {
+    fn an_established_primary_yields_only_to_a_majority_or_a_later_epoch() {
         let current = choice('a', 5, false);
-        assert!(choice('b', 0, true).replaces(&current) && choice('b', 6, false).replaces(&current));
-        for other in [choice('b', 5, false), choice('b', None, false), choice('a', 6, true)] {
-            assert!(!other.replaces(&current), "{other:?}");
+        for (verdict, if_established, if_not) in [
+            (Verdict::Chosen(choice('b', 0, true)), true, true),
+            (Verdict::Chosen(choice('b', 6, false)), true, true),
+            (Verdict::Chosen(choice('b', 5, false)), false, true),
+            (Verdict::Chosen(choice('b', None, false)), false, true),
+            (Verdict::Tied, false, true),
+            (Verdict::Chosen(choice('a', 6, true)), false, false),
+            (Verdict::NoVotes, false, false),
+        ] {
+            let overrules = [true, false].map(|is_established| verdict.overrules(&current, is_established));
+            assert_eq!(overrules, [if_established, if_not], "{verdict:?}");
         }
     }
 }

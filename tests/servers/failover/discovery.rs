@@ -1,8 +1,8 @@
 //! The client stays with the configured group, although seeds fail and other groups reuse its addresses.
 
 use clients::{SOON, ms};
-use harness::{Group, Server, Sharded, eventually};
-use redquorum::{Redlock, RedlockBuilder};
+use harness::{Group, Mode, Proxy, Server, Sharded, eventually};
+use redquorum::{Health, Redlock, RedlockBuilder};
 
 use super::{builder, endpoint, group_of, until_primary_is};
 
@@ -195,6 +195,21 @@ async fn a_seed_whose_address_was_reused_is_ignored() {
     ours[0].kill9();
 
     assert_stays_away(&theirs[1], &theirs).await;
+}
+
+/// A client that started while only a wrong seed replied has no reason to prefer that one's cluster.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_minoritys_choice_is_given_up_in_a_tie() {
+    let (Some(ours), Some(theirs)) = (Sharded::start(), Sharded::start()) else { return };
+    let seed = Proxy::start(&ours[3]);
+    seed.replies(Mode::Delay(SOON));
+    let redlock = cluster_client(format!("{},127.0.0.1:{}?confirm=1", theirs.url(), seed.port())).await;
+    assert_eq!(group_of(&redlock).primary.as_deref(), Some(&*endpoint(&theirs[0])));
+
+    seed.replies(Mode::Pass);
+
+    let has_left = || matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains("do not agree"));
+    eventually(SOON, "the client leaves", has_left).await;
 }
 
 /// Other clusters must not be mistaken for a failover, nor the reverse.

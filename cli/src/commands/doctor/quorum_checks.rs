@@ -369,7 +369,7 @@ pub fn even(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn one_node(survey: &Survey) -> Vec<Finding> {
-    if survey.endpoints.len() != 1 || survey.group(0).is_some() || survey.topology_error.is_some() {
+    if !matches!(&survey.endpoints[..], [only] if !only.node.is_group()) || survey.topology_error.is_some() {
         return Vec::new();
     }
     of_set("there is one node only".to_owned(), "name three or five independent servers on all clients")

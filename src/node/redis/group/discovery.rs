@@ -46,6 +46,8 @@ struct State {
     hint: Option<Named>,
     /// The choice that led to the last connection.
     last: Option<Choice<Server>>,
+    /// Whether a majority of the seeds has ever named the client's primary.
+    is_established: bool,
     /// The IDs of the cluster nodes that the last primary knew.
     members: Vec<Id>,
     /// Seeds that were awaited in vain, and have not replied since.
@@ -75,6 +77,7 @@ impl Locator {
     /// Records that a connection has followed from this choice, to a server that knows these cluster nodes.
     pub(crate) fn handle_connected(&self, choice: Choice<Server>, members: Vec<Id>) {
         let mut state = self.state();
+        state.is_established |= choice.has_majority;
         state.last = Some(choice);
         state.members = members;
     }
@@ -84,7 +87,7 @@ impl Locator {
         let hint = self.state().hint.take();
         match hint {
             Some(named) => Ok(named),
-            None => self.search(settings, address, Purpose::Connect).await,
+            None => self.search(settings, address).await,
         }
     }
 
@@ -93,7 +96,7 @@ impl Locator {
         let began = TokioInstant::now();
         loop {
             tokio::time::sleep(discovery_pause(began.elapsed())).await;
-            if let Ok(named) = self.search(settings, address, Purpose::Connect).await
+            if let Ok(named) = self.search(settings, address).await
                 && named.choice.primary != *current
             {
                 return named;
@@ -101,47 +104,64 @@ impl Locator {
         }
     }
 
-    /// Asks once, and returns the server for which to leave `current` although it works.
-    pub(crate) async fn recheck(
+    /// Asks once, and returns whether to leave `current` although it works.
+    pub(crate) async fn is_overruled(
         &self,
         settings: &Settings,
         address: &Address,
         current: &Server,
-    ) -> Option<Named> {
-        let named = self.search(settings, address, Purpose::Recheck).await.ok()?;
+    ) -> bool {
+        let (verdict, seeds) = self.poll(settings, address, Purpose::Recheck).await;
         let mut state = self.state();
-        if named.choice.primary == *current {
-            if named.choice.has_majority {
-                state.last = Some(named.choice);
-            }
-            return None;
-        }
         // After a redirect, `last` is not `current`: seeds that lag behind still name the server that redirected.
-        named.choice.replaces(state.last.as_ref()?).then_some(named)
+        let is_overruled =
+            state.last.as_ref().is_some_and(|last| verdict.overrules(last, state.is_established));
+        match verdict {
+            Verdict::Chosen(choice) if choice.primary == *current => {
+                if choice.has_majority {
+                    state.is_established = true;
+                    state.last = Some(choice);
+                }
+                return false;
+            }
+            Verdict::Chosen(choice) if is_overruled => state.hint = Some(named(choice, &seeds)),
+            _ if is_overruled => *state = State::default(),
+            _ => {}
+        }
+        is_overruled
     }
 
-    async fn search(
+    async fn search(&self, settings: &Settings, address: &Address) -> Result<Named, Failed> {
+        match self.poll(settings, address, Purpose::Connect).await {
+            (Verdict::Chosen(choice), seeds) => Ok(named(choice, &seeds)),
+            (_, seeds) => Err(self.failure(&seeds, settings, address)),
+        }
+    }
+
+    /// Asks the seeds until their verdict is clear.
+    async fn poll(
         &self,
         settings: &Settings,
         address: &Address,
         purpose: Purpose,
-    ) -> Result<Named, Failed> {
+    ) -> (Verdict<Server>, Vec<Seed>) {
         let mut names = self.names.lock().await;
         self.remember_replicas(&mut names, settings);
         let timeout = settings.stall_timeout();
         let asker = Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout };
-        let asked = names.iter_mut().filter(|name| name.is_configured || purpose == Purpose::Connect);
+        let asks_replicas = purpose == Purpose::Connect && self.state().last.is_some();
+        let asked = names.iter_mut().filter(|name| name.is_configured || asks_replicas);
         let mut poll = Poll::start(asker, asked);
         let mut deadline = None;
         let mut is_over = false;
         let mut verdict = loop {
-            let has_votes = self.verdict(poll.seeds(), 0, settings) != Verdict::NoVotes;
+            let has_votes = self.verdict(poll.seeds(), 0, purpose, settings) != Verdict::NoVotes;
             let skips_silent = has_votes && purpose == Purpose::Connect;
             let is_awaited = |seed: &&Seed| {
                 seed.result.is_none() && !(skips_silent && self.state().is_silent(&seed.server))
             };
             let awaited = if is_over { 0 } else { poll.seeds().filter(is_awaited).count() };
-            match self.verdict(poll.seeds(), awaited, settings) {
+            match self.verdict(poll.seeds(), awaited, purpose, settings) {
                 Verdict::Pending => {}
                 verdict => break verdict,
             }
@@ -156,23 +176,25 @@ impl Locator {
         self.state().update_silent(&seeds, is_over);
         if verdict == Verdict::Tied {
             let _ = tokio::time::timeout(timeout, resolve_primaries(&mut seeds)).await;
-            verdict = self.verdict(seeds.iter(), 0, settings);
+            verdict = self.verdict(seeds.iter(), 0, purpose, settings);
         }
-        match verdict {
-            Verdict::Chosen(choice) => Ok(named(choice, &seeds)),
-            _ => Err(self.failure(&seeds, settings, address)),
-        }
+        (verdict, seeds)
     }
 
     fn verdict<'a>(
         &self,
         seeds: impl Iterator<Item = &'a Seed> + Clone,
         awaited: usize,
+        purpose: Purpose,
         settings: &Settings,
     ) -> Verdict<Server> {
         let state = self.state();
         let configured = seeds.clone().filter(|seed| seed.is_configured).count();
-        let votes: Vec<_> = seeds.filter_map(|seed| state.vote(seed, settings)).collect();
+        let mut votes: Vec<_> = seeds.filter_map(|seed| state.vote(seed, settings)).collect();
+        if purpose == Purpose::Recheck && !state.is_established {
+            // It may be the client's own cluster that is the foreign one.
+            votes.iter_mut().for_each(|vote| vote.is_foreign = false);
+        }
         decide(&votes, configured, awaited, state.last.as_ref())
     }
 

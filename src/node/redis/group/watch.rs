@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::Instant as TokioInstant;
 
-use super::discovery::{Locator, Named};
+use super::discovery::Locator;
 use super::seed::Server;
 use crate::node::redis::address::Address;
 use crate::node::redis::settings::Settings;
@@ -27,7 +27,8 @@ pub(crate) struct Watch<'a> {
     connected: TokioInstant,
     last_check: TokioInstant,
     is_failing: bool,
-    search: Option<BoxFuture<'a, Option<Named>>>,
+    /// Resolves to whether the primary is replaced.
+    search: Option<BoxFuture<'a, bool>>,
 }
 
 impl<'a> Watch<'a> {
@@ -49,21 +50,23 @@ impl<'a> Watch<'a> {
         let Discovered { locator, primary } = self.discovered.clone();
         let address = address.clone();
         self.search = Some(if is_failing {
-            async move { Some(locator.successor(settings, &address, &primary).await) }.boxed()
+            async move {
+                locator.redirect_to(locator.successor(settings, &address, &primary).await);
+                true
+            }
+            .boxed()
         } else {
-            async move { locator.recheck(settings, &address, &primary).await }.boxed()
+            async move { locator.is_overruled(settings, &address, &primary).await }.boxed()
         });
     }
 
-    /// Whether another server is the primary. The next connection then goes there.
+    /// Whether to leave this server. The locator then knows where the next connection goes.
     pub(crate) fn poll_replaced(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(Poll::Ready(named)) = self.search.as_mut().map(|search| search.poll_unpin(cx)) else {
+        let Some(Poll::Ready(is_replaced)) = self.search.as_mut().map(|search| search.poll_unpin(cx)) else {
             return false;
         };
         self.search = None;
         self.last_check = TokioInstant::now();
-        let Some(named) = named else { return false };
-        self.discovered.locator.redirect_to(named);
-        true
+        is_replaced
     }
 }
