@@ -32,15 +32,16 @@ build_release() (
     touch .complete
 )
 
-build_release f7bf8af . s/without_restart_delay/no_restart_guard/
-build_release b25cb16 cli ''
+build_release 717130a cli ''
 build_release 09c2398 cli ''
+build_release b25cb16 cli ''
+build_release f7bf8af . s/without_restart_delay/no_restart_guard/
 scripts/languages.sh
 
 status=0
 rm -rf "$target/doc/redquorum"
 cargo doc --locked --no-deps --all-features --package redquorum
-for release in b25cb16 09c2398; do
+for release in b25cb16 09c2398 717130a; do
     python3 tests/compat/api.py "$releases/$release/doc/redquorum" "$target/doc/redquorum" || status=1
 done
 

@@ -1,12 +1,13 @@
 //! Flags, configuration keys, exit codes and JSON fields, compared with the released programs.
 
 use std::collections::BTreeSet;
+use std::process::Output;
 
-use harness::{Cluster, Port};
+use harness::{Cluster, Group, Port};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::{CURRENT, FIRST, SECOND, THIRD, redquorum, stdout};
+use crate::{CURRENT, FIRST, FOURTH, SECOND, THIRD, redquorum, stdout};
 
 /// A flag may be hidden from the help, so each is given to the parser.
 #[test]
@@ -14,7 +15,7 @@ use crate::{CURRENT, FIRST, SECOND, THIRD, redquorum, stdout};
 fn released_flags_are_accepted() {
     let command_line = Regex::new(r"(?m)^  ([a-z]+)  ").expect("a pattern");
     let flag_line = Regex::new(r"(?m)^  (?:(-\w), |    )(--[a-z-]+)( <)?").expect("a pattern");
-    for release in [FIRST, SECOND, THIRD] {
+    for release in [FIRST, SECOND, THIRD, FOURTH] {
         let (help, mut tried) = (stdout(redquorum(release).arg("--help")), 0);
         for command in command_line.captures_iter(&help).filter(|command| &command[1] != "help") {
             let command = &command[1];
@@ -55,6 +56,7 @@ fn released_configuration_files_are_accepted() {
             &["no-restart-delay = true", "connect-timeout = '9s'", "reply-timeout = '300ms'", &next_nodes],
         ),
         (THIRD, &["probe-interval = '1m'", "wait = 20", "restart-delay = 3"]),
+        (FOURTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = 3"]),
     ] {
         let text = format!("nodes = {:?}\nprefix = 'app:'\nttl = '3s'\n{}", cluster.urls(), keys.join("\n"));
         std::fs::write(&file, &text).expect("written");
@@ -91,26 +93,70 @@ fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
 #[ignore = "make compat"]
 fn exit_codes_and_json_fields_remain() {
     compare_with(SECOND, &[]);
-    compare_with(
-        THIRD,
-        &[
-            ("run -v --also g --reason why f -- true", 0),
-            ("run -v --permits 2 h -- true", 0),
-            ("run -v --shared i -- true", 0),
-            ("run -v --writer i -- true", 0),
-            ("run -v --once today --retention 1h j -- true", 0),
-            ("run -v --once today j -- false", 0),
-            ("run -v --hold-at-least 30s k -- true", 0),
-            ("run --nonblock k -- true", 75),
-            ("run --timeout 0.1 k -- true", 75),
-            ("status k", 0),
-            ("list", 0),
-            ("bench --count 10 --contenders 2", 0),
-            ("revoke --holder none free", 76),
-            ("revoke --holder none k", 75),
-            ("revoke k", 0),
-        ],
-    );
+    let primitives = [
+        ("run -v --also g --reason why f -- true", 0),
+        ("run -v --permits 2 h -- true", 0),
+        ("run -v --shared i -- true", 0),
+        ("run -v --writer i -- true", 0),
+        ("run -v --once today --retention 1h j -- true", 0),
+        ("run -v --once today j -- false", 0),
+        ("run -v --hold-at-least 30s k -- true", 0),
+        ("run --nonblock k -- true", 75),
+        ("run --timeout 0.1 k -- true", 75),
+        ("status k", 0),
+        ("list", 0),
+        ("bench --count 10 --contenders 2", 0),
+        ("revoke --holder none free", 76),
+        ("revoke --holder none k", 75),
+        ("revoke k", 0),
+    ];
+    compare_with(THIRD, &primitives);
+    let jobs = [
+        ("run -v --every day l -- true", 0),
+        ("run -v --every day l -- false", 0),
+        ("run -v --every day --again --trust-exit-code l -- true", 0),
+        ("run -v --once today --attempts 1 m -- false", 1),
+        ("run -v --once today --attempts 1 m -- true", 79),
+        ("status m", 0),
+        ("run --permits 1 --hold-at-least 30s --nonblock n -- true", 0),
+        ("status --free n", 75),
+        ("revoke n", 64),
+    ];
+    compare_with(FOURTH, &[&primitives[..], &jobs].concat());
+}
+
+#[test]
+#[ignore = "make compat"]
+fn json_fields_of_a_group_remain() {
+    let group = Group::start(3, 1);
+    let [old, new] = [FOURTH, CURRENT].map(|version| {
+        let mut found = BTreeSet::new();
+        for arguments in ["run --ttl 1s job -- true", "config", "nodes", "doctor", "status job"] {
+            let mut command = redquorum(version);
+            command.env("REDQUORUM_NODES", group.url()).env("REDQUORUM_TTL", "1s").arg("--json");
+            let output = command.args(arguments.split(' ')).output().expect("the CLI starts");
+            assert!(output.status.success(), "{version} {arguments}: {output:?}");
+            found.extend(printed_fields(arguments, &output).filter(|field| field.contains("stdout")));
+        }
+        found
+    });
+    let missing: Vec<_> = old.difference(&new).collect();
+    assert!(old.iter().any(|field| field.contains(".group.")) && missing.is_empty(), "gone: {missing:#?}");
+}
+
+/// The fields of all JSON values that a call printed.
+fn printed_fields(arguments: &str, output: &Output) -> impl Iterator<Item = String> {
+    [("stdout", &output.stdout), ("stderr", &output.stderr)].into_iter().flat_map(move |(stream, bytes)| {
+        let mut paths = BTreeSet::new();
+        for value in serde_json::Deserializer::from_slice(bytes).into_iter::<Value>() {
+            let value = value.unwrap_or_else(|error| panic!("{arguments}: {error}: {output:?}"));
+            // What the library logs is not a stable interface.
+            if value["event"] != "log" {
+                fields("", &value, &mut paths);
+            }
+        }
+        paths.into_iter().map(move |path| format!("{arguments}: {stream} {path}"))
+    })
 }
 
 /// Runs the calls that all releases have and `more`, with a release and with the current version.
@@ -157,17 +203,7 @@ fn compare_with(release: &str, more: &[(&str, i32)]) {
                 .args(arguments.split(' '));
             let output = command.output().expect("the CLI starts");
             assert_eq!(output.status.code(), Some(code), "{version} {arguments}: {output:?}");
-            for (stream, bytes) in [("stdout", output.stdout), ("stderr", output.stderr)] {
-                let mut paths = BTreeSet::new();
-                for value in serde_json::Deserializer::from_slice(&bytes).into_iter::<Value>() {
-                    let value = value.unwrap_or_else(|error| panic!("{version} {arguments}: {error}"));
-                    // What the library logs is not a stable interface.
-                    if value["event"] != "log" {
-                        fields("", &value, &mut paths);
-                    }
-                }
-                found.extend(paths.iter().map(|path| format!("{arguments}: {stream} {path}")));
-            }
+            found.extend(printed_fields(arguments, &output));
         }
         found
     });

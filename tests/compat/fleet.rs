@@ -6,7 +6,7 @@ use std::process::Command;
 use harness::Cluster;
 use tempfile::NamedTempFile;
 
-use crate::{CURRENT, FIRST, SECOND, THIRD, program, redquorum, stdout};
+use crate::{CURRENT, FIRST, FOURTH, SECOND, THIRD, program, redquorum, stdout};
 
 const COUNTER: &str = "{job}:redquorum:fence";
 
@@ -19,9 +19,9 @@ fn client(version: &str, cluster: &Cluster, command: &str, kind: &str, file: &Pa
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
 async fn releases_exclude_each_other_and_take_fair_turns() {
-    for (release, kind) in
-        [(FIRST, "plain"), (SECOND, "plain"), (SECOND, "fenced"), (THIRD, "plain"), (THIRD, "fenced")]
-    {
+    let later =
+        [SECOND, THIRD, FOURTH].into_iter().flat_map(|release| [(release, "plain"), (release, "fenced")]);
+    for (release, kind) in later.chain([(FIRST, "plain")]) {
         let (cluster, log) = (Cluster::start(5), NamedTempFile::new().expect("a file"));
         let redlock = clients::client(cluster.urls()).await;
         let gate = clients::held_on_all(&redlock, "job").await;
@@ -49,8 +49,9 @@ async fn releases_exclude_each_other_and_take_fair_turns() {
 #[test]
 #[ignore = "make compat"]
 fn lock_parts_resume_in_another_release() {
-    for (from, to) in
-        [FIRST, SECOND, THIRD].into_iter().flat_map(|release| [(release, CURRENT), (CURRENT, release)])
+    for (from, to) in [FIRST, SECOND, THIRD, FOURTH]
+        .into_iter()
+        .flat_map(|release| [(release, CURRENT), (CURRENT, release)])
     {
         // The first release cannot read the counters of later ones.
         for kind in ["plain", "fenced"].into_iter().filter(|kind| (to, *kind) != (FIRST, "fenced")) {
@@ -67,7 +68,7 @@ fn lock_parts_resume_in_another_release() {
 #[test]
 #[ignore = "make compat"]
 fn tokens_continue_above_the_counters_of_each_release() {
-    for release in [FIRST, SECOND, THIRD] {
+    for release in [FIRST, SECOND, THIRD, FOURTH] {
         let cluster = Cluster::start(5);
         let run = |version| -> u64 {
             let flag =
@@ -87,7 +88,7 @@ fn tokens_continue_above_the_counters_of_each_release() {
             }
         }
 
-        let tokens = [ahead, run(release), run(CURRENT), run(CURRENT), run(SECOND), run(THIRD)];
+        let tokens = [ahead, run(release), run(CURRENT), run(CURRENT), run(SECOND), run(THIRD), run(FOURTH)];
 
         assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");
     }

@@ -2,6 +2,8 @@
 
 mod cli;
 mod fleet;
+mod groups;
+mod jobs;
 mod peers;
 mod primitives;
 mod source;
@@ -12,6 +14,7 @@ use std::process::Command;
 const FIRST: &str = "f7bf8af";
 const SECOND: &str = "b25cb16";
 const THIRD: &str = "09c2398";
+const FOURTH: &str = "717130a";
 const CURRENT: &str = "current";
 
 /// The folder with the programs of a version, and with the sources of a release.

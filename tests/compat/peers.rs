@@ -1,4 +1,4 @@
-//! Every primitive between the current version and the first release that has them all, in both directions.
+//! Every primitive between the current version and the releases that have them all, in both directions.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use clients::{SOON, until_waiting};
 use harness::{Cluster, eventually};
 
-use crate::{CURRENT, THIRD, program};
+use crate::{CURRENT, FOURTH, THIRD, program};
 
 const KEY: &str = "pool:slot:0";
 const KINDS: [&str; 6] = ["plain", "multi", "permit", "read", "write", "lead"];
@@ -51,11 +51,13 @@ impl Drop for Peer {
 /// Servers of each of these numbers with a peer of each version, in both orders.
 fn fleets(sizes: &[usize]) -> impl Iterator<Item = (Cluster, Peer, Peer)> {
     sizes.iter().flat_map(|nodes| {
-        [(THIRD, CURRENT), (CURRENT, THIRD)].into_iter().map(|(one, other)| {
-            let cluster = Cluster::start(*nodes);
-            let peers = (Peer::start(one, &cluster), Peer::start(other, &cluster));
-            (cluster, peers.0, peers.1)
-        })
+        [(THIRD, CURRENT), (CURRENT, THIRD), (FOURTH, CURRENT), (CURRENT, FOURTH)].into_iter().map(
+            |(one, other)| {
+                let cluster = Cluster::start(*nodes);
+                let peers = (Peer::start(one, &cluster), Peer::start(other, &cluster));
+                (cluster, peers.0, peers.1)
+            },
+        )
     })
 }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::{CURRENT, FIRST, SECOND, THIRD, folder, stdout};
+use crate::{CURRENT, FIRST, FOURTH, SECOND, THIRD, folder, stdout};
 
 const CRATES: [&str; 11] = [
     "axum",
@@ -63,6 +63,12 @@ fn examples_of_the_third_release_run_unchanged() {
     assert_eq!(run_examples(THIRD, &[]), 14);
 }
 
+#[test]
+#[ignore = "make compat"]
+fn examples_of_the_fourth_release_run_unchanged() {
+    assert_eq!(run_examples(FOURTH, &[]), 14);
+}
+
 /// The README's program with only its addresses replaced, on five new servers that keep closing its connections.
 #[test]
 #[ignore = "make compat"]
@@ -112,6 +118,8 @@ fn cargo_features_remain() {
         (SECOND, "cli/Cargo.toml"),
         (THIRD, "Cargo.toml"),
         (THIRD, "cli/Cargo.toml"),
+        (FOURTH, "Cargo.toml"),
+        (FOURTH, "cli/Cargo.toml"),
     ] {
         let (old, new) =
             (features(&folder(release).join(manifest)), features(&harness::top().join(manifest)));

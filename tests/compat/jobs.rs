@@ -1,0 +1,47 @@
+//! The attempt and history records of scheduled jobs, between the current version and the first release that has them.
+
+use harness::Cluster;
+use serde_json::Value;
+
+use crate::{CURRENT, FOURTH, redquorum, stdout};
+
+#[test]
+#[ignore = "make compat"]
+fn attempts_and_history_are_shared() {
+    for [one, other] in [[FOURTH, CURRENT], [CURRENT, FOURTH]] {
+        let cluster = Cluster::start(3);
+        let cli = |version| {
+            let mut command = redquorum(version);
+            command.env("REDQUORUM_NODES", cluster.urls().join(","));
+            command
+        };
+        for (version, period, command, code) in [
+            (one, "monday", "false", 1),
+            (other, "monday", "false", 1),
+            (one, "monday", "true", 79),
+            (other, "monday", "true", 79),
+            (one, "tuesday", "false", 1),
+            (other, "tuesday", "true", 0),
+            (one, "tuesday", "false", 0),
+            (one, "wednesday", "true", 0),
+        ] {
+            let arguments = ["run", "--once", period, "--attempts", "2", "job", "--", command];
+            let output = cli(version).args(arguments).output().expect("the CLI starts");
+            assert_eq!(output.status.code(), Some(code), "{version}, {period}: {output:?}");
+        }
+
+        let [old, new] = [FOURTH, CURRENT].map(|version| {
+            let status = stdout(cli(version).args(["--json", "status", "job"]));
+            serde_json::from_str::<Value>(&status).expect("JSON")["history"].take()
+        });
+        let runs = old.as_array().expect("a history");
+        let attempts: Vec<_> =
+            runs.iter().map(|run| format!("{} {}", run["period"], run["attempts"])).collect();
+        assert_eq!(attempts, [r#""wednesday" 1"#, r#""tuesday" 2"#, r#""monday" 2"#], "{one}: {old:#}");
+        for (index, run) in runs.iter().enumerate() {
+            for (field, value) in run.as_object().expect("a run") {
+                assert_eq!(&new[index][field], value, "{one}: {field} of {run}");
+            }
+        }
+    }
+}
