@@ -9,7 +9,7 @@ use crate::client::error::{NodeTroubles, QueryError};
 use crate::client::holder::HolderInfo;
 use crate::client::report::Inspection;
 use crate::protocol::message::{
-    Auxiliary, Data, GATE_SUFFIX, HOLDER_SUFFIX, HolderValue, Key, Reply, auxiliary_key,
+    Auxiliary, Data, GATE_SUFFIX, HOLDER_SUFFIX, HolderValue, Key, Reply, Unknown, auxiliary_key,
 };
 use crate::protocol::primitives::holder::{Occupancy, is_writer_waiting, value_in};
 use crate::protocol::primitives::nodes_where;
@@ -22,8 +22,8 @@ impl Redlock {
     /// The slots of the semaphore `name` that any node has, with their numbers. Those with a [`holder`](Inspection::holder)
     /// are the permits in use, and each reports the waiters of the whole semaphore.
     ///
-    /// Without scripts, or on Redis Cluster if `name` has no hash tag, it has only the slots before the first free one.
-    /// Dropping the future changes nothing.
+    /// Nodes that cannot probe all slots at once, for example without scripts, are asked for each of the 256 possible
+    /// slots. Dropping the future changes nothing.
     ///
     /// # Errors
     ///
@@ -41,29 +41,37 @@ impl Redlock {
             .into_iter()
             .flat_map(|all| all.slots().map(move |slot| all.slot(slot)));
         let slots: Arc<[Key]> = slots.collect();
-        let has_replied =
-            |replies: &[Reply]| shared.quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer));
+        let no_quorum = |replies: &[Reply]| QueryError::NoQuorum {
+            key: key.clone(),
+            nodes: NodeTroubles::of(replies, &shared.nodes),
+        };
+        let is_quorum = |replies: &[Reply], test: fn(&Reply) -> bool| {
+            shared.quorum.is_reached_by(nodes_where(replies, test))
+        };
+        let is_probed = |replies: &[Reply]| is_quorum(replies, |reply| matches!(reply, Reply::Data(_)));
         let probe = Broadcast::send(shared, shared.quorum.all(), &key, Auxiliary::Probe(slots.clone()));
-        let replies = probe.until(has_replied).await;
-        if !has_replied(&replies) {
-            return Err(QueryError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &shared.nodes) });
+        let probed = probe.until(is_probed).await;
+        let mut taken = Vec::new();
+        if is_probed(&probed) {
+            let shows = |reply: &Reply, slot: usize| matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(slot) == Some(&true));
+            taken.extend((0..slots.len()).filter(|slot| probed.iter().any(|reply| shows(reply, *slot))));
+        } else if probed.iter().any(|reply| {
+            !matches!(reply, Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_)))
+        }) {
+            // Some node has refused the probe. Slots are drawn at random, so every one has to be read.
+            let each = join_all(slots.iter().map(|slot| inspect::inspect(shared, slot))).await;
+            for (slot, replies) in each.iter().enumerate() {
+                if replies.iter().any(|reply| value_in(reply).is_some()) {
+                    taken.push(slot);
+                } else if !is_quorum(replies, |reply| matches!(reply, Reply::Found(_))) {
+                    return Err(no_quorum(replies));
+                }
+            }
+        } else {
+            return Err(no_quorum(&probed));
         }
-        let probed: Vec<_> = replies
-            .iter()
-            .filter_map(|reply| if let Reply::Data(Data::Taken(taken)) = reply { Some(taken) } else { None })
-            .collect();
-
         let inspect = async |slot: usize| (slot, inspection(shared, &slots[slot]).await);
-        let taken =
-            (0..slots.len()).filter(|slot| probed.iter().any(|taken| taken.get(*slot) == Some(&true)));
-        let mut found = join_all(taken.map(inspect)).await;
-        // If the nodes refused the probe, look at the slots one by one.
-        while probed.is_empty()
-            && found.len() < slots.len()
-            && found.last().is_none_or(|(_, last)| last.holder().is_some())
-        {
-            found.push(inspect(found.len()).await);
-        }
+        let mut found = join_all(taken.into_iter().map(inspect)).await;
         found.retain(|(_, slot)| !slot.is_gone());
         Ok(found)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redquorum::{Redlock, RevokeError};
 
-use crate::client::lock_view::LockView;
+use crate::client::lock_view::{LockView, State};
 use crate::client::nodes::{connect_observer, try_all_nodes};
 use crate::client::permits::Permits;
 use crate::config::Config;
@@ -79,8 +79,17 @@ async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(Stri
         return Ok((permit.name.clone(), permit.lock.clone()));
     }
     let is_undecided = lock.value().is_none() && (permits.is_empty() || args.holder.is_some());
-    if let Some(permit) = permits.unknown.first().filter(|_| is_undecided) {
-        let what = format!("permit \"{}\": {}", permit.name, permit.lock.summary());
+    let unknown = permits
+        .unknown
+        .first()
+        .map(|permit| format!("permit \"{}\": {}", permit.name, permit.lock.summary()));
+    // If the lock itself is unreadable too, revoking it gives the more specific error.
+    let unread = permits
+        .error
+        .as_ref()
+        .filter(|_| lock.state() == State::Free)
+        .map(|error| format!("its permits are not known: {error:#}"));
+    if let Some(what) = unknown.or(unread).filter(|_| is_undecided) {
         return Err(
             Failure::new(exit::NO_QUORUM, "unknown", what).next("`redquorum doctor` checks each node")
         );

@@ -131,6 +131,32 @@ fn a_permit_without_a_visible_majority_is_not_known() {
 }
 
 #[test]
+fn permits_are_found_on_nodes_that_forbid_exists() {
+    for forbidding in [3, 2] {
+        let cluster = Cluster::start(3);
+        for node in &cluster[..2] {
+            node.command(&["SET", "pool:slot:200", &"F".repeat(32), "EX", "600"]);
+        }
+        for node in &cluster[..forbidding] {
+            node.command(&["ACL", "SETUSER", "default", "-exists"]);
+        }
+
+        assert!(out(&call(&cluster, "status --free pool", 75)).contains("pool:slot:200"));
+        assert!(err(&call(&cluster, "revoke pool", 64)).contains("1 permit in use"));
+        call(&cluster, "status --free other", 0);
+    }
+}
+
+#[test]
+fn permits_that_cannot_be_read_are_not_called_free() {
+    let cluster = Cluster::start(1);
+    cluster.command(&["ACL", "SETUSER", "default", "resetkeys", "~pool", "~{pool}*", "~redquorum:*"]);
+
+    call(&cluster, "status --free pool", 69);
+    assert!(err(&call(&cluster, "revoke pool", 69)).contains("permits"));
+}
+
+#[test]
 fn watch_shows_the_permits_of_a_semaphore() {
     let cluster = Cluster::start(3);
     let Some(terminal) = crate::terminal::Terminal::open(cli(&cluster, &["watch", "pool"])) else {
