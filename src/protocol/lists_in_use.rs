@@ -293,6 +293,17 @@ impl Record {
         used.find(is_stranger).map(|entry| &entry.lists)
     }
 
+    /// The lists of a client that conflicts with `mine` and was active within [`ENTRY_LIFETIME`]. Unlike
+    /// [`Record::stranger`] this needs one reading only, so the client may have exited since. It is assumed to have done
+    /// so if a client with two lists has been active after it, as in a change of nodes.
+    pub fn recent_conflict(&self, mine: &NodeLists) -> Option<&NodeLists> {
+        let used = || self.entries.iter().filter(|entry| entry.kind == Kind::Use);
+        let joint = used().filter(|entry| entry.lists.0.len() == 2 && mine.exclude(&entry.lists));
+        let changed = joint.map(|entry| entry.at).max().unwrap_or_default();
+        let since = changed.max(self.time.saturating_sub(ENTRY_LIFETIME.as_micros() as u64));
+        used().find(|entry| entry.at >= since && !mine.exclude(&entry.lists)).map(|entry| &entry.lists)
+    }
+
     /// Detects a reconfiguration that this client may have missed. Returns the lists of the last client to start on
     /// this node, if that client had a next list that conflicts with `mine`, and no client takes locks on this node any
     /// more.

@@ -3,7 +3,7 @@
 //! The node tasks store their readings here. The decisions are in [`lists_in_use`](crate::protocol::lists_in_use).
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::protocol::lists_in_use::{Change, Compatibility, NodeLists, Record};
 use crate::protocol::quorum::{NodeId, Quorum};
@@ -21,8 +21,9 @@ pub(crate) struct ListsInUse {
     announces: bool,
     /// Whether the client has tried to take a lock. A client that only inspects the nodes cannot conflict with others.
     takes_locks: AtomicBool,
-    /// Whether the warning about conflicting lists has been logged.
-    has_warned: AtomicBool,
+    /// Set once the warning about conflicting lists has been logged. Other node tasks wait while it is being written, so
+    /// that their grants cannot start the work first.
+    warned: OnceLock<()>,
     /// During a change of nodes: whether clients that know only the next node list are running.
     next_in_use: AtomicBool,
     seen: Mutex<Box<[Seen]>>,
@@ -46,13 +47,12 @@ pub(crate) type Records = Vec<Option<Arc<Record>>>;
 impl ListsInUse {
     pub(crate) fn new(quorum: Quorum, addresses: Vec<Arc<str>>, announces: bool) -> Arc<Self> {
         let seen = vec![Seen::default(); quorum.places()].into_boxed_slice();
-        let (takes_locks, has_warned) = Default::default();
         Arc::new(Self {
             quorum,
             addresses: addresses.into(),
             announces,
-            takes_locks,
-            has_warned,
+            takes_locks: AtomicBool::new(false),
+            warned: OnceLock::new(),
             next_in_use: AtomicBool::new(false),
             seen: Mutex::new(seen),
         })
@@ -64,11 +64,36 @@ impl ListsInUse {
         if self.next_in_use.load(Ordering::Relaxed) { self.quorum.reversed() } else { self.quorum }
     }
 
-    /// Notes that the client is sending a command that may take a lock.
-    pub(crate) fn note_lock(&self) {
-        if !self.takes_locks.load(Ordering::Relaxed) {
-            self.takes_locks.store(true, Ordering::Relaxed);
+    /// Notes that the client is about to send a connection's first command that may take a lock. Warns once if any node
+    /// shows a conflict: lists that share only a minority of nodes never cause a refusal to start.
+    pub(crate) fn note_lock(&self, now: Instant) {
+        self.takes_locks.store(true, Ordering::Relaxed);
+        for (index, record) in self.records().iter().enumerate() {
+            if let Some(record) = record {
+                self.check(NodeId::new(index), record, now);
+            }
         }
+    }
+
+    /// Warns once if this reading of a node's record shows a recent client with conflicting lists.
+    pub(crate) fn check(&self, node: NodeId, record: &Record, now: Instant) {
+        if !self.announces || self.warned.get().is_some() {
+            return;
+        }
+        let mine = self.mine(&self.lock(), now);
+        if let Some(others) = record.recent_conflict(&mine) {
+            self.warn(node, &mine, others);
+        }
+    }
+
+    fn warn(&self, node: NodeId, mine: &NodeLists, others: &NodeLists) {
+        self.warned.get_or_init(|| {
+            tracing::warn!(
+                safety = true, %node, nodes = %mine, %others,
+                "clients with other lists of nodes take locks: one of them and this client may hold the same lock. Give \
+                 all clients the same nodes"
+            );
+        });
     }
 
     /// Stores the name and record from a probe. Warns once if conflicting clients are running.
@@ -86,18 +111,13 @@ impl ListsInUse {
             self.next_in_use.store(in_use, Ordering::Relaxed);
         }
         let Some(before) = before else { return };
-        if self.has_warned.load(Ordering::Relaxed) {
+        if self.warned.get().is_some() {
             return;
         }
         let mine = self.mine(&seen, now);
         drop(seen);
-        if let Some(lists) = record.stranger(&mine, &before)
-            && !self.has_warned.swap(true, Ordering::Relaxed)
-        {
-            tracing::warn!(
-                safety = true, %node, nodes = %mine, others = %lists,
-                "clients with other lists of nodes take locks: one of them and this client may hold the same lock"
-            );
+        if let Some(others) = record.stranger(&mine, &before) {
+            self.warn(node, &mine, others);
         }
     }
 

@@ -157,3 +157,20 @@ async fn without_the_right_there_is_no_record() {
     redlock.try_acquire("k").await.expect("free").release().await.expect("released");
     assert!(cluster.iter().all(|server| !server.exists("redquorum:lists")));
 }
+
+/// Both clients have read the record before either wrote to it, as when two hosts start the same job.
+#[tokio::test]
+async fn lists_that_share_a_minority_cause_a_warning_with_the_first_lock() {
+    let cluster = Cluster::start(5);
+    let first = nodes(&cluster, [0, 1, 2]).build().await.expect("nodes");
+    let second = nodes(&cluster, [2, 3, 4]).build().await.expect("nodes");
+    let (logs, _capturing) = harness::LogCapture::start();
+    // The shared node has to vote.
+    cluster[4].kill9();
+    let _held = clients::held_on_all(&first, "one").await;
+    assert!(!logs.text().contains("may hold the same lock"), "{}", logs.text());
+
+    let _held = second.acquire("other").await.expect("free");
+
+    assert_eq!(logs.text().matches("may hold the same lock").count(), 1, "{}", logs.text());
+}

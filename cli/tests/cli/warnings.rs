@@ -75,3 +75,31 @@ fn a_health_check_records_no_node_list() {
     assert_eq!(code(&run_to_end(cli(&cluster, &["nodes", "--check"]))), 0);
     assert!(cluster.iter().all(|server| !server.exists("redquorum:lists")));
 }
+
+#[test]
+fn lists_that_share_a_minority_are_reported_before_a_short_job() {
+    let cluster = Cluster::start(5);
+    let urls = cluster.urls();
+    let run = |urls: &[String]| {
+        let output = run_to_end(cli_with(urls, &["run", "job", "--", "sh", "-c", "echo working >&2"]));
+        assert_eq!(code(&output), 0, "{output:?}");
+        err(&output)
+    };
+    assert_eq!(run(&urls[..3]), "working\n");
+
+    let shown = run(&urls[2..]);
+
+    let (before, _) = shown.split_once("working").expect("the job's output");
+    assert_eq!(before.matches("may hold the same lock").count(), 1, "{shown}");
+}
+
+#[test]
+fn a_quick_change_of_nodes_through_both_lists_causes_no_warning() {
+    let cluster = Cluster::start(5);
+    let urls = cluster.urls();
+    let next = urls[2..].join(",");
+    for (urls, flags) in [(&urls[..3], &[][..]), (&urls[..3], &["--next-nodes", &next]), (&urls[2..], &[])] {
+        let output = run_to_end(cli_with(urls, &[flags, &["run", "job", "--", "true"]].concat()));
+        assert_eq!((code(&output), err(&output).as_str()), (0, ""), "{flags:?}");
+    }
+}

@@ -21,6 +21,7 @@ use self::wire::Wire;
 use super::address::Address;
 use super::command::batch::Batch;
 use super::command::{self, Capabilities, Form};
+use super::probe::lists;
 use super::query::command;
 use super::sanitize;
 use super::server_error::{self, ServerError};
@@ -49,6 +50,8 @@ enum Pending {
     Ping(u64),
     /// A write whose integer reply changes nothing.
     Upkeep,
+    /// A reading of the record of node lists, with the node's last known time in microseconds.
+    Lists(u64),
 }
 
 /// What follows from a reply.
@@ -99,6 +102,12 @@ impl<'a> Pipeline<'a> {
     pub(super) fn push_upkeep(&mut self, command: Cmd) {
         self.wire.next.add_command(command);
         self.pending.push_back(Pending::Upkeep);
+    }
+
+    /// Adds a reading of the record of node lists, which is checked for conflicts. `time` is the node's last known time.
+    pub(super) fn push_read_lists(&mut self, time: u64) {
+        self.wire.next.add_command(lists::get(&self.settings.prefix));
+        self.pending.push_back(Pending::Lists(time));
     }
 
     /// Hands the next write to the connection.
@@ -164,6 +173,12 @@ impl<'a> Pipeline<'a> {
                     }
                     Some(Pending::Ping(token)) if is_echo(&reply, token) => {}
                     Some(Pending::Upkeep) if is_count(&reply) => {}
+                    Some(Pending::Lists(time))
+                        if matches!(reply, Value::Array(_) | Value::ServerError(_)) =>
+                    {
+                        let Settings { lists_in_use, node, .. } = self.settings;
+                        lists_in_use.check(*node, &lists::read_lists(&reply, time), at);
+                    }
                     _ => return Err(OutOfSync),
                 },
             }

@@ -12,7 +12,7 @@ use crate::protocol::lists_in_use::{Change, MAX_ENTRIES_READ, Record};
 const LISTS_LAST: Duration = Duration::from_secs(7 * 86_400);
 
 /// Reads the newest entries, each with its time.
-pub(super) fn get(prefix: &[u8]) -> Cmd {
+pub(crate) fn get(prefix: &[u8]) -> Cmd {
     command!("ZREVRANGE", names::lists(prefix), 0, MAX_ENTRIES_READ - 1, "WITHSCORES")
 }
 

@@ -202,7 +202,7 @@ impl<'a> Session<'a> {
             cx.waker().wake_by_ref();
             return Ok(false);
         }
-        let (mut taken, mut locks) = (0, false);
+        let mut taken = 0;
         let callers_gone = loop {
             let call = match self.inbox.poll_call(cx) {
                 Poll::Ready(Some(call)) => call,
@@ -219,7 +219,9 @@ impl<'a> Session<'a> {
                     return Err(ended);
                 }
             }
-            locks |= call.operation().is_some_and(Operation::creates);
+            if !self.has_announced && call.operation().is_some_and(Operation::creates) {
+                self.announce_lists();
+            }
             match &mut self.replicator {
                 _ if Some(call.connection) != self.id => call.refuse(self.settings.clock.now()),
                 Some(replicator) if Replicator::serves(&call) => replicator.push(call),
@@ -233,9 +235,6 @@ impl<'a> Session<'a> {
         };
         self.pipeline.flush();
         self.coalescing.handle_taken(taken);
-        if locks && !std::mem::replace(&mut self.has_announced, true) {
-            self.announce_lists();
-        }
         Ok(callers_gone)
     }
 
@@ -335,13 +334,15 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Records the client's node lists now, because a short job ends before the first probe.
+    /// Records the client's node lists ahead of its first lock, because a short job ends before the first probe. The
+    /// record is then read again, so that of two clients that start together at least one sees the other.
     fn announce_lists(&mut self) {
         let Settings { lists_in_use, node, clock, prefix, .. } = self.settings;
-        lists_in_use.note_lock();
+        self.has_announced = true;
+        lists_in_use.note_lock(clock.now());
         if let Some(change) = lists_in_use.change(*node, clock.now()) {
             lists::write(prefix, &change).into_iter().for_each(|command| self.pipeline.push_upkeep(command));
-            self.pipeline.flush();
+            self.pipeline.push_read_lists(change.time);
         }
     }
 
