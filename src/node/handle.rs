@@ -181,6 +181,8 @@ impl Node {
         if request.operation.releases() {
             // Rule 2: from here on, no earlier write of this owner may be resent in a fallback form.
             request.mailbox.end();
+        } else if request.operation.extends() {
+            request.mailbox.note_extension(request.call);
         }
         let connection = match self.admit(request.operation.creates()) {
             Ok(connection) => connection,
@@ -458,6 +460,13 @@ impl Call {
     /// Whether it may be resent in another form. Nothing that creates a key may follow its owner's release (rule 2).
     pub(crate) fn may_repeat(&self) -> bool {
         self.request().is_some_and(|request| !(request.operation.creates() && request.mailbox.is_over()))
+    }
+
+    /// Whether it sets a TTL that its lease has since replaced, by a later extension, a release or a transfer.
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.request().is_some_and(|request| {
+            !request.operation.releases() && request.mailbox.has_superseded(request.call)
+        })
     }
 
     /// The hand-over that must follow this reply, if any, as a call on the same connection. It takes over the release's

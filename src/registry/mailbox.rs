@@ -11,8 +11,9 @@ use std::task::{Context, Poll, Waker};
 use smallvec::SmallVec;
 
 use crate::protocol::answer::{Answer, DeferrableGrants};
+use crate::protocol::message::CallId;
 use crate::protocol::wait_queue::signal::{Signal, Signals};
-use crate::sync::{AtomicBool, Mutex, MutexGuard};
+use crate::sync::{AtomicBool, AtomicU64, Mutex, MutexGuard};
 
 /// The initial capacity, which fits one round of most clients.
 const USUAL_NODES: usize = 5;
@@ -25,6 +26,8 @@ pub(crate) type Answers = SmallVec<[Answer; USUAL_NODES]>;
 pub(crate) struct Mailbox {
     state: Mutex<State>,
     over: AtomicBool,
+    /// The [`CallId`] of the driver's latest extension.
+    latest_extension: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -143,6 +146,16 @@ impl Mailbox {
     /// Whether [`Mailbox::end`] was called.
     pub(crate) fn is_over(&self) -> bool {
         self.over.load(Ordering::SeqCst)
+    }
+
+    /// Records an extension. Call it before the extension is handed to a node.
+    pub(crate) fn note_extension(&self, call: CallId) {
+        self.latest_extension.store(call.0, Ordering::SeqCst);
+    }
+
+    /// Whether the driver has ended, or has started an extension after `call`.
+    pub(crate) fn has_superseded(&self, call: CallId) -> bool {
+        self.is_over() || self.latest_extension.load(Ordering::SeqCst) > call.0
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -239,3 +239,33 @@ async fn one_node_without_scripts_is_one_of_three() {
     }
     clean(&cluster).await;
 }
+
+/// `SET IFEQ` overwrites the TTL. So an extension that falls back to it must not be resent behind a later, longer one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resent_extension_does_not_shorten_a_later_one() {
+    const ROUND_TRIP: Duration = ms(400);
+    let Some(program) = server_where(has_set_ifeq) else {
+        return harness::skip("needs Redis 8.4 or Valkey 8.1");
+    };
+    let server = Server::builder().binary(program).start();
+    let proxy = harness::Proxy::start(&server);
+    let redlock = connected(builder([proxy.url()]).reply_timeout(SOON / 4)).await;
+    let mut other = redlock.acquire("other").await.expect("free");
+    let mut guard = redlock.lock("k").ttl(SOON).await.expect("free");
+    server.command(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]);
+    proxy.replies(harness::Mode::Delay(ROUND_TRIP));
+
+    // After two round trips, the first extension has shown that scripts are forbidden. The long one is then sent without
+    // a script, while the short one still waits for its second refusal.
+    let short_then_long = async {
+        tokio::time::sleep(ROUND_TRIP / 2).await;
+        let _ = tokio::time::timeout(ROUND_TRIP * 7 / 4, guard.extend(SOON)).await;
+        guard.extend(2 * clients::TTL).await
+    };
+    let (first, long) = tokio::join!(other.extend(clients::TTL), short_then_long);
+    first.and(long).expect("extended");
+    tokio::time::sleep(ROUND_TRIP).await;
+
+    let on_server = server.pttl("k").expect("a TTL");
+    assert!(on_server >= guard.remaining(), "{on_server:?} for {guard:?}");
+}

@@ -124,7 +124,12 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    fn send_as(&mut self, call: Call, form: Form) {
+    fn send_as(&mut self, mut call: Call, form: Form) {
+        // Only this form can shorten a TTL, and a call that falls back to it goes out behind later calls.
+        if form == Form::SetIfEq && call.is_superseded() {
+            let reply = Reply::Refused("superseded by a later request for this lock".into());
+            return self.finish(&mut call, reply, self.settings.clock.now());
+        }
         let Some(operation) = call.operation() else { return };
         let mut first = command::with_room_for(operation, form);
         command::encode(&mut first, operation, form, &self.settings.prefix);
