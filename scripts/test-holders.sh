@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.." || exit
 
 runs=${1:-50}
 beside=${BESIDE:-2}
-cases=(data_loss:: node_clocks:: key_ttls:: starved_work::)
+cases=(data_loss:: different_ttls:: transfers:: node_clocks:: key_ttls:: starved_work::)
 logs=target/holders
 
 built=(cargo test --workspace --exclude redquorum-protocol-tests --all-features --test servers --no-run)

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tracing::Instrument;
 
+use crate::client::epochs::Epoch;
 use crate::client::error::{ExtendError, ReleaseError};
 use crate::client::report::Report;
 use crate::protocol::fencing::FencingToken;
@@ -20,7 +21,7 @@ use crate::runtime::driver::Driver;
 use crate::runtime::gate::Gate;
 use crate::runtime::loss::{Lost, Watched};
 use crate::runtime::release::{clear_tombstones, repeat};
-use crate::runtime::renewal::{Renewal, RenewalHandle};
+use crate::runtime::renewal::LeaseHandle;
 use crate::runtime::shared::Shared;
 
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock.
@@ -48,59 +49,37 @@ use crate::runtime::shared::Shared;
 /// ```
 #[must_use = "dropping the guard releases the lock at once"]
 pub struct LockGuard {
-    hold: Hold,
+    lease: LeaseHandle,
     /// The gate lock of a read-write lock's writer.
     pub(super) gate: Option<Gate>,
     key: Key,
+    owner: Owner,
     token: Option<FencingToken>,
     shared: Arc<Shared>,
 }
 
-/// Who drives the lease.
-enum Hold {
-    /// The guard.
-    Own(Driver),
-    /// The client's renewal task.
-    Renewed(RenewalHandle),
-}
-
 impl LockGuard {
-    /// Wraps a held lease. With `kept`, the renewal task extends it by the given TTL.
-    pub(super) fn new(shared: Arc<Shared>, mut driver: Driver, kept: Option<(&Arc<Renewal>, Ttl)>) -> Self {
-        driver.register();
-        let (key, token) = (driver.lease().key().clone(), driver.lease().fencing_token());
-        driver.is_renewed = Some(kept.is_some());
-        let hold = match kept {
-            Some((renewal, ttl)) => Hold::Renewed(renewal.keep(driver, ttl)),
-            None => Hold::Own(driver),
-        };
-        Self { hold, gate: None, key, token, shared }
+    /// Wraps a held lease. With `renew_to`, the renewal task keeps extending it to that TTL.
+    pub(super) fn new(epoch: &Epoch, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
+        driver.is_renewed = Some(renew_to.is_some());
+        Self {
+            key: driver.lease().key().clone(),
+            owner: driver.lease().owner(),
+            token: driver.lease().fencing_token(),
+            lease: epoch.renewal.hold(driver, renew_to),
+            gate: None,
+            shared: epoch.shared.clone(),
+        }
     }
 
     /// Extracts the lease's driver. `None` cannot happen, since a guard owns its lease until this call.
-    pub(crate) fn dissolve(self) -> Option<(Arc<Shared>, Driver)> {
-        match self.hold {
-            Hold::Own(driver) => Some((self.shared, driver)),
-            Hold::Renewed(handle) => Some((self.shared, handle.take_back()?)),
-        }
-    }
-
-    fn with_driver<T>(&self, read: impl FnOnce(&Driver) -> T) -> Option<T> {
-        match &self.hold {
-            Hold::Own(driver) => Some(read(driver)),
-            Hold::Renewed(handle) => handle.with_driver(read),
-        }
-    }
-
-    fn owner(&self) -> Option<Owner> {
-        self.with_driver(|driver| driver.lease().owner())
+    pub(crate) async fn dissolve(self) -> Option<(Arc<Shared>, Driver)> {
+        let driver = self.lease.take().await?;
+        Some((self.shared, driver))
     }
 
     pub(crate) fn watched(&self) -> &Arc<Watched> {
-        match &self.hold {
-            Hold::Own(driver) => driver.watched(),
-            Hold::Renewed(handle) => handle.watched(),
-        }
+        self.lease.watched()
     }
 
     /// Why the lock is lost, or `None` while it is valid.
@@ -152,7 +131,7 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn value(&self) -> Option<String> {
-        self.owner().map(Owner::whole)
+        Some(self.owner.whole())
     }
 
     /// The lock's remaining validity, or zero once it is lost. Reads the clock and sends nothing.
@@ -184,14 +163,15 @@ impl LockGuard {
     }
 
     fn round(&self) -> Round {
-        self.with_driver(Driver::round)
+        self.lease
+            .with_driver(Driver::round)
             .unwrap_or_else(|| Round::new(self.shared.quorum, self.shared.clock.now()))
     }
 
     /// Resolves when the holder must stop working, which is:
     ///
     /// - 4 ms before the validity ends, because timers may fire late;
-    /// - when an extension finds that the lock is lost;
+    /// - when an extension finds that the lock is lost, or the check that follows data loss on a node;
     /// - before the first byte of a release is sent.
     ///
     /// It does not depend on a reply from any node. The future does not borrow the guard, so it can move to another
@@ -280,17 +260,8 @@ impl LockGuard {
     }
 
     async fn extension_round(&mut self, ttl: Ttl) -> Option<Event> {
-        match &mut self.hold {
-            Hold::Own(driver) => {
-                driver.take_answers();
-                driver.mutate(|lease, clock| lease.extend(ttl, clock.now()));
-                Some(driver.event().instrument(tracing::debug_span!("extend", key = %self.key)).await)
-            }
-            Hold::Renewed(handle) => {
-                let reply_timeout = self.shared.timeouts().longest();
-                handle.extend(ttl, reply_timeout, &self.shared.clock).await
-            }
-        }
+        let extending = self.lease.extend(ttl, self.shared.timeouts().longest(), &self.shared.clock);
+        extending.instrument(tracing::debug_span!("extend", key = %self.key)).await
     }
 
     /// Releases the lock by deleting this holder's key on every node that may have it. Returns once a quorum has
@@ -316,7 +287,7 @@ impl LockGuard {
     /// If you drop the future, the release goes on in the background.
     pub async fn release(mut self) -> Result<(), ReleaseError> {
         let (key, gate, was_valid) = (self.key.clone(), self.gate.take(), self.is_valid());
-        let Some((shared, mut driver)) = self.dissolve() else { return Ok(()) };
+        let Some((shared, mut driver)) = self.dissolve().await else { return Ok(()) };
         driver.take_answers();
         if driver.release_postponed().is_some() {
             return Ok(());
@@ -349,7 +320,7 @@ impl fmt::Debug for LockGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockGuard")
             .field("key", &self.key)
-            .field("owner", &self.owner())
+            .field("owner", &Some(self.owner))
             .field("remaining", &self.remaining())
             .finish()
     }

@@ -46,8 +46,11 @@ pub struct LockParts {
     remaining: Duration,
     /// The longest TTL ever requested for the key.
     longest: Duration,
-    /// Whether every write of the owner has had its reply.
+    /// See [`Lease::is_portable`].
     settled: bool,
+    /// See [`Resumed::was_queued`].
+    #[cfg_attr(feature = "serde", serde(default, skip_serializing_if = "std::ops::Not::not"))]
+    queued: bool,
     /// The fencing token, if the lock has one.
     #[cfg_attr(feature = "serde", serde(default))]
     token: Option<u64>,
@@ -93,7 +96,8 @@ impl LockParts {
             owner: String::from_utf8_lossy(&lease.owner().to_hex()).into_owned(),
             remaining: validity.remaining(now),
             longest: lease.longest().duration(),
-            settled: lease.is_answered(),
+            settled: lease.is_portable(),
+            queued: lease.was_queued() && !lease.is_portable(),
             token: lease.fencing_token().map(FencingToken::as_u64),
             until: shared.clock.identity().map(until),
         })
@@ -132,7 +136,7 @@ impl LockParts {
             _ if self.settled => Instant::FAR_FUTURE,
             _ => return None,
         };
-        Some(Resumed { longest: self.longest(), before, owed: !self.settled })
+        Some(Resumed { longest: self.longest(), before, owed: !self.settled, was_queued: self.queued })
     }
 
     /// The longest TTL ever requested for the key.

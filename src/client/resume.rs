@@ -19,8 +19,8 @@ impl LockGuard {
     /// Converts the guard into [`LockParts`] without releasing the lock, so that another process can resume it. Renewal
     /// stops.
     ///
-    /// Waits up to one reply timeout for outstanding replies. If some are still missing, only this machine can resume
-    /// the lock ([`LockParts::is_portable`]).
+    /// Waits up to one reply timeout for outstanding replies, or two if the lock was taken from a queue. If some are
+    /// still missing, only this machine can resume the lock ([`LockParts::is_portable`]).
     ///
     /// To keep a lock until its TTL ends, take the parts and drop them.
     ///
@@ -43,14 +43,13 @@ impl LockGuard {
         if let Some(lost) = self.lost_now() {
             return Err(lost);
         }
-        let (shared, mut driver) = self.dissolve().ok_or(Lost::Released)?;
+        let (shared, mut driver) = self.dissolve().await.ok_or(Lost::Released)?;
         if driver.release_postponed().is_some() {
             return Err(Lost::Released);
         }
-        let timeout = shared.timeouts().reply;
-        driver.answered_by(shared.clock.now().after(timeout)).await;
+        driver.prepare_transfer().await;
         let parts = LockParts::of(driver.lease(), &shared).ok_or(Lost::Expired)?;
-        driver.mutate(|lease, _| lease.hand_on());
+        driver.hand_on();
         Ok(parts)
     }
 }
@@ -185,8 +184,7 @@ impl ResumeRequest {
         if keeps_metadata {
             driver.adopt_record().await;
         }
-        let kept = keeping.alive.then_some((&epoch.renewal, terms.ttl));
-        Ok(LockGuard::new(epoch.shared.clone(), driver, kept))
+        Ok(LockGuard::new(&epoch, driver, keeping.alive.then_some(terms.ttl)))
     }
 }
 

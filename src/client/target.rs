@@ -108,13 +108,13 @@ impl Target {
             if !self.options.min_hold.is_zero() {
                 driver.hold_at_least(self.options.min_hold, epochs.runtime());
             }
-            LockGuard::new(epoch.shared.clone(), driver, keeping.alive.then_some((&epoch.renewal, ttl)))
+            LockGuard::new(epoch, driver, keeping.alive.then_some(ttl))
         };
         let gate = matches!(self.kind, Kind::Write).then(|| leases.remove(0));
         let mut first = guard(leases.remove(0));
-        if let Some(mut driver) = gate {
-            driver.register();
-            first.gate = Some(Gate::new(epoch.renewal.keep(driver, ttl), first.lost(), epochs.runtime()));
+        if let Some(driver) = gate {
+            first.gate =
+                Some(Gate::new(epoch.renewal.hold(driver, Some(ttl)), first.lost(), epochs.runtime()));
         }
         Acquired { first, rest: leases.into_iter().map(guard).collect() }
     }

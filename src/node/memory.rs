@@ -104,6 +104,9 @@ impl Server {
         let mut state = self.lock();
         state.store.wipe();
         state.memory = (self.clock.now(), Duration::ZERO);
+        drop(state);
+        // Connected clients notice at once, as they notice a restart or a flush.
+        self.switch(|_| {});
     }
 
     /// When the server's grants count, given its memory age.

@@ -1,10 +1,12 @@
-//! Automatic renewal of one lease: when it is extended, and by how much.
+//! Automatic renewal of one lease: when it is extended, and by how much. After data loss on a node, this also schedules
+//! a check of the lease, whether it is renewed or not.
 //!
 //! The lease itself decides whether an extension succeeded and how long the holder may act.
 
 use std::time::Duration;
 
 use crate::protocol::lease::{Event, Lease, NotExtended};
+use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
@@ -37,6 +39,10 @@ const MIN_FAILURE_DURATION: Duration = Duration::from_millis(50);
 pub struct Renewal {
     schedule: Schedule,
     explicit: Option<Explicit>,
+    /// False if the lease is only checked.
+    renews: bool,
+    /// While a check is needed: the earliest start of a round that counts as one.
+    check_from: Option<Instant>,
 }
 
 /// An extension that the holder asked for.
@@ -54,7 +60,7 @@ pub enum Due {
     Extension(Instant),
     /// An extension is in flight. Call [`Renewal::handle_timeout`] if it is still undecided at this time.
     Verdict(Instant),
-    /// The lease is over.
+    /// The lease is over, or needs neither renewal nor a check.
     Nothing,
 }
 
@@ -62,7 +68,33 @@ impl Renewal {
     /// The renewal to `ttl` of a lease that was just acquired, possibly with a shorter TTL. `random` is uniform.
     pub fn new(lease: &Lease, ttl: Ttl, random: u32) -> Self {
         let first = Schedule::new(lease.longest().min(ttl), lease.round().started(), random);
-        Self { schedule: Schedule { ttl, ..first }, explicit: None }
+        Self { schedule: Schedule { ttl, ..first }, explicit: None, renews: true, check_from: None }
+    }
+
+    /// The schedule of a lease that is not renewed. Nothing is due before [`Renewal::handle_data_loss`].
+    pub fn checks_only(lease_ttl: Ttl) -> Self {
+        let schedule = Schedule { ttl: lease_ttl, due: Instant::default() };
+        Self { schedule, explicit: None, renews: false, check_from: None }
+    }
+
+    /// A node may have lost the key before `seen`. The lease is checked until a quorum confirms a round that started at
+    /// that time or later. An extension in flight is awaited first, because it may be the last one that can succeed.
+    pub fn handle_data_loss(&mut self, seen: Instant) {
+        self.check_from = self.check_from.max(Some(seen));
+    }
+
+    /// When the next check is due, if one is needed.
+    fn check_due(&self, lease: &Lease) -> Option<Instant> {
+        let from = self.check_from?;
+        if lease.round().started() < from {
+            return Some(from);
+        }
+        (lease.round().verdict() != Verdict::Reached).then_some(self.schedule.due)
+    }
+
+    /// Whether an extension can still move the lease's deadline.
+    fn can_renew(&self, lease: &Lease) -> bool {
+        self.renews && lease.validity().is_some_and(|validity| validity.until() < lease.limit())
     }
 
     /// The holder asks for an extension to `ttl` now. [`Renewal::handle_event`] tells which event answers it.
@@ -75,9 +107,13 @@ impl Renewal {
             _ if matches!(self.explicit, Some(Explicit::Wanted(_))) => Due::Extension(Instant::default()),
             (None, _) => Due::Nothing,
             (Some(validity), Some(deadline)) => Due::Verdict(deadline.min(validity.until())),
-            // The lease has reached `max_hold`. Extending it at its deadline ends and releases it.
-            (Some(validity), None) if validity.until() >= lease.limit() => Due::Extension(validity.until()),
-            (Some(validity), None) => Due::Extension(self.schedule.due.min(validity.until())),
+            (Some(validity), None) => match self.check_due(lease) {
+                Some(check) => Due::Extension(check.min(validity.until())),
+                None if self.can_renew(lease) => Due::Extension(self.schedule.due.min(validity.until())),
+                // The lease has reached `max_hold`. Extending it at its deadline ends and releases it.
+                None if self.renews => Due::Extension(validity.until()),
+                None => Due::Nothing,
+            },
         }
     }
 
@@ -86,13 +122,16 @@ impl Renewal {
         due.before(self.schedule.ttl.duration() / BATCH_WINDOW_DIVISOR) <= now
     }
 
-    /// Starts an extension.
+    /// Starts an extension or a check.
     pub fn extend(&mut self, lease: &mut Lease, now: Instant) {
-        let mut ttl = self.schedule.ttl;
-        if let Some(Explicit::Wanted(wanted)) = self.explicit {
-            (ttl, self.explicit) = (wanted, Some(Explicit::Started));
+        if let Some(Explicit::Wanted(ttl)) = self.explicit {
+            self.explicit = Some(Explicit::Started);
+            lease.extend(ttl, now);
+        } else if self.can_renew(lease) {
+            lease.extend(self.schedule.ttl, now);
+        } else {
+            lease.check(now);
         }
-        lease.extend(ttl, now);
     }
 
     /// Call this once the time of [`Due::Verdict`] has passed.
@@ -108,6 +147,7 @@ impl Renewal {
     pub fn handle_event(&mut self, event: Event, lease: &Lease, random: u32, now: Instant) -> bool {
         match event {
             Event::Extended(validity) => {
+                self.check_from.take_if(|from| *from <= lease.round().started());
                 self.schedule.extended(lease.round().started(), validity.until(), random)
             }
             Event::NotExtended(NotExtended::Unconfirmed) => self.schedule.unconfirmed(now, random),
@@ -228,7 +268,8 @@ mod tests {
     /// An extension may join a batch up to a hundredth of the TTL early.
     #[test]
     fn joins_others_a_little_early() {
-        let keep = Renewal { schedule: Schedule::new(ttl(9_000), at(0), 0), explicit: None };
+        let keep =
+            Renewal { schedule: Schedule::new(ttl(9_000), at(0), 0), ..Renewal::checks_only(ttl(9_000)) };
         assert!(!keep.may_join(at(3_000), at(2_909)));
         assert!(keep.may_join(at(3_000), at(2_910)) && keep.may_join(at(3_000), at(9_999)));
         // At `max_hold` a lease is due only at its deadline, long after its schedule.

@@ -1,21 +1,22 @@
 //! Carries one lease's calls and replies between the protocol and the nodes. It makes no decisions.
 //!
-//! A driver is never shared: it moves from the request to the guard or the renewal task. Dropping it releases
+//! A driver moves from the request to a slot, which its guard shares with the renewal task. Dropping it releases
 //! everything that may have been written. Cancellation needs nothing more, because the node tasks finish the calls that
 //! they admitted, and each release carries its own cleanup.
 
 mod expiry;
 mod extras;
+mod transfer;
 
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use tokio::task::coop::consume_budget;
 
 use super::loss::{LOSS_LEAD_TIME, Watched};
+use super::renewal::Slot;
 use super::timer::Timer;
 use crate::clock::Clock;
 use crate::metrics;
@@ -73,9 +74,9 @@ impl Driver {
     }
 
     /// Registers the lock as one that this client holds.
-    pub(crate) fn register(&mut self) {
+    pub(super) fn register(&mut self, slot: Weak<Slot>) {
         self.is_registered = true;
-        self.shared.register(self.lease.owner(), self.watched.clone());
+        self.shared.register(self.lease.owner(), self.watched.clone(), slot);
     }
 
     /// Lets `close` stop waiting for the lease. Call it only after the releases have been handed to the nodes.
@@ -213,24 +214,6 @@ impl Driver {
         }
     }
 
-    /// Waits until every set and claim has been answered, or until the deadline.
-    ///
-    /// # Cancellation safety
-    ///
-    /// As with [`Driver::event`].
-    pub(crate) async fn answered_by(&mut self, deadline: Instant) {
-        let (mailbox, clock) = (self.mailbox(), self.shared.clock.clone());
-        let mut over = pin!(clock.sleep_until(deadline));
-        self.take_answers();
-        while !self.lease.is_answered() {
-            tokio::select! {
-                biased;
-                answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => self.handle(answers),
-                () = &mut over => return,
-            }
-        }
-    }
-
     /// Processes the replies that have arrived, without waiting.
     pub(crate) fn take_answers(&mut self) {
         if let Some(answers) = self.mailbox.as_ref().map(|mailbox| mailbox.take()).filter(|it| !it.is_empty())
@@ -282,6 +265,10 @@ impl Drop for Driver {
         }
         let lapse = self.unreported_lapse();
         self.abandon();
+        if self.listening.is_some() {
+            let now = self.shared.clock.now();
+            self.shared.wakeups.change(|groups| groups.forget_lease(&self.lease, now));
+        }
         self.unregister();
         lapse.inspect(|why| self.report_lapse(*why));
     }

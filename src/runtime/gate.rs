@@ -4,23 +4,26 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::runtime::Handle;
 
-use crate::runtime::renewal::RenewalHandle;
+use crate::runtime::loss::Lost;
+use crate::runtime::renewal::LeaseHandle;
 
 /// A writer's hold on the gate. The gate is renewed until this value is dropped or the writer's lock ends. So a writer
 /// that hangs with an expired or revoked guard blocks nobody.
-pub(crate) struct Gate(Arc<Mutex<Option<RenewalHandle>>>);
+pub(crate) struct Gate(Arc<Mutex<Option<LeaseHandle>>>);
 
 impl Gate {
     pub(crate) fn new(
-        handle: RenewalHandle,
-        lock_ended: impl Future + Send + 'static,
+        handle: LeaseHandle,
+        lock_ended: impl Future<Output = Lost> + Send + 'static,
         runtime: &Handle,
     ) -> Self {
         let slot = Arc::new(Mutex::new(Some(handle)));
-        let watcher = Self(slot.clone());
+        let watched = Arc::downgrade(&slot);
         runtime.spawn(async move {
-            lock_ended.await;
-            drop(watcher);
+            // After a release, leave the gate to the guard, so that both releases are sent before its drop returns.
+            if lock_ended.await != Lost::Released {
+                drop(watched.upgrade().map(Self));
+            }
         });
         Self(slot)
     }
@@ -28,9 +31,10 @@ impl Gate {
 
 impl Drop for Gate {
     fn drop(&mut self) {
-        // The guard and the watcher task may drop their `Gate`s concurrently. Release while holding the mutex, so that
-        // neither drop returns before the release is sent.
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(slot.take().and_then(RenewalHandle::take_back));
+        // Unlock before releasing: the release wakes the next waiter, which may drop the writer's guard at once.
+        let handle = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(handle) = handle {
+            handle.release_now();
+        }
     }
 }

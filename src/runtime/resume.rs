@@ -62,7 +62,7 @@ pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<Dri
     match driver.event().await {
         Event::Failed(Failure::Unavailable) => {
             let round = driver.round();
-            driver.mutate(|lease, _| lease.hand_on());
+            driver.hand_on();
             Err(NotResumed::Unconfirmed(round))
         }
         // Dropping the driver releases the remaining keys.

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use smallvec::SmallVec;
 use tokio::sync::watch;
@@ -24,6 +24,7 @@ use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::loss::Watched;
+use crate::runtime::renewal::Slot;
 
 /// The locks that guards hold, by owner.
 pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
@@ -31,6 +32,7 @@ pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
 /// A lock that a guard holds, or held until its validity ended.
 pub(crate) struct HeldLock {
     watched: Arc<Watched>,
+    pub(super) slot: Weak<Slot>,
     /// The [`Shared::id`] of the epoch in which it was acquired.
     epoch: usize,
 }
@@ -180,8 +182,8 @@ impl Shared {
     }
 
     /// Records that this client holds the lock of `owner`, until its entry is removed from `held`.
-    pub(super) fn register(&self, owner: Owner, watched: Arc<Watched>) {
-        self.held().insert(owner, HeldLock { watched, epoch: self.id() });
+    pub(super) fn register(&self, owner: Owner, watched: Arc<Watched>, slot: Weak<Slot>) {
+        self.held().insert(owner, HeldLock { watched, slot, epoch: self.id() });
     }
 
     pub(super) fn held(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, HeldLock>> {

@@ -20,6 +20,7 @@ use crate::protocol::message::ClientId;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::RestartDelay;
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
+use crate::runtime::data_loss;
 use crate::runtime::janitor;
 use crate::runtime::overdue;
 use crate::runtime::renewal::{self, Renewal};
@@ -45,7 +46,7 @@ fn spawn(
     });
 }
 
-/// Starts one task per node, the janitor, the renewal task and the waiters' timer task.
+/// Starts one task per node, the janitor, the renewal task, the watch for data loss and the waiters' timer task.
 pub(crate) fn start(
     nodes: Vec<Address>,
     node_table: Arc<NodeTable>,
@@ -123,8 +124,11 @@ pub(crate) fn start(
     // If the runtime ends, it drops the task and this guard, which cancels `stop_waiting`.
     let alive = stop_waiting.clone().drop_guard();
     spawn(&ends, overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
-    let (renewal, orders) = Renewal::channel();
+    let (renewal, orders) = Renewal::channel(held.clone());
     spawn(&ends, renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
+    let watching =
+        data_loss::run(nodes.clone(), node_table.clone(), renewal.clone(), clock.clone(), shutdown.clone());
+    spawn(&ends, watching);
     let shared = Shared {
         nodes,
         quorum,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use clients::{REPLY, SOON, a_moment, all_count, ms};
 use harness::{Cluster, Mode, Proxy, Server, eventually, faketime, set_clock};
-use redquorum::{AcquireError, IntoNode, LockGuard, NodeVote, Outcome, Redlock, RedlockBuilder};
+use redquorum::{AcquireError, IntoNode, NodeVote, Outcome, Redlock, RedlockBuilder};
 use tempfile::{NamedTempFile, TempPath};
 
 /// Short, so that delays are.
@@ -413,12 +413,13 @@ async fn holder_and_rival(address: &VirtualAddress) -> (Redlock, Redlock) {
     (holder, rival)
 }
 
-/// Right after an address has moved: the rival tries until the guard ends, and never gets the lock.
-async fn refused_while_valid(rival: &Redlock, guard: &LockGuard) {
+/// Right after an address has moved: the rival never gets the lock before its deadline, on which a holder that is
+/// cut off would rely.
+async fn refused_until(rival: &Redlock, deadline: Instant) {
     let moved = Instant::now();
-    while guard.is_valid() {
+    while Instant::now() < deadline {
         let second = rival.try_acquire("k").await;
-        let (valid, vote) = (guard.is_valid(), rival.nodes()[0].vote);
+        let (valid, vote) = (Instant::now() < deadline, rival.nodes()[0].vote);
         assert!(second.is_err() || !valid, "a second holder after {:?}, {vote}", moved.elapsed());
         tokio::time::sleep(ms(5)).await;
     }
@@ -445,10 +446,11 @@ async fn a_promoted_replica_behind_the_address_stands_aside() {
 
     a_moment(LOOK).await;
     let guard = holder.acquire("k").await.expect("free");
+    let deadline = Instant::now() + guard.remaining();
     a_moment(TTL).await;
     address.moves_to(&replica);
     primary.kill9();
-    refused_while_valid(&rival, &guard).await;
+    refused_until(&rival, deadline).await;
 }
 
 /// An administrator moves a durable node to a new server: as its replica, which is then promoted. All of that happens between
@@ -475,10 +477,11 @@ async fn a_node_that_moves_by_replication_stands_aside() {
     .await;
     new.command(&["REPLICAOF", "NO", "ONE"]);
     let guard = holder.acquire("k").await.expect("free");
+    let deadline = Instant::now() + guard.remaining();
     address.moves_to(&new);
     primary.kill9();
 
-    refused_while_valid(&rival, &guard).await;
+    refused_until(&rival, deadline).await;
 }
 
 /// A node has lost locks in a way that shows only to clients which knew it before. Once they have noticed, a new client does
@@ -516,6 +519,7 @@ async fn newcomers_learn_of_losses_that_others_noticed() {
         eventually(LOOK + SOON, "a look after the copies were made", || looks() != copied).await;
         a_moment(LOOK).await;
         let guard = known.acquire("k").await.expect("free");
+        let deadline = Instant::now() + guard.remaining();
 
         forget(&node, &replica, &address);
 
@@ -533,9 +537,9 @@ async fn newcomers_learn_of_losses_that_others_noticed() {
             assert!(began - noticed < ms(1_000), "{what}: {vote:?} for new clients, {markers:?}");
             began = Instant::now();
         }
-        while guard.is_valid() {
+        while Instant::now() < deadline {
             let second = built(|| build(0)).await.try_acquire("k").await;
-            assert!(second.is_err() || !guard.is_valid(), "{what}: a second holder");
+            assert!(second.is_err() || Instant::now() >= deadline, "{what}: a second holder");
             tokio::time::sleep(ms(20)).await;
         }
     });
@@ -623,16 +627,21 @@ async fn an_older_state_of_a_durable_node_is_noticed() {
     tokio::time::sleep(LOOK + ms(500)).await;
     a_moment(LOOK).await;
     let guard = old.acquire("k").await.expect("free");
+    let deadline = Instant::now() + guard.remaining();
     a_moment(TTL).await;
     server.restore(&backup);
     assert!(!server.exists("k"), "the copy is older than the lock");
 
     let fresh = built(build).await;
     let mut asked = 0;
-    while guard.is_valid() {
+    while Instant::now() < deadline {
         for rival in [&old, &fresh] {
             let second = rival.try_acquire("k").await;
-            assert!(second.is_err() || !guard.is_valid(), "a second holder: {}", rival.nodes()[0].vote);
+            assert!(
+                second.is_err() || Instant::now() >= deadline,
+                "a second holder: {}",
+                rival.nodes()[0].vote
+            );
         }
         asked += 1;
         tokio::time::sleep(ms(5)).await;

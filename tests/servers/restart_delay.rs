@@ -62,16 +62,17 @@ async fn second_holder(cluster: &Cluster, rival: impl Fn() -> RedlockBuilder) ->
     cluster[2].kill9();
     let redlock = client(cluster).await;
     let guard = redlock.lock("k").wait(SOON).await.expect("two nodes grant");
+    let deadline = Instant::now() + guard.remaining();
     cluster[2].restart();
     cluster[1].wipe();
     let rival = rival().build().await.expect("three nodes");
 
     let mut result = rival.try_acquire("k").await;
-    // As long as the first client holds the lock, no other gets it, however often it asks.
-    while guard.is_valid() && result.is_err() {
+    // No other client gets the lock before its deadline, on which a holder that is cut off would rely.
+    while Instant::now() < deadline && result.is_err() {
         tokio::time::sleep(ms(10)).await;
         let again = rival.try_acquire("k").await;
-        if !guard.is_valid() {
+        if Instant::now() >= deadline {
             break;
         }
         result = again;

@@ -45,6 +45,7 @@ impl Store {
                 let is_ours = revoked == Some(HolderValue::Owner(*owner));
                 if is_ours && self.remove(key) { Reply::Granted } else { Reply::NotOurs }
             }
+            Auxiliary::LeaveQueue { owner, client } => self.leave_queue(key, (*owner, *client), now),
             Auxiliary::Probe(keys) => {
                 Reply::Data(Data::Taken(keys.iter().map(|key| self.live(key, now).is_some()).collect()))
             }

@@ -288,6 +288,16 @@ impl Store {
         Turn::Unfinished
     }
 
+    pub(super) fn leave_queue(&mut self, key: &Key, member: Member, now: Instant) -> Reply {
+        let mut queue = self.queues.remove(key).unwrap_or_default();
+        queue.expire(millis(now));
+        if queue.remove(member).is_some() {
+            queue.leave(member.1, 1);
+        }
+        self.keep(key, queue);
+        Reply::Granted
+    }
+
     pub(super) fn hand_over(
         &mut self,
         key: &Key,

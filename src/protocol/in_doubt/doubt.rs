@@ -43,6 +43,12 @@ impl Doubt {
         Self { granted: false, handed_on: true, ..Self::known(now, ttl) }
     }
 
+    /// The same state for an owner whose key may also have been written by a hand-over.
+    #[must_use]
+    pub fn with_reservation(self) -> Self {
+        Self { granted: true, ..self }
+    }
+
     /// Records a set or claim that was handed to a connection.
     pub fn wrote(&mut self, connection: ConnectionId, now: Instant, ttl: Ttl) {
         if self.connection != connection {

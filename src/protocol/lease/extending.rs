@@ -1,51 +1,18 @@
-//! Extending a held lease, resuming one from another process, healing, and loss: rule 7.
+//! Extending a held lease, healing, and loss: rule 7.
 
-use super::{Asking, End, Event, Failure, Lease, NotExtended, Options, Phase, Purpose, Resumed, Terms};
-use crate::protocol::in_doubt::Doubt;
-use crate::protocol::message::{Key, Owner, Reply};
+use std::time::Duration;
+
+use super::{End, Event, Lease, NotExtended, Phase, Purpose};
+use crate::protocol::message::Reply;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Ttl, Validity};
 
 impl Lease {
-    /// Starts resuming a lease from another process, with an extension on all nodes. The lease is held if Q nodes
-    /// confirm the owner before the original deadline. [`Event::Held`] or [`Event::Failed`] follows; a failure releases
-    /// nothing.
-    pub fn resume(
-        terms: Terms,
-        key: Key,
-        owner: Owner,
-        resumed: Resumed,
-        options: Options,
-        now: Instant,
-    ) -> Self {
-        let Resumed { longest, before, owed } = resumed;
-        let mut lease = Self::acquire(terms, key, owner, Asking::Claim, options, now);
-        lease.request = Purpose::Resume { before };
-        lease.longest = longest.max(terms.ttl);
-        let doubt = if owed { Doubt::transferred } else { Doubt::known };
-        lease.doubts.fill(doubt(now, lease.longest));
-        // The other process does not say which nodes' grants counted, so assume that all did.
-        lease.voters = terms.quorum.all();
-        lease
-    }
-
-    /// Ends the lease without releasing it, for a transfer to another process.
-    pub fn hand_on(&mut self) {
-        self.phase = Phase::Over(End::HandedOn);
-        self.unsent = NodeSet::EMPTY;
-        self.event = None;
-    }
-
     /// The longest TTL ever requested for the key.
     pub fn longest(&self) -> Ttl {
         self.longest
-    }
-
-    /// Whether every command that can create this owner's key has had its reply.
-    pub fn is_answered(&self) -> bool {
-        self.doubts.iter().all(Doubt::is_answered)
     }
 
     /// Starts an extension on all nodes; [`Event::Extended`] or [`Event::NotExtended`] follows. An undecided earlier
@@ -67,6 +34,12 @@ impl Lease {
         }
     }
 
+    /// Starts a check: an extension that asks only for the remaining validity. It heals the lease or finds its loss like
+    /// any extension, but leaves the deadline as it is.
+    pub fn check(&mut self, now: Instant) {
+        self.extend(Ttl::unchecked(Duration::ZERO), now);
+    }
+
     pub(super) fn extended(&mut self, asked: Ttl, sent: Ttl, now: Instant) {
         let Phase::Held(old) = self.phase else { return };
         // The Q-th reply must be read before the old deadline. After that deadline, another client may hold the lock on
@@ -81,21 +54,8 @@ impl Lease {
         self.heal(sent);
     }
 
-    /// Completes a resume for which Q nodes confirmed the owner.
-    pub(super) fn resumed(&mut self, before: Instant, now: Instant) {
-        let ttl = self.terms.ttl;
-        let validity = Validity::new(self.round.started(), ttl, self.terms.drift).until_at_most(self.limit);
-        if now >= before || !validity.holds_at(now) {
-            self.event = Some(Event::Failed(Failure::Exhausted { remaining: validity.remaining(now) }));
-            return;
-        }
-        self.phase = Phase::Held(validity);
-        self.event = Some(Event::Held(validity));
-        self.heal(ttl);
-    }
-
     /// Sets the key again on nodes that lost it, after a quorum has confirmed (rule 7).
-    fn heal(&mut self, ttl: Ttl) {
+    pub(super) fn heal(&mut self, ttl: Ttl) {
         let votes = self.round.votes().enumerate();
         let mut missing = NodeSet::EMPTY;
         for (index, _) in votes.filter(|(_, vote)| vote.reply == Some(&Reply::Absent)) {

@@ -18,6 +18,7 @@ mod releasing;
 mod retry_budget;
 #[cfg(test)]
 mod tests;
+mod transfer;
 
 use std::fmt;
 use std::time::Duration;
@@ -118,6 +119,9 @@ pub struct Resumed {
     pub before: Instant,
     /// Whether a write from the other process may still be in flight. This process will never see its reply.
     pub owed: bool,
+    /// Whether the owner came from a queue. A key may then be its reservation, so deleting the key does not prove that a
+    /// write in flight was executed.
+    pub was_queued: bool,
 }
 
 /// The call ID of an undo. An undo has no round of its own, so that the report keeps the votes of the failed round. Its
@@ -260,6 +264,8 @@ pub struct Lease {
     round_trip: Duration,
     /// The queue node that reserved the key for this claim.
     reserved_by: Option<NodeId>,
+    /// Whether that node has confirmed that the owner has no queue entry.
+    has_left_queue: bool,
     /// The connection and number of the waiter's polls that were unanswered when its claim began. The lease never sees
     /// their replies. A reply to a claim on the same connection proves that the node has executed them.
     unanswered_polls: (ConnectionId, u8),
@@ -313,6 +319,7 @@ impl Lease {
             contended: options.contended || options.reservation.is_some(),
             round_trip: Duration::ZERO,
             reserved_by,
+            has_left_queue: false,
             unanswered_polls,
             can_surrender: false,
             releasing: NodeSet::EMPTY,

@@ -405,7 +405,7 @@ fn maximum_hold_caps_every_validity() {
 }
 
 fn resumed(before: Instant, now: Instant) -> (Lease, Vec<ToSend>) {
-    let resumed = Resumed { longest: ttl(20_000), before, owed: false };
+    let resumed = Resumed { longest: ttl(20_000), before, owed: false, was_queued: false };
     let mut lease = Lease::resume(terms(3), key(), OWNER, resumed, Options::default(), now);
     let sends = drain(&mut lease, now);
     assert!(
@@ -459,7 +459,7 @@ fn resumed_lease_is_not_revived() {
 fn a_lock_of_one_list_survives_a_client_with_two() {
     let lists = Quorum::joint(NodeSet::first(3), NodeSet::first(6) - NodeSet::first(3)).unwrap();
     let terms = Terms { quorum: lists, ..terms(3) };
-    let resumed = Resumed { longest: ttl(20_000), before: at(1_000), owed: false };
+    let resumed = Resumed { longest: ttl(20_000), before: at(1_000), owed: false, was_queued: false };
     let mut lease = Lease::resume(terms, key(), OWNER, resumed, Options::default(), at(0));
     for send in drain(&mut lease, at(0)) {
         answer(&mut lease, &send, if send.node.index() < 3 { Reply::Granted } else { Reply::Absent }, at(1));
@@ -522,7 +522,7 @@ fn extensions_count_each_server_once() {
         assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)), "{eligibility:?}");
         assert_eq!(lease.validity().map(Validity::until), Some(at(9_898)));
 
-        let resumed = Resumed { longest: ttl(10_000), before: at(9_898), owed: false };
+        let resumed = Resumed { longest: ttl(10_000), before: at(9_898), owed: false, was_queued: false };
         let mut lease = Lease::resume(terms(3), key(), OWNER, resumed, Options::default(), at(2));
         let sends = drain(&mut lease, at(2));
         answer(&mut lease, &sends[0], Reply::Granted, at(3));

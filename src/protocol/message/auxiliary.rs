@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Found, Key, Owner};
+use super::{ClientId, Found, Key, Owner};
 use crate::protocol::validity::Ttl;
 
 /// The value of a key that readers share.
@@ -46,6 +46,8 @@ pub enum Auxiliary {
     Revoke(Arc<[u8]>),
     /// Delete the key if it is this owner's tombstone. Only that owner may ask, once it has stopped working.
     ClearTombstone(Owner),
+    /// Remove this owner's entry from the key's queue, if it has one, and leave the key alone.
+    LeaveQueue { owner: Owner, client: ClientId },
     /// Tell which of these keys exist.
     Probe(Arc<[Key]>),
     /// Find locks in one part of the database. The operation's key is the client's prefix.

@@ -15,12 +15,14 @@
 //! | `identity` | Which nodes are the same server, or have a replicated marker |
 //! | `client_clock` | Whether a clock jump was the node's or the client's |
 //! | `eligibility` | Whether a reply counts as a vote |
+//! | `loss_watch` | When held leases must be checked |
 
 mod adoption;
 mod client_clock;
 mod eligibility;
 mod episode;
 mod identity;
+mod loss_watch;
 mod marker_policy;
 mod memory;
 mod probe_counter;
@@ -35,6 +37,7 @@ pub use self::client_clock::{ClientClock, Jump, Paused};
 pub use self::eligibility::{Eligibility, PROBE_INTERVAL, PROBE_VALIDITY};
 pub use self::episode::Episode;
 pub use self::identity::{Double, Identity, double};
+pub use self::loss_watch::LossWatch;
 pub use self::marker_policy::{MarkerPolicy, marker_date};
 pub use self::memory::{CLOCK_SETTLES, Memory};
 use crate::protocol::time::Instant;

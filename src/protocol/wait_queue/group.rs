@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
 use crate::protocol::in_doubt::{Cleanup, Doubt};
+use crate::protocol::lease::{End, Lease};
 use crate::protocol::message::{self, ClientId, Key, Operation, Owner};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
@@ -135,6 +136,8 @@ struct Former {
     passed_on: BTreeMap<NodeId, Instant>,
     /// See [`OwnerState::woken_early`].
     woken_early: bool,
+    /// Whether its lease ended without a release, so that its key must stay.
+    keeps_key: bool,
 }
 
 impl Retired {
@@ -145,7 +148,7 @@ impl Retired {
         {
             self.owners.remove(&earliest);
         }
-        let former = Former { key, passed_on: BTreeMap::new(), woken_early };
+        let former = Former { key, passed_on: BTreeMap::new(), woken_early, keeps_key: false };
         if self.owners.insert(owner, former).is_none() {
             self.ends.push_back((now.after(QUEUE_TTL), owner));
         }
@@ -261,7 +264,16 @@ impl Groups {
         }
     }
 
-    /// Handles a node's message that it has reserved `key` for `owner`. If that owner has already left, returns a
+    /// Unregisters the owner of a lease that is over. If the lease was not released, another process or a minimum hold
+    /// relies on its key. A late wake-up must then not be answered with a release.
+    pub fn forget_lease(&mut self, lease: &Lease, now: Instant) {
+        self.forget(lease.owner(), now);
+        if let Some(former) = self.retired.owners.get_mut(&lease.owner()) {
+            former.keeps_key = lease.end() == Some(End::HandedOn);
+        }
+    }
+
+    /// Handles a node's message that it has reserved `key` for `owner`. If that owner has been released, returns a
     /// cleanup that hands the key to the next waiter.
     ///
     /// Anyone who may publish on the node can forge a wake-up. So a wake-up is accepted only if it names a current or
@@ -293,6 +305,9 @@ impl Groups {
             *count += 1;
             state.woken = Some(now);
             self.wake(owner, signal, now);
+            return None;
+        }
+        if self.retired.owners.get(&owner).is_some_and(|former| former.keeps_key) {
             return None;
         }
         if !self.retired.passes_on(node, owner, &key, now) {

@@ -98,11 +98,18 @@ impl NodeTable {
         self.eligibility(node, Instant::default())
     }
 
+    /// Resolves when a node may have started a restart delay or a term. Only one task may wait for this.
+    pub(crate) async fn eligibility_changed(&self) {
+        self.eligibility_changed.notified().await;
+    }
+
     /// Publishes the result of the node's own probes.
     pub(crate) fn set_eligibility(&self, node: NodeId, eligibility: Eligibility) {
         let Some(cell) = self.cells.get(node.index()) else { return };
-        if let Eligibility::CountsFrom(from) = eligibility {
-            cell.votes_from.store(from.as_nanos(), Ordering::Release);
+        if let Eligibility::CountsFrom(from) = eligibility
+            && cell.votes_from.swap(from.as_nanos(), Ordering::AcqRel) != from.as_nanos()
+        {
+            self.eligibility_changed.notify_one();
         }
         cell.is_alternating.store(eligibility == Eligibility::Several, Ordering::Release);
         cell.is_replica.store(eligibility == Eligibility::Replica, Ordering::Release);
@@ -135,6 +142,7 @@ impl NodeTable {
         let Some(cell) = self.cells.get(node.index()) else { return };
         cell.last_probe_sent.store(began.as_nanos(), Ordering::Release);
         cell.checked_invalidations.fetch_max(doubts, Ordering::AcqRel);
+        self.eligibility_changed.notify_one();
     }
 
     /// Registers the task to wake when the node needs a probe.

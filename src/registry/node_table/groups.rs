@@ -64,6 +64,7 @@ impl NodeTable {
             cell.store(time.as_nanos(), Ordering::Release);
         }
         cell.is_required.store(true, Ordering::Release);
+        self.eligibility_changed.notify_one();
     }
 
     /// `None` if the node needs no confirmation.

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use self::clocks::Clocks;
 use self::eligibility::Cell;
@@ -39,6 +39,7 @@ pub(crate) struct NodeTable {
     cells: Box<[Cell]>,
     /// Incremented to make every node's task probe its node.
     probe_generation: AtomicU64,
+    eligibility_changed: Notify,
     records: Mutex<Box<[NodeRecord]>>,
     confirmations: Box<[ConfirmationCell]>,
     groups: Mutex<Box<[GroupInfo]>>,
@@ -72,6 +73,7 @@ impl NodeTable {
             quorum,
             cells: each(quorum),
             probe_generation: AtomicU64::new(0),
+            eligibility_changed: Notify::new(),
             records: Mutex::new(each(quorum)),
             confirmations: each(quorum),
             groups: Mutex::new(each(quorum)),

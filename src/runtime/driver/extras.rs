@@ -95,14 +95,14 @@ impl Driver {
         let Some(runtime) = self.extras.take().and_then(|extras| extras.runtime) else { return };
         let lease = self.lease.clone();
         self.mutate(|lease, _| lease.hand_on());
-        let (mailbox, listening, hold) =
-            (self.mailbox.take(), self.listening.take(), std::mem::take(&mut self.hold));
+        let mailbox = self.mailbox.take();
+        let hold = std::mem::take(&mut self.hold);
         let (shared, clock, shutdown) =
             (Arc::downgrade(&self.shared), self.shared.clock.clone(), self.shared.shutdown.clone());
         runtime.spawn(async move {
             shutdown.run_until_cancelled(clock.sleep_until(until)).await?;
             let mut driver = Self::new(lease, hold, shared.upgrade()?);
-            (driver.mailbox, driver.listening) = (mailbox, listening);
+            driver.mailbox = mailbox;
             drop(driver);
             Some(())
         });

@@ -1,112 +1,169 @@
-//! The guards' side of automatic renewal. One task per client, in [`work`], extends all auto-renewed leases.
+//! The guards' side of automatic renewal. One task per client, in [`work`], extends all auto-renewed leases. After data
+//! loss it also checks the others; until then it does not know them.
 //!
 //! [`renewal::Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task starts the
 //! extensions that are due at about the same time together, so that each node's pipeline can batch them.
 //!
-//! The task sends a lease's extensions only while it holds that lease's mutex. So a guard can take the driver out and
+//! The task sends a lease's extensions only while it holds that lease's [`Slot`]. So a guard can take the driver out and
 //! release the lock at any time, without waiting for the task: no extension starts after that.
 
+mod slot;
 pub(crate) mod work;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rand::random;
 use tokio::sync::{mpsc, oneshot};
 
+use self::slot::LeaseId;
+pub(crate) use self::slot::Slot;
 pub(crate) use self::work::run;
 use super::driver::Driver;
 use super::loss::{Lost, Watched};
+use super::shared::Held;
 use crate::clock::Clock;
 use crate::node::redis::LINGER;
 use crate::protocol::lease::Event;
 use crate::protocol::renewal;
+use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-struct LeaseId(u64);
-
 /// The sender of orders to a client's renewal task.
-#[derive(Debug)]
 pub(crate) struct Renewal {
     orders: mpsc::UnboundedSender<Order>,
     next: AtomicU64,
+    held: Held,
+    /// In nanoseconds: rounds that started before this time may have preceded a loss of data.
+    data_loss_seen: AtomicU64,
 }
 
-/// A guard's request to the renewal task. Their number is bounded by the number of guards.
+/// A request to the renewal task. Their number is bounded by the number of guards.
 enum Order {
-    Renew { id: LeaseId, renewed: Arc<RenewedLease>, schedule: renewal::Renewal },
-    Extend { id: LeaseId, ttl: Ttl, result_sender: oneshot::Sender<Event> },
-    Release { id: LeaseId },
-    Close { any: oneshot::Sender<bool> },
+    Renew {
+        slot: Arc<Slot>,
+        schedule: renewal::Renewal,
+    },
+    Extend {
+        id: LeaseId,
+        ttl: Ttl,
+        result_sender: oneshot::Sender<Event>,
+    },
+    /// Check these leases, whether they are renewed or not.
+    Check {
+        slots: Vec<Arc<Slot>>,
+        seen: Instant,
+    },
+    /// Drop this sender while no slot is locked.
+    Ping(oneshot::Sender<()>),
+    Release {
+        id: LeaseId,
+    },
+    Close {
+        any: oneshot::Sender<bool>,
+    },
 }
 
-/// An auto-renewed lease, shared by the renewal task and the guard. The guard only reads the driver or takes it out.
-/// Dropping the last reference drops the driver, which releases the lock.
-struct RenewedLease(Mutex<Option<Driver>>);
-
-impl RenewedLease {
-    fn lock(&self) -> MutexGuard<'_, Option<Driver>> {
-        // A panic in the protocol leaves the lease in a sound state, so poisoning can be ignored.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// A guard's handle on an auto-renewed lease. Dropping it releases the lock.
-pub(crate) struct RenewalHandle {
-    id: LeaseId,
-    renewed: Arc<RenewedLease>,
+/// A guard's handle on its lease. Dropping it releases the lock.
+pub(crate) struct LeaseHandle {
+    slot: Arc<Slot>,
     watched: Arc<Watched>,
-    renewal: Arc<Renewal>,
 }
 
 impl Renewal {
     /// Creates the sender, and the receiver for [`run`].
-    pub(crate) fn channel() -> (Arc<Self>, Orders) {
+    pub(crate) fn channel(held: Held) -> (Arc<Self>, Orders) {
         let (orders, receiver) = mpsc::unbounded_channel();
-        (Arc::new(Self { orders, next: AtomicU64::new(0) }), Orders(receiver))
+        let renewal = Self { orders, next: AtomicU64::new(0), held, data_loss_seen: AtomicU64::new(0) };
+        (Arc::new(renewal), Orders(receiver))
     }
 
-    /// Hands a held lease to the renewal task, which keeps extending it to `ttl`.
-    pub(crate) fn keep(self: &Arc<Self>, driver: Driver, ttl: Ttl) -> RenewalHandle {
+    /// Registers a lease as held by this client. With `renew_to`, the renewal task keeps extending it to that TTL.
+    pub(crate) fn hold(self: &Arc<Self>, mut driver: Driver, renew_to: Option<Ttl>) -> LeaseHandle {
         let id = LeaseId(self.next.fetch_add(1, Ordering::Relaxed));
-        let schedule = renewal::Renewal::new(driver.lease(), ttl, random());
+        let schedule = renew_to.map(|ttl| renewal::Renewal::new(driver.lease(), ttl, random()));
         let watched = driver.watched().clone();
-        let renewed = Arc::new(RenewedLease(Mutex::new(Some(driver))));
-        let order = Order::Renew { id, renewed: renewed.clone(), schedule };
-        // If the client's runtime has ended, the lease simply expires.
-        let _ = self.orders.send(order);
-        RenewalHandle { id, renewed, watched, renewal: self.clone() }
+        let started = driver.lease().round().started();
+        let slot = Arc::new_cyclic(|slot| {
+            driver.register(slot.clone());
+            Slot {
+                id,
+                is_renewed: schedule.is_some(),
+                renewal: self.clone(),
+                driver: Mutex::new(Some(driver)),
+            }
+        });
+        if let Some(schedule) = schedule {
+            self.order(Order::Renew { slot: slot.clone(), schedule });
+        }
+        // `check_all` stores its time before it reads `held`, so either it finds this lease or the lease sees that time.
+        if started < self.data_loss_seen() {
+            self.check(&slot);
+        }
+        LeaseHandle { slot, watched }
+    }
+
+    /// Checks every held lease, because a node may have lost data.
+    pub(super) fn check_all(&self, now: Instant) {
+        // A round that started at the same clock reading may have come first.
+        self.data_loss_seen.store(now.after(Duration::from_nanos(1)).as_nanos(), Ordering::SeqCst);
+        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots: Vec<_> = held.values().filter_map(|lock| lock.slot.upgrade()).collect();
+        drop(held);
+        // Leases of other epochs are on other nodes.
+        slots.retain(|slot| std::ptr::eq(&*slot.renewal, self));
+        self.order(Order::Check { slots, seen: self.data_loss_seen() });
+    }
+
+    fn check(&self, slot: &Arc<Slot>) {
+        self.order(Order::Check { slots: vec![slot.clone()], seen: self.data_loss_seen() });
+    }
+
+    fn data_loss_seen(&self) -> Instant {
+        Instant::from_nanos(self.data_loss_seen.load(Ordering::SeqCst))
     }
 
     /// Releases every auto-renewed lease, and any that is added later. Returns whether there were any.
     pub(crate) async fn close(&self) -> bool {
         let (any, closed) = oneshot::channel();
-        let _ = self.orders.send(Order::Close { any });
+        self.order(Order::Close { any });
         closed.await.unwrap_or(false)
+    }
+
+    /// Does nothing if the client's runtime has ended. Its leases then simply expire.
+    fn order(&self, order: Order) {
+        let _ = self.orders.send(order);
     }
 }
 
-impl RenewalHandle {
+impl LeaseHandle {
     /// The lease's published validity.
     pub(crate) fn watched(&self) -> &Arc<Watched> {
         &self.watched
     }
 
+    /// `None` if the driver is in use.
     pub(crate) fn with_driver<T>(&self, read: impl FnOnce(&Driver) -> T) -> Option<T> {
-        self.renewed.lock().as_ref().map(read)
+        self.slot.lock_for_guard()?.as_ref().map(read)
     }
 
-    /// Extends the lease to `ttl` now. `None` if the renewal task has ended or does not respond. `reply_timeout` is
-    /// that of one round.
+    /// Extends the lease to `ttl` now. `None` if the lease is auto-renewed, and the renewal task has ended or does not
+    /// respond. `reply_timeout` is that of one round.
     ///
     /// # Cancellation safety
     ///
     /// If the future is dropped, the extension and the renewal continue.
-    pub(crate) async fn extend(&self, ttl: Ttl, reply_timeout: Duration, clock: &Clock) -> Option<Event> {
+    pub(crate) async fn extend(&mut self, ttl: Ttl, reply_timeout: Duration, clock: &Clock) -> Option<Event> {
+        if !self.slot.is_renewed {
+            let mut borrowed = Borrowed { driver: self.take().await, slot: &self.slot };
+            let driver = borrowed.driver.as_mut()?;
+            driver.take_answers();
+            driver.mutate(|lease, clock| lease.extend(ttl, clock.now()));
+            return Some(driver.event().await);
+        }
         let (result_sender, event) = oneshot::channel();
-        self.renewal.orders.send(Order::Extend { id: self.id, ttl, result_sender }).ok()?;
+        self.slot.renewal.order(Order::Extend { id: self.slot.id, ttl, result_sender });
         // Allow for two rounds: with too many extensions in flight, this one has to wait for others to finish.
         let longest = reply_timeout.saturating_mul(2).saturating_add(LINGER);
         tokio::select! {
@@ -116,22 +173,58 @@ impl RenewalHandle {
         }
     }
 
-    /// Takes the lease back from the renewal task, which sends nothing more for it.
-    pub(crate) fn take_back(self) -> Option<Driver> {
-        self.renewed.lock().take()
+    /// Takes the driver out of the slot, so that the renewal task sends nothing more for it. This waits only if it is
+    /// polled inside that task.
+    pub(crate) async fn take(&self) -> Option<Driver> {
+        loop {
+            if let Some(mut locked) = self.slot.lock_for_guard() {
+                return locked.take();
+            }
+            let (sender, unlocked) = oneshot::channel();
+            self.slot.renewal.order(Order::Ping(sender));
+            let _ = unlocked.await;
+        }
+    }
+
+    /// Like dropping the handle, but waits for a renewal task on another thread instead of leaving the release to it.
+    pub(crate) fn release_now(self) {
+        let driver = self.slot.lock_for_guard().and_then(|mut locked| locked.take());
+        drop(driver);
     }
 }
 
-impl Drop for RenewalHandle {
+impl Drop for LeaseHandle {
     fn drop(&mut self) {
-        // End the validity before the release, which may be sent later by the task.
-        self.watched.over(Lost::Released);
-        // Release here if possible, because the runtime may end before the renewal task runs again. Do not wait for the
-        // mutex: the task may hold it on this thread, while it wakes or drops the guard's owner.
-        if let Ok(mut renewed) = self.renewed.0.try_lock() {
-            *renewed = None;
+        // Release here if possible, because the runtime may end before the renewal task runs again.
+        let driver = self.slot.try_lock().map(|mut locked| locked.take());
+        if self.slot.is_renewed || driver.is_none() {
+            // End the validity before the release, which may be sent later by the task.
+            self.watched.over(Lost::Released);
         }
-        let _ = self.renewal.orders.send(Order::Release { id: self.id });
+        drop(driver);
+        if Arc::strong_count(&self.slot) > 1 {
+            self.slot.renewal.order(Order::Release { id: self.slot.id });
+        }
+    }
+}
+
+/// A driver that returns to its slot when this value is dropped.
+struct Borrowed<'a> {
+    driver: Option<Driver>,
+    slot: &'a Arc<Slot>,
+}
+
+impl Drop for Borrowed<'_> {
+    fn drop(&mut self) {
+        let Some(driver) = self.driver.take() else { return };
+        let started = driver.lease().round().started();
+        // The task wakes nobody while it holds an empty slot, so this cannot deadlock.
+        *self.slot.lock() = Some(driver);
+        // The task may have found the slot empty when it wanted to check the lease.
+        let renewal = &self.slot.renewal;
+        if started < renewal.data_loss_seen() || Arc::strong_count(self.slot) > 1 {
+            renewal.check(self.slot);
+        }
     }
 }
 

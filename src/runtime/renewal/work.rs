@@ -8,7 +8,8 @@ use rand::random;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{LeaseId, Order, Orders, RenewedLease};
+use super::slot::IN_RENEWAL_TASK;
+use super::{LeaseId, Order, Orders, Slot};
 use crate::clock::Clock;
 use crate::node::redis::MAX_BATCH;
 use crate::node::{Cork, Node};
@@ -23,12 +24,11 @@ use crate::runtime::loss::Lost;
 pub(crate) const MAX_EXTENSIONS_IN_FLIGHT: usize = 2_000;
 
 /// Renews leases until the client shuts down.
-pub(crate) async fn run(
-    nodes: Arc<[Node]>,
-    Orders(mut orders): Orders,
-    clock: Clock,
-    shutdown: CancellationToken,
-) {
+pub(crate) async fn run(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdown: CancellationToken) {
+    IN_RENEWAL_TASK.scope((), work(nodes, orders, clock, shutdown)).await;
+}
+
+async fn work(nodes: Arc<[Node]>, Orders(mut orders): Orders, clock: Clock, shutdown: CancellationToken) {
     let (replied, mut with_replies) = mpsc::unbounded_channel();
     let (leases, due, in_flight, result_senders) = Default::default();
     let mut work = Work { nodes, clock, replied, leases, due, in_flight, result_senders, closed: false };
@@ -74,7 +74,7 @@ struct Work {
 }
 
 struct Renewing {
-    renewed: Arc<RenewedLease>,
+    slot: Arc<Slot>,
     schedule: Renewal,
     waits_for: Due,
 }
@@ -106,7 +106,10 @@ fn log(event: Event, driver: &Driver, now: Instant) {
         }
         Event::NotExtended(NotExtended::Lost | NotExtended::Expired) => {
             let why = driver.watched().lost_by(now).unwrap_or(Lost::Expired);
-            tracing::warn!(%key, %why, "kept lock lost");
+            match driver.is_renewed {
+                Some(false) => tracing::warn!(%key, %why, "lock lost after a node lost data"),
+                _ => tracing::warn!(%key, %why, "kept lock lost"),
+            }
         }
         _ => {}
     }
@@ -115,8 +118,9 @@ fn log(event: Event, driver: &Driver, now: Instant) {
 impl Work {
     fn take_order(&mut self, order: Order) {
         match order {
-            Order::Renew { id, renewed, schedule } => {
-                self.leases.insert(id, Renewing { renewed, schedule, waits_for: Due::Nothing });
+            Order::Renew { slot, schedule } => {
+                let id = slot.id;
+                self.leases.insert(id, Renewing { slot, schedule, waits_for: Due::Nothing });
                 if self.closed {
                     return self.end(id);
                 }
@@ -129,19 +133,42 @@ impl Work {
                     self.process(id);
                 }
             }
+            Order::Check { slots, seen } => slots.into_iter().for_each(|slot| self.check(slot, seen)),
+            Order::Ping(sender) => drop(sender),
             Order::Release { id } => {
                 self.unschedule(id);
                 if let Some(entry) = self.leases.remove(&id) {
-                    *entry.renewed.lock() = None;
+                    let driver = entry.slot.lock().take();
+                    drop(driver);
                 }
             }
             Order::Close { any } => {
                 self.closed = true;
-                let ids: Vec<_> = self.leases.keys().copied().collect();
+                let ids: Vec<_> = self
+                    .leases
+                    .values()
+                    .filter(|entry| entry.slot.is_renewed)
+                    .map(|entry| entry.slot.id)
+                    .collect();
                 ids.iter().for_each(|id| self.end(*id));
                 // Only now, or `close` could find the nodes idle before the releases have reached them.
                 let _ = any.send(!ids.is_empty());
             }
+        }
+    }
+
+    /// Schedules a check. A lease that is not renewed stays with the task from now on, so that late replies are handled.
+    fn check(&mut self, slot: Arc<Slot>, seen: Instant) {
+        let id = slot.id;
+        if !slot.is_renewed {
+            // If the guard is using the driver, it repeats the order afterwards.
+            let Some(ttl) = slot.lock().as_ref().map(|driver| driver.lease().longest()) else { return };
+            let schedule = Renewal::checks_only(ttl);
+            self.leases.entry(id).or_insert(Renewing { slot, schedule, waits_for: Due::Nothing });
+        }
+        if let Some(entry) = self.leases.get_mut(&id) {
+            entry.schedule.handle_data_loss(seen);
+            self.process(id);
         }
     }
 
@@ -154,7 +181,7 @@ impl Work {
     fn end(&mut self, id: LeaseId) {
         self.unschedule(id);
         let Some(entry) = self.leases.get(&id) else { return };
-        if let Some(driver) = entry.renewed.lock().as_mut() {
+        if let Some(driver) = entry.slot.lock().as_mut() {
             driver.watched().over(Lost::Closed);
             driver.abandon();
             driver.unregister();
@@ -167,7 +194,7 @@ impl Work {
         while let Some((_, id)) = self.in_flight.first().copied().filter(|(at, _)| *at <= now) {
             self.reschedule(id, Due::Nothing);
             if let Some(entry) = self.leases.get(&id)
-                && let Some(driver) = entry.renewed.lock().as_mut()
+                && let Some(driver) = entry.slot.lock().as_mut()
             {
                 driver.take_answers();
                 driver.mutate(|lease, _| entry.schedule.handle_timeout(lease, now));
@@ -187,7 +214,7 @@ impl Work {
         let cork = Cork::new(&self.nodes);
         for id in &batch {
             if let Some(entry) = self.leases.get_mut(id)
-                && let Some(driver) = entry.renewed.lock().as_mut()
+                && let Some(driver) = entry.slot.lock().as_mut()
                 && !driver.watched().term().is_outlived_by(driver.lease(), now)
             {
                 driver.mutate(|lease, _| entry.schedule.extend(lease, now));
@@ -200,8 +227,8 @@ impl Work {
 
     /// Handles a lease's replies and its event, and reschedules it.
     fn process(&mut self, id: LeaseId) {
-        let Some(Renewing { renewed, schedule, .. }) = self.leases.get_mut(&id) else { return };
-        let waits_for = renewed.lock().as_mut().map_or(Due::Nothing, |driver| {
+        let Some(Renewing { slot, schedule, .. }) = self.leases.get_mut(&id) else { return };
+        let waits_for = slot.lock().as_mut().map_or(Due::Nothing, |driver| {
             let waker = Waker::from(Arc::new(ReplyWaker(id, self.replied.clone())));
             while driver.poll_replies(&mut Context::from_waker(&waker)).is_ready() {}
             let now = self.clock.now();

@@ -43,7 +43,7 @@ fn in_a_task(runtime: &Runtime, work: Work) {
 }
 
 /// Runs the work on an executor in a thread of its own. Fails if it panics or does not end.
-fn ends(what: &str, run: impl FnOnce() + Send + 'static) {
+pub(super) fn ends(what: &str, run: impl FnOnce() + Send + 'static) {
     let (told, ended) = std::sync::mpsc::channel();
     let thread = thread::spawn(move || {
         let outcome = catch_unwind(AssertUnwindSafe(run));

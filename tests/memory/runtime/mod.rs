@@ -5,11 +5,13 @@
 //! under the paused clock, so minutes pass in milliseconds. The tests in `executors` use a server and the real clock.
 
 mod cancel;
+mod checks;
 mod closing;
 mod drops;
 mod executors;
 mod fencing;
 mod histories;
+mod inline_wakers;
 mod loss;
 mod parts;
 mod queue;

@@ -226,3 +226,27 @@ async fn parts_travel_as_text() {
         assert!(matches!(refused, Err(ResumeError::Invalid(InvalidRequest::EmptyKey))), "{refused:?}");
     }
 }
+
+/// A task that gets the lock from another task of its client may keep its queue entry, through which the node could
+/// later write its owner again. The parts are portable only once that entry is gone.
+#[tokio::test(start_paused = true)]
+async fn parts_are_portable_only_without_a_queue_entry() {
+    for is_reachable in [true, false] {
+        let (cluster, [here]) = start(3).await;
+        cluster.nodes().iter().for_each(|node| node.delay(Duration::from_millis(1)));
+        let first = here.acquire(KEY).await.unwrap();
+        let second = tokio::spawn(here.lock(KEY).into_future());
+        sleep(TTL / 10).await;
+        drop(first);
+        let second = second.await.unwrap().unwrap();
+        sleep(TTL / 10).await;
+        let queue_node = cluster.nodes().iter().find(|node| node.waiting(KEY) == 1).unwrap();
+        if !is_reachable {
+            queue_node.hang();
+        }
+
+        let parts = second.into_parts().await.unwrap();
+
+        assert_eq!((parts.is_portable(), queue_node.waiting(KEY) == 0), (is_reachable, is_reachable));
+    }
+}

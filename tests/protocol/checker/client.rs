@@ -71,6 +71,7 @@ pub struct Parcel {
     /// The end of its validity, if the other process has the same clock.
     pub(super) before: Option<Instant>,
     owed: bool,
+    was_queued: bool,
     token: Option<FencingToken>,
 }
 
@@ -211,7 +212,7 @@ impl Client {
             can_hand_on: held
                 && program
                     .hands_on
-                    .is_some_and(|there| there == Clocks::Same || lease.is_some_and(Lease::is_answered)),
+                    .is_some_and(|there| there == Clocks::Same || lease.is_some_and(Lease::is_portable)),
             waits: lease.is_some_and(|lease| lease.poll_timeout().is_some()),
             queues: waiter.is_some(),
             dead: self.dead,
@@ -316,15 +317,16 @@ impl Client {
 
     /// Turns the lock into parts, as `LockGuard::into_parts` does.
     fn hand_on(&mut self, scope: &Scope, effects: &mut Effects) {
-        let Some(mut lease) = self.lease.take() else { return };
         effects.tell(|| format!("{} takes its lock apart, for another process", self.name()));
+        let Some(lease) = &mut self.lease else { return };
         let there = scope.clients[usize::from(self.number)].hands_on;
         let before =
             lease.validity().map(|validity| validity.until()).filter(|_| there == Some(Clocks::Same));
         self.parcel = Some(Parcel {
             owner: lease.owner(),
             before,
-            owed: !lease.is_answered(),
+            owed: !lease.is_portable(),
+            was_queued: lease.was_queued(),
             token: lease.fencing_token(),
         });
         lease.hand_on();
@@ -338,7 +340,8 @@ impl Client {
         let options = Options { fence: parcel.token.map(carry), ..Options::default() };
         self.resumed = Some(parcel);
         let before = parcel.before.unwrap_or(Instant::FAR_FUTURE);
-        let resumed = Resumed { longest: scope.ttl(), before, owed: parcel.owed };
+        let resumed =
+            Resumed { longest: scope.ttl(), before, owed: parcel.owed, was_queued: parcel.was_queued };
         self.lease =
             Some(Lease::resume(scope.terms(self.number), scope.key(), parcel.owner, resumed, options, now));
     }

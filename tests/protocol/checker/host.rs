@@ -323,7 +323,7 @@ impl Client {
     /// Forgets a lease that is over. Its cleanups handle the replies to its release.
     pub(super) fn forget_ended_lease(&mut self, now: Instant) {
         if let Some(lease) = self.lease.take_if(|lease| lease.end().is_some()) {
-            self.requester.groups.get().forget(lease.owner(), now);
+            self.requester.groups.get().forget_lease(&lease, now);
         }
         if self.lease.is_none() {
             self.resumed = None;

@@ -99,7 +99,8 @@ pub fn hears_of_waiters(
 impl World {
     /// Builds the initial state: the first client holds the lock, and the others wait in order.
     pub(super) fn queue_up(&mut self, mut first: State) -> State {
-        for client in 0..self.clients() as u8 {
+        let programs = self.scope().clients;
+        for client in (0..programs.len() as u8).filter(|client| !programs[usize::from(*client)].resumes) {
             let mut next = Some(Event::Try(client));
             while let Some(event) = next {
                 first = self.go_on(&first, event).expect("nothing goes wrong");

@@ -90,7 +90,7 @@ pub struct Scope {
     /// Whether the clients have two disjoint node lists, as during a change of nodes.
     pub joint: bool,
     /// Whether there is a wait queue. If so, the first client starts with the lock, the others are queued in order, and
-    /// one client may die.
+    /// one client may die unless the lock is transferred.
     pub queue: bool,
     /// Turns off the partial-order and symmetry reductions, for comparison.
     pub plain: bool,

@@ -36,6 +36,7 @@ const TWICE: Program = Program::tries(2);
 const RESUMES: Program = Program { resumes: true, ..ONCE };
 
 const WAITS: Program = Program { waits: true, ..ONCE };
+const WAITS_AND_HANDS_ON: Program = Program { waits: true, ..HANDS_ON };
 
 const READS: Program = Program { reads: true, ..ONCE };
 const READS_BRIEFLY: Program = Program { is_brief: true, ..READS };
@@ -197,6 +198,16 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
                 ..CALM
             },
             vec![HandedOver, VoteFound, DeadPassedOver],
+        ),
+        (
+            Scope {
+                name: "queued, then handed on",
+                clients: &[ONCE, WAITS_AND_HANDS_ON, RESUMES],
+                life: 2,
+                queue: true,
+                ..CALM
+            },
+            vec![HandedOver, VoteFound, HandedOn, Resumed],
         ),
         (
             Scope { name: "a reader and a writer", clients: &[READS, ONCE], cuts: &[(0, 0)], ..CALM },

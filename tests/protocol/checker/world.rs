@@ -48,7 +48,7 @@ impl World {
             first.words[NODES + client] = self.works.new_client(client as u8);
         }
         let Scope { restarts, wipes, cuts, .. } = *self.scope();
-        let may_die = if self.scope().queue { MAY_DIE } else { 0 };
+        let may_die = if self.scope().queue && !self.scope().hands_on() { MAY_DIE } else { 0 };
         let cuts = ((1 << cuts.len()) - 1) | may_die;
         first.set_rest(Rest { step: 0, cuts, crashes: restarts | wipes << 4, token: 0 });
         if self.scope().queue { self.queue_up(first) } else { first }

@@ -137,7 +137,8 @@ fn a_successor_resumes_a_lock_early_only_before_a_known_deadline() {
         timeouts: Timeouts::fixed(TTL),
     };
     let counts = |before| {
-        let (key, resumed) = (Key::new(&b"lock"[..]), Resumed { longest: ttl, before, owed: false });
+        let (key, resumed) =
+            (Key::new(&b"lock"[..]), Resumed { longest: ttl, before, owed: false, was_queued: false });
         let lease = Lease::resume(terms, key, Owner::from_bytes([1; 16]), resumed, Options::default(), now);
         let answer = Answer {
             node: NodeId::new(0),

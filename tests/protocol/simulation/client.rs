@@ -257,9 +257,10 @@ impl World {
 
     /// The client listens for an owner that waited in the queue until its releases have been handed to the nodes.
     fn stop_listening(&mut self, tenure: usize) {
-        let Tenure { waiter, client, owner, ref lease, .. } = self.tenures[tenure];
-        if waiter.is_some() && lease.end().is_some_and(|end| end != End::HandedOn) {
-            self.listen_no_more(client, owner);
+        let Tenure { waiter, client, ref lease, .. } = self.tenures[tenure];
+        if waiter.is_some() && lease.end().is_some() {
+            let now = self.client_now(client);
+            self.clients[client].groups.forget_lease(lease, now);
         }
     }
 

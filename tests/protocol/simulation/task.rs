@@ -260,9 +260,12 @@ impl World {
             self.tasks[task].alarm += 1;
         }
         let now = self.lease_now(tenure);
+        // A client checks its leases whenever it suspects data loss, which may be at any moment.
+        let is_check = self.draw.chance(150);
         let lease = &mut self.tenures[tenure].lease;
         match &mut self.tasks[task].renewal {
             Some(renewal) => renewal.extend(lease, now),
+            None if is_check => lease.check(now),
             None => lease.extend(ttl, now),
         }
         self.drain(tenure);

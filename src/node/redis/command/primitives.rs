@@ -24,6 +24,7 @@ pub(super) static GATE_HAND_OVER: LazyLock<Source> =
     script!("found", "leave", "primitives/wake_readers", "nobody_waits", "hand_over");
 static REVOKE: LazyLock<Source> = script!("found", "primitives/revoke");
 static RAISE_COUNT: LazyLock<Source> = script!("primitives/raise_count");
+static LEAVE_QUEUE: LazyLock<Source> = script!("leave", "primitives/leave_queue");
 static PROBE: LazyLock<Source> = script!("primitives/probe");
 static SCAN: LazyLock<Source> = script!("primitives/scan");
 
@@ -37,6 +38,7 @@ pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
         Auxiliary::CountReaders => Some(&READER),
         Auxiliary::Revoke(_) => Some(&REVOKE),
         Auxiliary::ClearTombstone(_) => Some(&RELEASE),
+        Auxiliary::LeaveQueue { .. } => Some(&LEAVE_QUEUE),
         Auxiliary::Probe(_) => Some(&PROBE),
         Auxiliary::Scan { .. } => Some(&SCAN),
     }
@@ -114,6 +116,10 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
         Auxiliary::ClearTombstone(owner) => {
             cmd.arg(1).arg(key.as_bytes()).arg([TOMBSTONE, &owner.to_hex()].concat())
         }
+        Auxiliary::LeaveQueue { owner, client } => {
+            names::with_queue(key, prefix, |queue, polls| _ = cmd.arg(2).arg(queue).arg(polls));
+            cmd.arg(&owner.to_hex()[..]).arg(&client.to_hex()[..])
+        }
         Auxiliary::Probe(keys) => keys.iter().fold(cmd.arg(keys.len()), |cmd, key| cmd.arg(key.as_bytes())),
         Auxiliary::Scan { pattern, cursor, count } => {
             let glob: Vec<u8> = escaped(key, b"\\[]*?").chain(escaped(pattern, b"\\[]")).collect();
@@ -167,7 +173,9 @@ pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
         (Auxiliary::AwaitReplicas { value }, Value::BulkString(found)) => {
             return Some(if **value == **found { Reply::Granted } else { Reply::Absent });
         }
-        (Auxiliary::ClearTombstone(_), Value::Int(1)) => return Some(Reply::Granted),
+        (Auxiliary::ClearTombstone(_) | Auxiliary::LeaveQueue { .. }, Value::Int(1)) => {
+            return Some(Reply::Granted);
+        }
         (Auxiliary::ClearTombstone(_), Value::Int(0) | Value::Array(_)) => return Some(Reply::NotOurs),
         (Auxiliary::CountReaders, Value::Int(count)) => Data::Readers(u32::try_from(*count).ok()?),
         (Auxiliary::Revoke(_), Value::Array(parts)) => match parts.as_slice() {

@@ -198,7 +198,7 @@ fn extension_and_healing_carry_the_token() {
 /// A lock from another process keeps its token.
 #[test]
 fn resumed_lease_keeps_its_token() {
-    let resumed = Resumed { longest: ttl(10_000), before: at(5_000), owed: false };
+    let resumed = Resumed { longest: ttl(10_000), before: at(5_000), owed: false, was_queued: false };
     let options = Options { fence: Some(Fence::Carry(carry(120))), ..Options::default() };
     let mut lease = Lease::resume(terms(3), key(), OWNER, resumed, options, at(0));
     let sends = drain(&mut lease, at(0));

@@ -1,0 +1,82 @@
+//! Transferring a held lease to another process, and resuming it there: rule 7.
+
+use super::{Asking, End, Event, Failure, Lease, Options, Phase, Purpose, Resumed, Terms};
+use crate::protocol::in_doubt::Doubt;
+use crate::protocol::message::{Key, Owner};
+use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::time::Instant;
+use crate::protocol::validity::Validity;
+
+impl Lease {
+    /// Whether every command that can create this owner's key has had its reply.
+    pub fn is_answered(&self) -> bool {
+        self.doubts.iter().all(Doubt::is_answered)
+    }
+
+    /// Whether the owner waited in a queue before it claimed the key.
+    pub fn was_queued(&self) -> bool {
+        self.reserved_by.is_some()
+    }
+
+    /// The node on which the owner may still have a queue entry. A claim does not remove the entry, and a waiter may
+    /// claim before the node has reserved the key for it.
+    pub fn queue_entry(&self) -> Option<NodeId> {
+        self.reserved_by.filter(|_| !self.has_left_queue)
+    }
+
+    /// The node has confirmed that it removed the [`Lease::queue_entry`].
+    pub fn handle_left_queue(&mut self) {
+        self.has_left_queue = true;
+    }
+
+    /// Whether nothing can write this owner again once its key has expired: neither a command in flight, nor a
+    /// hand-over to its queue entry. Only then may a process without the old deadline resume the lease.
+    pub fn is_portable(&self) -> bool {
+        self.is_answered() && self.queue_entry().is_none()
+    }
+
+    /// Ends the lease without releasing it, for a transfer to another process.
+    pub fn hand_on(&mut self) {
+        self.phase = Phase::Over(End::HandedOn);
+        self.unsent = NodeSet::EMPTY;
+        self.event = None;
+    }
+
+    /// Starts resuming a lease from another process, with an extension on all nodes. The lease is held if Q nodes
+    /// confirm the owner before the original deadline. [`Event::Held`] or [`Event::Failed`] follows; a failure releases
+    /// nothing.
+    pub fn resume(
+        terms: Terms,
+        key: Key,
+        owner: Owner,
+        resumed: Resumed,
+        options: Options,
+        now: Instant,
+    ) -> Self {
+        let Resumed { longest, before, owed, was_queued } = resumed;
+        let mut lease = Self::acquire(terms, key, owner, Asking::Claim, options, now);
+        lease.request = Purpose::Resume { before };
+        lease.longest = longest.max(terms.ttl);
+        lease.doubts.fill(match owed {
+            true if was_queued => Doubt::transferred(now, lease.longest).with_reservation(),
+            true => Doubt::transferred(now, lease.longest),
+            false => Doubt::known(now, lease.longest),
+        });
+        // The other process does not say which nodes' grants counted, so assume that all did.
+        lease.voters = terms.quorum.all();
+        lease
+    }
+
+    /// Completes a resume for which Q nodes confirmed the owner.
+    pub(super) fn resumed(&mut self, before: Instant, now: Instant) {
+        let ttl = self.terms.ttl;
+        let validity = Validity::new(self.round.started(), ttl, self.terms.drift).until_at_most(self.limit);
+        if now >= before || !validity.holds_at(now) {
+            self.event = Some(Event::Failed(Failure::Exhausted { remaining: validity.remaining(now) }));
+            return;
+        }
+        self.phase = Phase::Held(validity);
+        self.event = Some(Event::Held(validity));
+        self.heal(ttl);
+    }
+}

@@ -1,0 +1,76 @@
+//! Decides when a client must check its held leases because a node may have lost their keys.
+//!
+//! The restart delay protects a lock only from rivals whose delay covers its TTL. Any other rival may start early, so
+//! the holder must heal its key or learn of the loss as soon as possible.
+
+use std::time::Duration;
+
+use super::Eligibility;
+use crate::protocol::time::Instant;
+
+/// How far two confirmations of one term may disagree on the end of its delay, since each has its own reply latency.
+/// Mistaking a slow reply for a new term only costs a check.
+const CONFIRMATION_JITTER: Duration = Duration::from_millis(250);
+
+/// Watches one node's [`Eligibility`]. Every kind of data loss, and every new term, shows as a new restart delay.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LossWatch {
+    /// The end of the restart delay that caused the last check.
+    checked: Instant,
+}
+
+impl LossWatch {
+    /// The node was unreachable for a while, so the last check may have missed it.
+    pub fn handle_interruption(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Takes the eligibility of a node that accepts calls. Returns whether to check all held leases now.
+    pub fn handle_eligibility(&mut self, eligibility: Eligibility, now: Instant) -> bool {
+        let Some(remaining) = eligibility.remaining(now) else { return false };
+        let is_group = matches!(eligibility, Eligibility::Confirmed { .. });
+        let jitter = if is_group { CONFIRMATION_JITTER } else { Duration::ZERO };
+        let ends = now.after(remaining);
+        let is_new = ends > self.checked.after(jitter);
+        if is_new {
+            self.checked = ends;
+        }
+        is_new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::fixtures::at;
+
+    #[test]
+    fn each_restart_delay_causes_one_check_per_connection() {
+        let mut watch = LossWatch::default();
+        let delayed = |until| Eligibility::CountsFrom(at(until));
+        for settled in [delayed(900), Eligibility::UNSEEN, Eligibility::Unconfirmed, Eligibility::Replica] {
+            assert!(!watch.handle_eligibility(settled, at(1_000)), "{settled:?}");
+        }
+
+        assert!(watch.handle_eligibility(delayed(11_000), at(1_000)));
+        assert!(!watch.handle_eligibility(delayed(11_000), at(1_001)));
+        assert!(watch.handle_eligibility(delayed(11_002), at(1_002)));
+
+        watch.handle_interruption();
+        assert!(watch.handle_eligibility(delayed(11_002), at(5_000)));
+        watch.handle_interruption();
+        assert!(!watch.handle_eligibility(delayed(11_002), at(12_000)));
+    }
+
+    #[test]
+    fn confirmations_of_one_term_cause_one_check() {
+        let mut watch = LossWatch::default();
+        let checks = [14_000, 14_030, 13_990, 14_200, 15_000].map(|from| {
+            watch.handle_eligibility(
+                Eligibility::Confirmed { from: at(from), extends_from: at(4_000) },
+                at(2_000),
+            )
+        });
+        assert_eq!(checks, [true, false, false, false, true]);
+    }
+}

@@ -1,0 +1,52 @@
+//! The task that watches the nodes for data loss, and tells the renewal task to check the held leases.
+
+use std::sync::Arc;
+
+use futures::future::select_all;
+use tokio_util::sync::CancellationToken;
+
+use super::renewal::Renewal;
+use crate::clock::Clock;
+use crate::node::{Node, State};
+use crate::protocol::quorum::NodeId;
+use crate::protocol::restart::LossWatch;
+use crate::registry::NodeTable;
+
+/// Runs until the client shuts down.
+pub(super) async fn run(
+    nodes: Arc<[Node]>,
+    node_table: Arc<NodeTable>,
+    renewal: Arc<Renewal>,
+    clock: Clock,
+    shutdown: CancellationToken,
+) {
+    let mut watched: Vec<_> = nodes.iter().map(|node| (node.state(), LossWatch::default())).collect();
+    loop {
+        let now = clock.now();
+        let mut must_check = false;
+        for (index, (state, watch)) in watched.iter_mut().enumerate() {
+            let state = state.borrow_and_update();
+            if state.has_changed() {
+                watch.handle_interruption();
+            }
+            must_check |= *state == State::Up
+                && watch.handle_eligibility(node_table.last_eligibility(NodeId::new(index)), now);
+        }
+        if must_check {
+            renewal.check_all(clock.now());
+        }
+        let changes = watched.iter_mut().map(|(state, watch)| {
+            Box::pin(async {
+                // The sender is in `nodes`, so waiting cannot fail.
+                let _ = state.changed().await;
+                watch.handle_interruption();
+            })
+        });
+        tokio::select! {
+            biased;
+            () = shutdown.cancelled() => return,
+            _ = select_all(changes) => {}
+            () = node_table.eligibility_changed() => {}
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Ending a lease without a release, so that another process can resume it.
+
+use std::future::poll_fn;
+
+use super::Driver;
+use crate::protocol::message::{Auxiliary, Reply};
+use crate::protocol::quorum::NodeSet;
+use crate::runtime::broadcast::Broadcast;
+
+impl Driver {
+    /// Tries to make the lease [portable](crate::protocol::lease::Lease::is_portable): removes its queue entry, and
+    /// waits for the replies to its writes.
+    ///
+    /// # Cancellation safety
+    ///
+    /// As with [`Driver::event`].
+    pub(crate) async fn prepare_transfer(&mut self) {
+        let shared = self.shared.clone();
+        let timeout = shared.timeouts().reply;
+        let deadline = shared.clock.now().after(timeout);
+        if let Some(node) = self.lease.queue_entry() {
+            let request =
+                Auxiliary::LeaveQueue { owner: self.lease.owner(), client: shared.wakeups.client() };
+            let leaving = Broadcast::send(&shared, NodeSet::from_iter([node]), self.lease.key(), request);
+            tokio::select! {
+                biased;
+                replies = leaving.all() => if replies.iter().any(Reply::is_granted) {
+                    self.lease.handle_left_queue();
+                },
+                // The script's first use on a server takes a second round trip.
+                () = shared.clock.sleep_until(deadline.after(timeout)) => {}
+            }
+        }
+        let mailbox = self.mailbox();
+        self.take_answers();
+        while !self.lease.is_answered() {
+            tokio::select! {
+                biased;
+                answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => self.handle(answers),
+                () = shared.clock.sleep_until(deadline) => return,
+            }
+        }
+    }
+
+    /// Ends the lease without a command. None of its calls is resent afterwards, because the other process may have
+    /// extended or released the key by then.
+    pub(crate) fn hand_on(&mut self) {
+        self.mailbox().end();
+        self.mutate(|lease, _| lease.hand_on());
+    }
+}

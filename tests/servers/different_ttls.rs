@@ -1,0 +1,87 @@
+//! A rival whose restart delay is shorter than the holder's TTL. The holder must find data loss before the rival may start.
+
+use std::time::Duration;
+
+use clients::{SOON, a_moment};
+use futures::future::join_all;
+use harness::{Cluster, Group, Proxy, Server, eventually};
+use redquorum::{LockGuard, Lost, Redlock};
+
+/// The TTLs of a holder and its rival, in seconds. The default is 10.
+const TTLS: [(u64, u64); 2] = [(10, 1), (55, 10)];
+
+async fn client(urls: Vec<String>, ttl: u64) -> Redlock {
+    let builder = Redlock::builder().nodes(urls).ttl(Duration::from_secs(ttl)).wait(6 * SOON);
+    builder.build().await.expect("a quorum")
+}
+
+/// A lock that is renewed, and one that is not.
+async fn hold(redlock: &Redlock) -> [LockGuard; 2] {
+    let renewed = redlock.lock("renewed").keep_alive().await.expect("free");
+    [renewed, redlock.acquire("unrenewed").await.expect("free")]
+}
+
+async fn take_over(rival: &Redlock, guards: &[LockGuard]) {
+    for guard in guards {
+        let _taken = rival.acquire(guard.key().as_bytes()).await.expect("free after the delay");
+        assert!(!guard.is_valid(), "two holders: {guard:?}");
+        assert_eq!(guard.lost().await, Lost::Forgotten);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_stops_before_a_rival_starts_on_restarted_servers() {
+    let case = async |nodes: usize, (ttl, rival_ttl)| {
+        let cluster = Cluster::start(nodes);
+        let holder = client(cluster.urls(), ttl).await;
+        let guards = hold(&holder).await;
+        a_moment(Duration::from_secs(3)).await;
+
+        let majority = &cluster[..nodes / 2 + 1];
+        tokio::task::block_in_place(|| {
+            majority.iter().for_each(Server::kill9);
+            majority.iter().for_each(Server::restart);
+        });
+
+        take_over(&client(cluster.urls(), rival_ttl).await, &guards).await;
+    };
+    let cases = TTLS.into_iter().flat_map(|ttls| [1, 5].map(|nodes| tokio::spawn(case(nodes, ttls))));
+    join_all(cases).await.into_iter().for_each(|result| result.expect("one holder"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_or_flushed_minority_is_healed_before_the_next_renewal() {
+    let cluster = Cluster::start(5);
+    let holder = client(cluster.urls(), 55).await;
+    let guards = hold(&holder).await;
+    cluster.key_on_all("unrenewed", SOON).await;
+
+    cluster[0].restart();
+    cluster[1].command(&["FLUSHALL"]);
+
+    for guard in &guards {
+        cluster.key_on_all(&guard.key().to_string(), SOON / 2).await;
+        assert!(guard.is_valid());
+    }
+}
+
+/// A new term's extensions do not count at first. That is no loss, but a missing key is.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_term_ends_only_the_locks_that_the_primary_lacks() {
+    let group = Group::start(3, 0);
+    let proxy = Proxy::start(&group[0]);
+    let holder = client(vec![format!("{}?confirm=1", proxy.url())], 10).await;
+    let kept = hold(&holder).await;
+    let missing = holder.acquire("missing").await.expect("free");
+    eventually(SOON, "the replica has the keys", || group[1].exists("missing")).await;
+
+    group[1].command(&["REPLICAOF", "NO", "ONE"]);
+    group[1].command(&["DEL", "missing"]);
+    group[2].follow(&group[1]);
+    proxy.leads_to(&group[1]);
+    proxy.reset();
+
+    take_over(&client(vec![format!("{}?confirm=1", group[1].url())], 1).await, &[missing]).await;
+    assert!(kept[0].is_valid());
+    assert_eq!(kept[1].lost().await, Lost::Expired);
+}

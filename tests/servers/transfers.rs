@@ -1,0 +1,54 @@
+//! Transferring a lock that passed from one task of a client to another. The second task claims without waiting for the
+//! queue node, so that node may still owe it a wake-up, or keep its queue entry.
+
+use clients::{client, fixed_timeout, held_on_all, ms, until_waiting};
+use harness::{Cluster, Mode, Proxy};
+
+const QUEUE: &str = "{k}:redquorum:line";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_wake_up_leaves_a_transferred_lock_alone() {
+    let cluster = Cluster::start(3);
+    let proxies = cluster.proxies();
+    let giver = fixed_timeout::client(proxies.iter().map(Proxy::url)).await;
+    let other = client(cluster.urls()).await;
+    let guard = held_on_all(&other, "k").await;
+    let first = tokio::spawn(giver.lock("k").into_future());
+    until_waiting(&other, "k", 1).await;
+    let second = tokio::spawn(giver.lock("k").into_future());
+    until_waiting(&other, "k", 2).await;
+    let queue_node = cluster.iter().position(|server| server.exists(QUEUE)).expect("a queue");
+    drop(guard);
+    let first = first.await.expect("no panic").expect("handed over");
+
+    proxies[queue_node].replies(Mode::Hold);
+    drop(first);
+    let second = second.await.expect("no panic").expect("handed over");
+    let parts = second.into_parts().await.expect("held");
+    let resumed = other.resume(parts).await.expect("resumed");
+    proxies[queue_node].pass();
+    tokio::time::sleep(ms(1_000)).await;
+
+    assert_eq!(cluster[queue_node].get("k"), resumed.value());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transferred_lock_leaves_no_queue_entry() {
+    let cluster = Cluster::start(1);
+    let proxy = Proxy::start(&cluster[0]);
+    let giver = client([proxy.url()]).await;
+    let first = giver.acquire("k").await.expect("free");
+    let second = tokio::spawn(giver.lock("k").into_future());
+    until_waiting(&giver, "k", 1).await;
+    // With late replies, the claim arrives before the hand-over that follows the release.
+    proxy.replies(Mode::Delay(ms(20)));
+    drop(first);
+    let second = second.await.expect("no panic").expect("handed over");
+    assert!(cluster[0].exists(QUEUE));
+
+    let parts = second.into_parts().await.expect("held");
+
+    let mut queue_keys = cluster[0].keys();
+    queue_keys.retain(|key| key.starts_with("{k}"));
+    assert!(parts.is_portable() && queue_keys.is_empty(), "{parts:?}, {queue_keys:?}");
+}
