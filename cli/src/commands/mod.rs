@@ -71,7 +71,7 @@ fn long() -> String {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    Run(run::Args),
+    Run(Box<run::Args>),
     Acquire(acquire::Args),
     Extend(extend::Args),
     Release(release::Args),

@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use harness::Cluster;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::support::*;
 
@@ -37,16 +37,21 @@ impl Hosts {
 
 #[test]
 fn a_monthly_job_runs_once_a_month_whatever_the_zones_of_its_hosts() {
-    let Some(hosts) = Hosts::start() else { return };
-    let flags = ["--schedule", "0 1 1 * *", "--zone", "Europe/Berlin"];
-    for due in ["2027-03-01T00:00:00Z", "2027-03-31T23:00:00Z", "2027-04-30T23:00:00Z"] {
-        let runs =
-            ["UTC", "America/New_York", "Australia/Lord_Howe"].map(|zone| hosts.run(zone, due, &flags));
-        assert_eq!(runs.each_ref().map(out), [format!("{due}\n"), String::new(), String::new()]);
-        assert!(
-            runs.iter().all(|run| !err(run).contains("time zone") && !err(run).contains("whole period")),
-            "{runs:?}"
-        );
+    const ZONES: [&str; 4] = ["Europe/Berlin", "Europe/London", "America/New_York", "Australia/Lord_Howe"];
+    for (index, zone) in ZONES.into_iter().enumerate() {
+        let Some(hosts) = Hosts::start() else { return };
+        let flags = ["--schedule", "0 1 1 * *", "--zone", zone];
+        for month in 1..=12 {
+            let due = jiff::civil::date(2027, month, 1).at(1, 0, 0, 0).in_tz(zone).unwrap().timestamp();
+            let late = due + SignedDuration::from_hours(27 * 24);
+            let on_time = hosts.run("UTC", &due.to_string(), &flags);
+            let catching_up = hosts.run(ZONES[(index + 1) % 4], &late.to_string(), &flags);
+            assert_eq!([out(&on_time), out(&catching_up)], [format!("{due}\n"), String::new()], "{zone}");
+            assert!(
+                !(err(&on_time) + &err(&catching_up)).contains("time zone"),
+                "{on_time:?} {catching_up:?}"
+            );
+        }
     }
 }
 
