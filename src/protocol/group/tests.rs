@@ -1,28 +1,57 @@
 use super::*;
 use crate::protocol::fixtures::{at, ms, ttl};
 use crate::protocol::message::{Reply, Uncounted};
+use crate::protocol::quorum::Quorum;
+use crate::protocol::restart::{Id, RestartDelay};
 
 fn confirmer(nodes: usize) -> Confirmer {
     Confirmer::new(1, Quorum::of(nodes).unwrap(), Some(RestartDelay::new(ttl(10_000), Drift::default())))
 }
 
+/// A record that was verified after two full synchronisations, when the links were 3 and 4.
 fn term(links: u64, since_millis: u64) -> Term {
-    Term { history: Id::of(b"primary"), links, since: since_millis * 1_000 }
+    let verified = Some(Verified { full_syncs: 2, newest_link: 4 });
+    Term { history: Id::of(b"primary"), links, since: since_millis * 1_000, verified }
 }
 
-/// A healthy group of three, 100 s into a term. Client and server have the same time.
+/// A healthy group of three, 100 s into a term, whose links cannot be listed. Client and server have the same time.
 fn reading() -> Reading {
     Reading {
         sent: at(99_900),
         received: at(100_000),
+        links: None,
         acks: 1,
         replicas: 2,
-        history: Id::of(b"primary"),
-        syncs: 2,
-        syncing: 0,
+        counters: counters(2, 2),
         record: Some(term(2, 0)),
         time: 100_000_000,
     }
+}
+
+fn counters(syncs: u64, full_syncs: u64) -> Counters {
+    Counters { history: Id::of(b"primary"), syncs, full_syncs, syncing: 0 }
+}
+
+/// Links by ID and age in seconds.
+fn links(links: &[(u64, u64)]) -> Option<Vec<Link>> {
+    Some(links.iter().map(|&(id, age)| Link { id, age: Duration::from_secs(age) }).collect())
+}
+
+/// The date in seconds that is recorded if every round trip has this result, and the number of round trips before.
+fn recorded(mut confirmer: Confirmer, reading: &Reading, uptimes: &[u64]) -> (u64, u8) {
+    for steps in 1..MAX_STEPS {
+        if confirmer.handle_reading(reading) == Outcome::AskReplicas {
+            confirmer.handle_uptimes(uptimes.iter().copied().map(Duration::from_secs).collect());
+        }
+        if let Some(term) = confirmer.request().record {
+            return (term.since / 1_000_000, steps);
+        }
+    }
+    panic!("nothing was recorded");
+}
+
+fn date(reading: &Reading) -> u64 {
+    recorded(confirmer(1), reading, &[]).0
 }
 
 #[test]
@@ -55,40 +84,121 @@ fn replies_count_only_within_the_confirmation_and_after_the_waits() {
 #[test]
 fn an_unusable_record_starts_a_term() {
     let foreign = Term { history: Id::of(b"predecessor"), ..term(2, 0) };
-    for record in [None, Some(foreign), Some(term(2, 100_001)), Some(term(3, 0))] {
-        let mut confirmer = confirmer(1);
-        assert_eq!(confirmer.handle_reading(&Reading { record, ..reading() }), Outcome::Again);
-        assert_eq!(confirmer.request().record, Some(term(2, 100_000)), "{record:?}");
+    for record in [None, Some(foreign), Some(term(2, 100_001))] {
+        assert_eq!(
+            date(&Reading { record, links: links(&[(3, 50), (4, 50)]), ..reading() }),
+            100,
+            "{record:?}"
+        );
     }
+    assert_eq!(date(&Reading { counters: counters(0, 0), ..reading() }), 100, "the statistics were reset");
 }
 
 #[test]
 fn a_reconnected_replica_keeps_the_term_only_if_a_majority_stayed() {
-    let syncing = Reading { syncs: 3, syncing: 1, replicas: 1, ..reading() };
+    let syncing = Reading { counters: Counters { syncing: 1, ..counters(3, 3) }, replicas: 1, ..reading() };
     assert!(matches!(confirmer(1).handle_reading(&syncing), Outcome::Confirmed(_)));
 
-    let rejoined = Reading { syncs: 3, acks: 2, ..reading() };
-    for (second, since) in [(rejoined, 0), (Reading { acks: 1, ..rejoined }, 100_000)] {
-        let mut confirmer = confirmer(1);
-        assert_eq!(confirmer.handle_reading(&rejoined), Outcome::Again);
-        assert_eq!(confirmer.request(), Request { record: None, acks: 2 });
-        assert_eq!(confirmer.handle_reading(&second), Outcome::Again);
-        assert_eq!(confirmer.request().record, Some(term(3, since)));
-    }
+    let rejoined = Reading { counters: counters(3, 3), acks: 2, ..reading() };
+    let mut verifying = confirmer(1);
+    assert_eq!(verifying.handle_reading(&rejoined), Outcome::Again);
+    assert_eq!(verifying.request(), Request { record: None, lists_links: true, acks: 2 });
+    assert_eq!(recorded(confirmer(1), &rejoined, &[]), (0, 2));
+    assert_eq!(date(&Reading { counters: counters(4, 4), ..rejoined }), 100, "both replicas were away");
+}
+
+#[test]
+fn a_late_acknowledgement_is_awaited_three_times() {
+    let lagging = Reading { counters: counters(3, 3), ..reading() };
+    assert_eq!(recorded(confirmer(1), &lagging, &[]), (100, 4));
 
     let mut confirmer = confirmer(1);
-    confirmer.handle_reading(&Reading { syncs: 4, acks: 2, ..reading() });
-    assert_eq!(confirmer.request().record, Some(term(4, 100_000)), "both replicas were away");
+    (0..3).for_each(|_| assert_eq!(confirmer.handle_reading(&lagging), Outcome::Again));
+    assert_eq!(recorded(confirmer, &Reading { acks: 2, ..lagging }, &[]), (0, 1));
+}
+
+#[test]
+fn a_link_that_is_made_during_the_verification_starts_it_again() {
+    let mut confirmer = confirmer(1);
+    let rejoined = |syncs| Reading {
+        counters: counters(syncs, syncs),
+        acks: 2,
+        links: links(&[(3, 50), (4, 50)]),
+        ..reading()
+    };
+    for syncs in 1..u64::from(MAX_STEPS) {
+        assert_eq!(confirmer.handle_reading(&rejoined(2 + syncs)), Outcome::Again);
+        assert_eq!(confirmer.request().record, None);
+    }
+    assert_eq!(confirmer.handle_reading(&rejoined(99)), Outcome::Failed(Unconfirmed::Unsettled));
+}
+
+#[test]
+fn links_date_the_term() {
+    let after_backups = Reading { counters: counters(9, 9), acks: 2, ..reading() };
+    let dated = |acks, listed| date(&Reading { acks, links: links(listed), ..after_backups.clone() });
+
+    assert_eq!(dated(2, &[(3, 1), (20, 1)]), 0, "a verified link, whatever its age");
+    assert_eq!(dated(2, &[(20, 30), (21, 10)]), 70, "the older of two new links");
+    assert_eq!(dated(1, &[(3, 99), (21, 10)]), 90, "the one that acknowledged may be the new one");
+    assert_eq!(dated(2, &[(21, 10)]), 100, "the list lacks a link");
+    let reset = Reading { counters: counters(0, 0), links: links(&[(3, 99), (4, 99)]), ..reading() };
+    assert_eq!(date(&reset), 0);
+}
+
+#[test]
+fn a_successors_link_counts_from_when_the_client_first_saw_it_as_the_primary() {
+    let promoted = Reading { record: None, acks: 0, time: 93_000_000, ..reading() };
+    let mut confirmer = confirmer(1);
+    assert!(matches!(confirmer.handle_reading(&promoted), Outcome::Failed(_)));
+
+    let dated =
+        |age| recorded(confirmer, &Reading { record: None, links: links(&[(9, age)]), ..reading() }, &[]).0;
+    assert_eq!([dated(5), dated(9)], [95, 93]);
+}
+
+#[test]
+fn a_partial_synchronisation_keeps_the_term_unless_the_replica_has_restarted() {
+    let partial = Reading { counters: counters(3, 2), replicas: 1, ..reading() };
+    let dated = |reading, uptimes| recorded(confirmer(1), reading, uptimes).0;
+
+    assert_eq!([dated(&partial, &[500]), dated(&partial, &[4]), dated(&partial, &[])], [0, 96, 100]);
+    assert_eq!(dated(&Reading { counters: counters(3, 3), ..partial.clone() }, &[500]), 100, "a full one");
+    let two = Confirmer::new(2, Quorum::of(1).unwrap(), None);
+    let both = Reading { counters: counters(4, 2), acks: 2, ..reading() };
+    assert_eq!(recorded(two, &both, &[4, 500]).0, 96, "confirm=2 needs two such replicas");
+}
+
+#[test]
+fn a_record_of_the_previous_release_is_verified_and_keeps_its_date() {
+    let released = Reading { record: Some(Term { verified: None, ..term(2, 7_000) }), ..reading() };
+    assert_eq!(recorded(confirmer(1), &released, &[]), (7, 2));
 }
 
 #[test]
 fn a_minority_is_not_confirmed() {
-    let failure = |reading| match confirmer(1).handle_reading(&reading) {
-        Outcome::Failed(why) => why.to_string(),
-        other => panic!("{other:?}"),
+    let failure = |confirmer: &mut Confirmer, reading: Reading| {
+        let outcomes = std::iter::repeat_with(|| confirmer.handle_reading(&reading));
+        match outcomes.take(MAX_STEPS.into()).find(|outcome| *outcome != Outcome::Again) {
+            Some(Outcome::Failed(why)) => why.to_string(),
+            other => panic!("{other:?}"),
+        }
     };
-    assert!(failure(Reading { acks: 0, replicas: 0, ..reading() }).contains("run 3 servers"));
-    assert!(failure(Reading { acks: 3, replicas: 3, ..reading() }).contains("set confirm=2"));
+    let alone = Reading { acks: 0, replicas: 0, ..reading() };
+    let mut confirmer = confirmer(1);
+    assert!(failure(&mut confirmer, alone.clone()).contains("A group of only 2"));
+    assert!(failure(&mut confirmer, Reading { replicas: 3, ..reading() }).contains("1 of its 3 replicas"));
+    assert!(!failure(&mut confirmer, alone).contains("A group of only"), "it is known to have more");
+}
+
+#[test]
+fn surplus_replicas_raise_the_number_of_acknowledgements() {
+    let mut confirmer = confirmer(1);
+    for (replicas, acks) in [(3, 2), (4, 2), (5, 3), (2, 1)] {
+        let outcome = confirmer.handle_reading(&Reading { replicas, acks, ..reading() });
+        assert!(matches!(outcome, Outcome::Confirmed(_)), "{replicas}");
+        assert_eq!(confirmer.request().acks, acks);
+    }
 }
 
 #[test]

@@ -133,7 +133,7 @@ pub struct Reading {
 }
 
 /// Servers report uptime as the difference of two whole seconds, so it can be up to a second too long.
-const UPTIME_ROUNDING: Duration = Duration::from_secs(1);
+pub const UPTIME_ROUNDING: Duration = Duration::from_secs(1);
 
 /// One server process, from its start to its exit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::{Cluster, Server};
+use crate::{Cluster, Server, ServerBuilder};
 
 /// The user as which replicas and Sentinels connect. Taking away its permissions cuts a server off from its peers, while its
 /// clients stay connected.
@@ -26,12 +26,7 @@ impl Group {
 
     /// Starts the servers and the Sentinels, and waits until all know each other. Sentinels fail over after a second.
     pub fn start(servers: usize, sentinels: usize) -> Self {
-        let servers = Cluster::start_with(servers, |_| {
-            Server::builder()
-                .just_started()
-                .args(["--user", PEER, "on", ">peer", "~*", "&*", "+@all"])
-                .args(["--masteruser", PEER, "--masterauth", PEER, "--repl-diskless-sync-delay", "0"])
-        });
+        let servers = Cluster::start_with(servers, |_| Self::member());
         let mut group = Self { sentinels: Vec::new(), servers: servers.into_servers() };
         group[1..].iter().for_each(|replica| replica.follow(&group[0]));
         settle("the replicas are in sync", || group[0].synced_replicas() == group.len() - 1);
@@ -59,6 +54,43 @@ impl Group {
                 .all(|it| it.info("sentinel", "master0").is_some_and(|line| line.ends_with(&known)))
         });
         group
+    }
+
+    /// Like [`start`](Self::start), with the servers' default settings, and Sentinels that detect a failure in 5 s.
+    pub fn with_defaults(servers: usize, sentinels: usize) -> Self {
+        let group = Self::start(servers, sentinels);
+        group.iter().for_each(Server::delay_full_syncs);
+        for sentinel in &group.sentinels {
+            sentinel.command(&["SENTINEL", "SET", Self::NAME, "down-after-milliseconds", "5000"]);
+            sentinel.command(&["SENTINEL", "SET", Self::NAME, "failover-timeout", "180000"]);
+        }
+        group
+    }
+
+    /// Restarts a server empty, as a replica of `primary`, and waits until it has synchronised.
+    pub fn rejoin(&self, server: usize, primary: usize) {
+        self[server].restart();
+        self[server].delay_full_syncs();
+        self[server].follow(&self[primary]);
+        self[primary].until_replicas(self.len() - 1);
+    }
+
+    /// Starts a further replica of `primary`, which is not one of this group's servers.
+    pub fn start_replica(&self, primary: usize) -> Server {
+        let replica = Self::member().start();
+        replica.follow(&self[primary]);
+        replica
+    }
+
+    fn member() -> ServerBuilder {
+        Server::builder().just_started().args(["--user", PEER, "on", ">peer", "~*", "&*", "+@all"]).args([
+            "--masteruser",
+            PEER,
+            "--masterauth",
+            PEER,
+            "--repl-diskless-sync-delay",
+            "0",
+        ])
     }
 
     /// The Sentinels.
@@ -129,6 +161,24 @@ impl Server {
     /// Makes it a replica of `primary`.
     pub fn follow(&self, primary: &Server) {
         self.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
+    }
+
+    /// Restores the default of `repl-diskless-sync-delay`.
+    pub fn delay_full_syncs(&self) {
+        self.command(&["CONFIG", "SET", "repl-diskless-sync-delay", "5"]);
+    }
+
+    /// Waits until it has this many [`synced_replicas`](Self::synced_replicas).
+    pub fn until_replicas(&self, count: usize) {
+        settle("the replicas are in sync", || self.synced_replicas() == count);
+    }
+
+    /// Takes a backup over the network, as a replica would, with `redis-cli --rdb`.
+    pub fn download_snapshot(&self) {
+        let mut command = std::process::Command::new("redis-cli");
+        command.args(["-p", &self.port().to_string(), "--rdb", "-"]);
+        let output = command.output().expect("redis-cli runs");
+        assert!(output.stdout.len() > 40, "no snapshot: {}", String::from_utf8_lossy(&output.stderr));
     }
 
     /// Whether it reports itself as a primary.

@@ -3,13 +3,13 @@
 use std::ops::Deref;
 
 use crate::group::settle;
-use crate::{Cluster, Port, Server, skip};
+use crate::{Cluster, Port, Server, ServerBuilder, skip};
 
 /// Servers 0 to 2 are a shard that owns only the slot of [`Sharded::PREFIX`], with 0 as its primary. Server 3 owns all other
 /// slots. Derefs to a slice of [`Server`].
 pub struct Sharded {
     servers: Vec<Server>,
-    _bus_ports: Vec<Port>,
+    bus_ports: Vec<Port>,
 }
 
 impl Sharded {
@@ -24,13 +24,7 @@ impl Sharded {
         }
         let ports: Vec<_> = (0..4).map(|_| Port::reserve().expect("a port")).collect();
         let bus = |server: usize| ports[server].number().to_string();
-        let servers = Cluster::start_with(4, |server| {
-            Server::builder()
-                .just_started()
-                .args(["--cluster-enabled", "yes", "--cluster-port", &bus(server)])
-                .args(["--cluster-node-timeout", "4000", "--repl-diskless-sync-delay", "0"])
-                .args(["--cluster-allow-replica-migration", "no"])
-        });
+        let servers = Cluster::start_with(4, |server| member(&ports[server]));
         let slot = slot(&servers[0]);
         servers[0].command(&["CLUSTER", "ADDSLOTS", &slot.to_string()]);
         servers[3].command(&[
@@ -55,7 +49,7 @@ impl Sharded {
                 replica.try_command(&["CLUSTER", "REPLICATE", &primary]).is_ok()
             });
         }
-        let cluster = Self { servers: servers.into_servers(), _bus_ports: ports };
+        let cluster = Self { servers: servers.into_servers(), bus_ports: ports };
         cluster.settle(0);
         Some(cluster)
     }
@@ -71,14 +65,45 @@ impl Sharded {
         self.settle(replica);
     }
 
-    /// Moves the slot from one primary to another, one key at a time.
-    pub fn migrate(&self, from: usize, to: usize) {
+    /// Adds servers without slots as replicas of `primary`, as scaling in does with the servers of an emptied shard.
+    pub fn absorb(&mut self, servers: usize, primary: usize) {
+        let first = self.len();
+        for _ in 0..servers {
+            let bus = Port::reserve().expect("a port");
+            let server = member(&bus).start();
+            let primary_bus = self.bus_ports[primary].number().to_string();
+            server.command(&[
+                "CLUSTER",
+                "MEET",
+                "127.0.0.1",
+                &self[primary].port().to_string(),
+                &primary_bus,
+            ]);
+            self.servers.push(server);
+            self.bus_ports.push(bus);
+        }
+        let primary = id(&self[primary]);
+        for server in &self[first..] {
+            settle("a server knows its primary", || {
+                server.try_command(&["CLUSTER", "REPLICATE", &primary]).is_ok()
+            });
+        }
+    }
+
+    /// Moves the slot's keys from one primary to another, one at a time, and leaves the migration unfinished.
+    pub fn begin_migration(&self, from: usize, to: usize) {
         let (source, target, slot) = (&self[from], &self[to], slot(&self[from]).to_string());
         target.command(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &id(source)]);
         source.command(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &id(target)]);
         while let Some(key) = ask::<Vec<String>>(source, &["CLUSTER", "GETKEYSINSLOT", &slot, "1"]).pop() {
             source.command(&["MIGRATE", "127.0.0.1", &target.port().to_string(), &key, "0", "5000"]);
         }
+    }
+
+    /// Moves the slot from one primary to another.
+    pub fn migrate(&self, from: usize, to: usize) {
+        self.begin_migration(from, to);
+        let (source, target, slot) = (&self[from], &self[to], slot(&self[from]).to_string());
         target.command(&["CLUSTER", "SETSLOT", &slot, "NODE", &id(target)]);
         // Gossip may already have told the source.
         let _ = source.try_command(&["CLUSTER", "SETSLOT", &slot, "NODE", &id(target)]);
@@ -106,6 +131,14 @@ impl Deref for Sharded {
     fn deref(&self) -> &[Server] {
         &self.servers
     }
+}
+
+fn member(bus: &Port) -> ServerBuilder {
+    Server::builder()
+        .just_started()
+        .args(["--cluster-enabled", "yes", "--cluster-port", &bus.number().to_string()])
+        .args(["--cluster-node-timeout", "4000", "--repl-diskless-sync-delay", "0"])
+        .args(["--cluster-allow-replica-migration", "no"])
 }
 
 fn ask<T: redis::FromRedisValue>(server: &Server, command: &[&str]) -> T {

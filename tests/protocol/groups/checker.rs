@@ -6,11 +6,13 @@
 use std::hash::RandomState;
 use std::time::Duration;
 
-use redquorum::protocol::group::Term;
+use redquorum::protocol::group::{Reading, Request, Step, Term};
 use redquorum::protocol::message::Reply;
 use redquorum::protocol::time::Instant;
 
-use super::world::{Action, Bug, Confirming, Route, SERVERS, World};
+use super::released::Released;
+use super::servers::{Change, Server, first_history};
+use super::world::{Action, Bug, Confirming, Connection, Route, Setup, World};
 use crate::search::Frontier;
 
 /// A confirmation lasts two ticks and a lock three. The extra millisecond covers the protocol's 2 ms of rounding, so that each
@@ -24,10 +26,13 @@ const MAX_AGE: u64 = 5;
 #[derive(Clone, Copy, Debug)]
 pub struct Scope {
     pub name: &'static str,
+    pub setup: Setup,
     /// The changes of the topology, which happen in this order at any times.
-    pub changes: &'static [Action],
+    pub changes: &'static [Change],
     /// How many arbitrary changes may follow.
     pub any_changes: usize,
+    /// Whether those include backups, and restarts from a snapshot.
+    pub has_maintenance: bool,
     /// Whether time may pass within client 1's confirmations.
     pub slow_confirmations: bool,
     /// Whether time may pass within client 1's calls.
@@ -47,10 +52,10 @@ pub struct Search {
 }
 
 pub fn search(scope: Scope, bug: Option<Bug>) -> Search {
-    let (first, mut search) = (World::new(1, 2, bug), Search::default());
+    let (first, mut search) = (World::new(scope.setup, 1, 2, bug), Search::default());
     let key = fingerprint(&first, 0);
     let mut frontier = Frontier::<_, _, _, RandomState>::new((first, 0), key);
-    let (actions, any_change) = (client_actions(scope), all_changes());
+    let (actions, any_change) = (client_actions(scope), all_changes(scope));
     while let Some((world, changes)) = frontier.pop() {
         if world.has_two_holders() {
             search.violation = Some(frontier.path());
@@ -60,7 +65,7 @@ pub fn search(scope: Scope, bug: Option<Bug>) -> Search {
             None if changes < scope.changes.len() + scope.any_changes => &any_change[..],
             listed => listed.unwrap_or_default(),
         };
-        let next_changes = next_changes.iter().map(|change| (*change, changes + 1));
+        let next_changes = next_changes.iter().map(|change| (Action::Change(0, *change), changes + 1));
         for (action, changes) in actions.iter().map(|action| (*action, changes)).chain(next_changes) {
             if !world.allows(action) {
                 continue;
@@ -79,19 +84,23 @@ pub fn search(scope: Scope, bug: Option<Bug>) -> Search {
     Search { states: frontier.seen.len(), ..search }
 }
 
-fn all_changes() -> Vec<Action> {
+fn all_changes(scope: Scope) -> Vec<Change> {
+    let servers = scope.setup.servers;
     let of_server = |server| {
-        let follows = (0..SERVERS).map(move |primary| Action::Follow { node: 0, server, primary });
-        follows.chain([Action::Promote { node: 0, server }, Action::Cut { node: 0, server }])
+        let maintenance = [Change::Restore(server), Change::Backup(server)];
+        let follows = (0..servers).map(move |primary| Change::Follow(server, primary));
+        follows
+            .chain([Change::Promote(server), Change::Cut(server), Change::Prune(server)])
+            .chain(maintenance.into_iter().filter(move |_| scope.has_maintenance))
     };
-    (0..SERVERS).flat_map(of_server).collect()
+    (0..servers).flat_map(of_server).collect()
 }
 
 fn client_actions(scope: Scope) -> Vec<Action> {
     let [mover, stayer] = [0, 1].map(|client| Route { client, node: 0 });
     let mut actions = vec![Action::Wait(TICK), Action::Confirm(mover), Action::Confirm(stayer)];
     actions.extend([Action::Acquire(0), Action::Extend(0), Action::Acquire(1), Action::StepCall(stayer)]);
-    actions.extend((0..SERVERS).map(|server| Action::Connect(mover, server)));
+    actions.extend((0..scope.setup.servers).map(|server| Action::Connect(mover, server)));
     actions.extend(scope.slow_confirmations.then_some(Action::StepConfirmation(stayer)));
     actions
 }
@@ -106,59 +115,145 @@ fn successor(world: &World, action: Action, scope: Scope) -> World {
     next
 }
 
-/// Everything on which the future of a world depends.
+/// Everything on which the future of a world depends, with times relative to now and counters relative to the server's.
+struct Fingerprint<'a> {
+    world: &'a World,
+    parts: Vec<u8>,
+}
+
 fn fingerprint(world: &World, changes: usize) -> Vec<u8> {
-    let ticks = |time: Duration| (time.as_nanos().div_ceil(TICK.as_nanos()) as u64).min(MAX_AGE);
-    let left = |end: Instant| ticks(end.since(world.now));
-    let age = |start: Instant| ticks(world.now.since(start));
-    let term = |record: Option<Term>, history, links: u64| match record.filter(|term| term.history == history)
-    {
-        Some(term) => [1 + links - term.links, age(Instant::from_nanos(term.since * 1_000))],
-        None => [0, 0],
-    };
-    let mut parts = vec![changes as u64];
-    for server in &world.groups[0] {
-        let key = server.key.filter(|(_, expiry)| world.now < *expiry);
-        let holder = key.and_then(|(owner, _)| {
-            world
-                .clients
-                .iter()
-                .position(|client| client.lease.as_ref().is_some_and(|it| it.owner() == owner))
-        });
-        parts.extend([key.map_or(0, |(_, expiry)| left(expiry)), holder.map_or(0, |it| it as u64 + 1)]);
-        parts.extend([server.follows.map_or(0, |primary| primary as u64 + 1), server.is_linked.into()]);
-        parts.extend(term(server.record.filter(|_| server.follows.is_none()), server.history, server.links));
+    let mut fingerprint = Fingerprint { world, parts: vec![changes as u8] };
+    world.groups[0].servers.iter().for_each(|server| fingerprint.server(server));
+    (0..world.clients.len()).for_each(|client| fingerprint.client(client));
+    fingerprint.parts
+}
+
+fn ticks(time: Duration) -> u64 {
+    (time.as_nanos().div_ceil(TICK.as_nanos()) as u64).min(MAX_AGE)
+}
+
+impl Fingerprint<'_> {
+    fn add(&mut self, parts: impl IntoIterator<Item = u64>) {
+        self.parts.extend(parts.into_iter().map(|part| part as u8));
     }
-    for client in &world.clients {
+
+    fn left(&self, end: Instant) -> u64 {
+        ticks(end.since(self.world.now))
+    }
+
+    fn age(&self, start: Instant) -> u64 {
+        ticks(self.world.now.since(start))
+    }
+
+    fn age_of_date(&self, micros: u64) -> u64 {
+        self.age(Instant::from_nanos(micros * 1_000))
+    }
+
+    fn server(&mut self, server: &Server) {
+        let World { now, clients, groups, .. } = self.world;
+        let key = server.key.filter(|(_, expiry)| now < expiry);
+        let holds =
+            |owner| clients.iter().position(|it| it.lease.as_ref().is_some_and(|it| it.owner() == owner));
+        let holder = key.and_then(|(owner, _)| holds(owner));
+        self.add([key.map_or(0, |(_, expiry)| self.left(expiry)), holder.map_or(0, |it| it as u64 + 1)]);
+
+        let history = server.counters.history;
+        let first_with_history = groups[0].servers.iter().position(|it| it.counters.history == history);
+        self.add([
+            server.is_primary.into(),
+            first_with_history.unwrap_or(0) as u64,
+            (history == first_history()).into(),
+        ]);
+        self.add([self.age(server.started), server.links.len() as u64]);
+        for link in &server.links {
+            self.add([link.replica.map_or(0, |it| it as u64 + 1), self.age(link.started)]);
+        }
+        self.term(server.record.filter(|_| server.is_primary), server);
+    }
+
+    fn term(&mut self, term: Option<Term>, server: &Server) {
+        let Some(term) = term.filter(|term| term.history == server.counters.history) else {
+            return self.add([0]);
+        };
+        self.add([1, server.counters.syncs.wrapping_sub(term.links), self.age_of_date(term.since)]);
+        self.add(term.verified.map_or([0, 0], |verified| {
+            let old_links = server.links.iter().filter(|link| link.id <= verified.newest_link).count();
+            [1 + u64::from(verified.full_syncs == server.counters.full_syncs), old_links as u64]
+        }));
+    }
+
+    fn client(&mut self, client: usize) {
+        let client = &self.world.clients[client];
         let connection = &client.connections[0];
         // An expired confirmation only matters to a bug that applies it to a round in flight.
         let round =
-            client.lease.as_ref().filter(|_| connection.call.is_some()).map(|lease| lease.round().started());
-        let confirmation = Some(connection.confirmation).filter(|it| round.unwrap_or(world.now) < it.until);
-        parts.push(confirmation.is_some().into());
+            client.lease.as_ref().filter(|_| connection.call.is_some()).map(|it| it.round().started());
+        let confirmation =
+            Some(connection.confirmation).filter(|it| round.unwrap_or(self.world.now) < it.until);
+        self.add([confirmation.is_some().into(), connection.server as u64]);
         let confirmation = confirmation.unwrap_or_default();
-        parts.extend([confirmation.until, confirmation.grants_from, confirmation.extends_from].map(left));
-        parts.push(connection.server as u64);
-        parts.extend(match connection.confirming {
-            None => [0; 5],
-            Some(Confirming::Sent(sent, request)) => {
-                [1, age(sent), request.acks, request.record.is_some().into(), 0]
-            }
-            Some(Confirming::Executed(it)) => {
-                let [links, since] = term(it.record, it.history, it.syncs);
-                [2 + it.acks, age(it.sent), age(Instant::from_nanos(it.time * 1_000)), links, since]
-            }
-        });
-        parts.extend(match client.lease.as_ref().map(|lease| (lease.validity(), lease.round().started())) {
+        self.add(
+            [confirmation.until, confirmation.grants_from, confirmation.extends_from].map(|it| self.left(it)),
+        );
+        self.confirmer(connection);
+        self.add(match client.lease.as_ref().map(|lease| (lease.validity(), lease.round().started())) {
             None => [0, 0],
-            Some((None, started)) => [3 + u64::from(started < confirmation.grants_from), age(started)],
-            Some((Some(validity), _)) => [2, left(validity.until())],
+            Some((None, started)) => [3 + u64::from(started < confirmation.grants_from), self.age(started)],
+            Some((Some(validity), _)) => [2, self.left(validity.until())],
         });
-        parts.push(match &connection.call {
+        self.add([match &connection.call {
             None => 0,
             Some((_, None)) => 1,
             Some((_, Some(reply))) => 2 + u64::from(*reply == Reply::Granted),
-        });
+        }]);
     }
-    parts.into_iter().map(|part| part as u8).collect()
+
+    fn confirmer(&mut self, connection: &Connection) {
+        let server = &self.world.groups[0].servers[connection.server];
+        let (step, retries, first_seen) = connection.confirmer.progress();
+        // It only matters while it is earlier than the record's date.
+        let recorded = server.record.filter(|term| term.history == server.counters.history);
+        let first_seen = first_seen.filter(|(history, seen)| {
+            *history == server.counters.history && recorded.is_none_or(|term| *seen < term.since)
+        });
+        self.add([retries.into(), first_seen.map_or(0, |(_, seen)| 1 + self.age_of_date(seen))]);
+        let Request { record, acks, .. } = connection.confirmer.request();
+        self.add([acks]);
+        self.term(record, server);
+        self.add(match step {
+            Step::Verify { counters, uptime, .. } => {
+                [1 + server.counters.syncs.wrapping_sub(counters.syncs), uptime.map_or(0, |it| 1 + ticks(it))]
+            }
+            Step::Read | Step::Record(_) => [0, 0],
+        });
+        match connection.released {
+            None | Some(Released::Read) => self.add([0]),
+            Some(Released::Verify { links, acks, .. }) => {
+                self.add([1, server.counters.syncs.wrapping_sub(links), acks])
+            }
+            Some(Released::Record(term)) => {
+                self.add([2]);
+                self.term(Some(term), server);
+            }
+        }
+        match &connection.confirming {
+            None => self.add([0]),
+            Some(Confirming::Sent(sent, _)) => self.add([1, self.age(*sent)]),
+            Some(Confirming::Executed(Reading {
+                sent,
+                links,
+                acks,
+                replicas,
+                counters,
+                record,
+                time,
+                ..
+            })) => {
+                self.add([2, self.age(*sent), self.age_of_date(*time), *acks, *replicas]);
+                self.add([server.counters.syncs.wrapping_sub(counters.syncs)]);
+                self.add(links.iter().flatten().map(|link| 1 + ticks(link.age)).chain([0]));
+                self.term(*record, server);
+            }
+        }
+    }
 }

@@ -3,6 +3,8 @@
 //! The restart delay's own evidence is left out. It only postpones votes, and would mask mistakes in the group rules.
 
 mod checker;
+mod released;
+mod servers;
 mod simulation;
 mod world;
 
@@ -18,18 +20,15 @@ use redquorum::protocol::timeout::Timeouts;
 use redquorum::protocol::validity::{Drift, Ttl};
 
 use self::checker::{Scope, search};
-use self::world::{Action, Bug, Route, TTL, World};
-
-const PROMOTE: Action = Action::Promote { node: 0, server: 1 };
-
-const fn follow(server: usize, primary: usize) -> Action {
-    Action::Follow { node: 0, server, primary }
-}
+use self::servers::Change::{Backup, Cut, Follow, Promote, Prune, Restore};
+use self::world::{Action, Bug, Route, Setup, TTL, World};
 
 const FAILOVER: Scope = Scope {
     name: "failover",
-    changes: &[PROMOTE, follow(2, 1)],
+    setup: Setup::THREE,
+    changes: &[Promote(1), Follow(2, 1)],
     any_changes: 0,
+    has_maintenance: false,
     slow_confirmations: false,
     slow_calls: false,
 };
@@ -38,25 +37,119 @@ const SLOW_CALLS: Scope = Scope { name: "slow calls", slow_calls: true, ..FAILOV
 const ANY_THREE: Scope = Scope { name: "any three changes", changes: &[], any_changes: 3, ..FAILOVER };
 const AFTER_FAILOVER: Scope = Scope { name: "failover, any two more", any_changes: 2, ..FAILOVER };
 
+/// A replica returns to the first primary, which still lists the dead link of the other.
+const RETURN: Scope = Scope {
+    name: "return",
+    setup: Setup { keeps_dead_links: true, ..Setup::THREE },
+    changes: &[Cut(2), Prune(0), Promote(1), Follow(2, 1), Follow(2, 0)],
+    ..FAILOVER
+};
+const BACK_AND_FORTH: Scope = Scope {
+    name: "back and forth",
+    changes: &[Promote(1), Follow(2, 1), Follow(2, 0), Follow(2, 1)],
+    ..FAILOVER
+};
+const NO_PERMISSIONS: Scope =
+    Scope { name: "no permissions", setup: Setup { has_permissions: false, ..RETURN.setup }, ..RETURN };
+const OLD_SNAPSHOT: Scope = Scope {
+    name: "old snapshot",
+    changes: &[Promote(1), Follow(2, 1), Restore(2), Follow(2, 0)],
+    ..FAILOVER
+};
+const FIVE: Scope = Scope {
+    name: "five servers",
+    setup: Setup::FIVE,
+    changes: &[Promote(1), Follow(2, 1), Follow(3, 1), Follow(3, 0)],
+    ..FAILOVER
+};
+/// Four servers break T1, but a primary that still lists the others needs a majority of them.
+const SURPLUS: Scope = Scope { name: "surplus", setup: Setup { servers: 4, ..RETURN.setup }, ..FAILOVER };
+
+const fn beside_released(client: usize, scope: Scope) -> Scope {
+    Scope { setup: Setup { released_client: Some(client), ..scope.setup }, ..scope }
+}
+
 /// Each bug of a single group, with the scope in which the checker finds it.
-const BUGS: [(Bug, Scope); 8] = [
+const BUGS: [(Bug, Scope); 16] = [
     (Bug::NoConfirmation, FAILOVER),
     (Bug::ConfirmationCountedFromReply, SLOW_CONFIRMATIONS),
     (Bug::ConfirmationCheckedAtRoundStart, SLOW_CALLS),
     (Bug::DelayWithoutConfirmationValidity, FAILOVER),
     (Bug::EarlyExtension, FAILOVER),
-    (Bug::TermWithoutLinks, AFTER_FAILOVER),
+    (Bug::TermWithoutLinks, RETURN),
     (Bug::ConfirmTakenFromServer, FAILOVER),
-    (Bug::TermKeptWhileConfirmed, AFTER_FAILOVER),
+    (Bug::TermKeptWhileConfirmed, BACK_AND_FORTH),
+    (Bug::OneAckSuffices, FIVE),
+    (Bug::NoVerification, NO_PERMISSIONS),
+    (Bug::VerificationAlwaysPasses, NO_PERMISSIONS),
+    (Bug::OldestLinkAcknowledged, RETURN),
+    (Bug::EveryLinkVerified, RETURN),
+    (Bug::FullSyncIgnored, RETURN),
+    (Bug::RestartIgnored, OLD_SNAPSHOT),
+    (Bug::SurplusIgnored, SURPLUS),
 ];
+
+fn check(scopes: impl IntoIterator<Item = Scope>) {
+    for scope in scopes {
+        let found = search(scope, None);
+        println!("{:<24} {:>8} states", scope.name, found.states);
+        assert!(found.violation.is_none(), "{scope:?}: {:#?}", found.violation);
+        assert!(found.saw_grant_by_successor && found.saw_lock_survive, "{scope:?}: {found:?}");
+    }
+}
 
 #[test]
 fn no_order_of_events_gives_two_holders() {
-    for scope in [SLOW_CONFIRMATIONS, SLOW_CALLS, ANY_THREE, AFTER_FAILOVER] {
-        let found = search(scope, None);
-        println!("{:<20} {:>8} states", scope.name, found.states);
-        assert!(found.violation.is_none(), "{}: {:#?}", scope.name, found.violation);
-        assert!(found.saw_grant_by_successor && found.saw_lock_survive, "{}: {found:?}", scope.name);
+    check([SLOW_CONFIRMATIONS, SLOW_CALLS, RETURN, NO_PERMISSIONS, OLD_SNAPSHOT, SURPLUS]);
+}
+
+#[test]
+fn no_changes_of_the_topology_give_two_holders() {
+    check([ANY_THREE, AFTER_FAILOVER, FIVE]);
+}
+
+#[test]
+#[ignore = "millions of states"]
+fn no_maintenance_during_a_failover_gives_two_holders() {
+    let five = Scope { any_changes: 1, ..FIVE };
+    check([ANY_THREE, AFTER_FAILOVER, five].map(|scope| Scope { has_maintenance: true, ..scope }));
+    check([Scope { name: "slow return", slow_confirmations: true, ..RETURN }]);
+}
+
+#[test]
+fn clients_of_two_releases_never_hold_a_lock_together() {
+    check([0, 1].into_iter().flat_map(|client| [RETURN, OLD_SNAPSHOT].map(|it| beside_released(client, it))));
+}
+
+/// No client is connected during the maintenance, and the next one gets the lock at its first attempt.
+#[test]
+fn maintenance_starts_no_term() {
+    let two = Setup { servers: 2, ..Setup::THREE };
+    let wait = Action::Wait(Duration::from_secs(8));
+    let change = |change| Action::Change(0, change);
+    for (setup, events) in [
+        (two, vec![change(Backup(0))]),
+        (two, vec![change(Follow(1, 0))]),
+        (Setup::THREE, vec![change(Backup(0)), change(Backup(0)), change(Follow(1, 0))]),
+        (Setup::THREE, vec![change(Follow(1, 0)), change(Follow(2, 0))]),
+        (
+            Setup::THREE,
+            vec![change(Restore(1)), change(Follow(1, 0)), wait, change(Restore(2)), change(Follow(2, 0))],
+        ),
+        (
+            Setup::FIVE,
+            vec![change(Restore(1)), change(Follow(1, 0)), change(Backup(0)), change(Follow(2, 0))],
+        ),
+    ] {
+        let acquires = |has_permissions| {
+            let mut world = World::new(Setup { has_permissions, ..setup }, 1, 2, None);
+            world.apply(Action::Confirm(Route { client: 0, node: 0 }));
+            events.iter().for_each(|event| world.apply(*event));
+            world.apply(Action::Confirm(Route { client: 1, node: 0 }));
+            world.apply_at_once(1, Action::Acquire(1));
+            world.holds(1)
+        };
+        assert_eq!([true, false].map(acquires), [true, false], "{setup:?}, {events:?}");
     }
 }
 
@@ -81,11 +174,12 @@ fn random_histories_have_one_holder_and_recover() {
 
 #[test]
 fn the_simulation_catches_each_bug() {
-    for (bug, _) in BUGS {
+    // No history of the simulation breaks T1.
+    for (bug, _) in BUGS.into_iter().filter(|(bug, _)| *bug != Bug::SurplusIgnored) {
         // These two need a rare coincidence, so their search starts at a seed that is known to have it.
         let first = match bug {
-            Bug::ConfirmationCheckedAtRoundStart => 47_925,
-            Bug::TermKeptWhileConfirmed => 15_508,
+            Bug::ConfirmationCheckedAtRoundStart => 31_140,
+            Bug::TermKeptWhileConfirmed => 69_981,
             _ => 0,
         };
         let seed = (first..200_000).find(|seed| simulation::run(*seed, 1, Some(bug)).is_some());
@@ -98,8 +192,8 @@ fn the_simulation_catches_each_bug() {
 #[test]
 fn a_successor_in_a_quorum_extends_nothing_until_it_may_grant() {
     let has_two_holders = |bug| {
-        let mut world = World::new(3, 2, bug);
-        world.groups[0][0].clock_ahead = Duration::from_secs(5);
+        let mut world = World::new(Setup::THREE, 3, 2, bug);
+        world.groups[0].servers[0].clock_ahead = Duration::from_secs(5);
         let [holder, rival] = [0, 1].map(|client| [0, 1, 2].map(|node| Route { client, node }));
         let confirm = |routes: &[Route]| routes.iter().copied().map(Action::Confirm).collect::<Vec<_>>();
         let call = |route| vec![Action::StepCall(route); 2];
@@ -108,10 +202,11 @@ fn a_successor_in_a_quorum_extends_nothing_until_it_may_grant() {
             // The holder acquires on all nodes, but renews only on the second and third.
             [confirm(&holder), vec![Action::Acquire(0)], call(holder[0]), call(holder[1]), call(holder[2])]
                 .concat(),
-            [wait(2_000), vec![Action::Cut { node: 0, server: 1 }, Action::Extend(0)]].concat(),
+            [wait(2_000), vec![Action::Change(0, Cut(1)), Action::Extend(0)]].concat(),
             [call(holder[1]), call(holder[2]), wait(1_000), confirm(&rival[..1])].concat(),
             // The first node fails over. Its old primary, still confirmed, gives the expired key to the rival.
-            vec![PROMOTE, follow(2, 1), Action::Connect(holder[0], 1), Action::Confirm(holder[0])],
+            vec![Action::Change(0, Promote(1)), Action::Change(0, Follow(2, 1))],
+            vec![Action::Connect(holder[0], 1), Action::Confirm(holder[0])],
             [wait(2_000), vec![Action::Acquire(1)], call(rival[0]), wait(1_100), confirm(&holder)].concat(),
             // The holder renews on the successor and the second node; the third expires and votes for the rival.
             [vec![Action::Extend(0)], call(holder[0]), call(holder[1])].concat(),

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::world::{Action, Bug, Route, SERVERS, TTL, World};
+use super::servers::Change;
+use super::world::{Action, Bug, Route, Setup, TTL, World};
 use crate::simulation::draw::Draw;
 
 const CLIENTS: usize = 3;
@@ -10,8 +11,15 @@ const STEPS: usize = 300;
 
 /// Runs one history, and returns it if it has two holders. Panics unless a lock can be acquired after the faults end.
 pub fn run(seed: u64, nodes: usize, bug: Option<Bug>) -> Option<Vec<Action>> {
-    let (mut draw, mut world) = (Draw::new(seed), World::new(nodes, CLIENTS, bug));
-    for server in world.groups.iter_mut().flatten() {
+    let mut draw = Draw::new(seed);
+    let setup = Setup {
+        keeps_dead_links: draw.chance(500),
+        has_permissions: draw.chance(700),
+        released_client: draw.chance(300).then_some(0),
+        ..draw.pick(&[Setup::THREE, Setup::THREE, Setup::FIVE])
+    };
+    let mut world = World::new(setup, nodes, CLIENTS, bug);
+    for server in world.groups.iter_mut().flat_map(|group| &mut group.servers) {
         server.clock_ahead = Duration::from_millis(draw.pick(&[0, 0, 0, 500, 5_000]));
     }
     let (fault_rate, delay_rate) = (draw.pick(&[20, 60, 150]), draw.pick(&[0, 100, 400]));
@@ -20,7 +28,7 @@ pub fn run(seed: u64, nodes: usize, bug: Option<Bug>) -> Option<Vec<Action>> {
         let route =
             Route { client: draw.below(CLIENTS as u64) as usize, node: draw.below(nodes as u64) as usize };
         let actions = match draw.chance(fault_rate) {
-            true => fault(&mut draw, route),
+            true => fault(&mut draw, setup, route),
             false => work(&mut draw, &world, route, delay_rate),
         };
         for action in actions {
@@ -37,17 +45,26 @@ pub fn run(seed: u64, nodes: usize, bug: Option<Bug>) -> Option<Vec<Action>> {
     None
 }
 
-fn fault(draw: &mut Draw, route: Route) -> Vec<Action> {
-    let (node, [server, primary]) = (route.node, [(); 2].map(|()| draw.below(SERVERS as u64) as usize));
-    let (promote, follow) =
-        (Action::Promote { node, server: primary }, Action::Follow { node, server, primary });
-    match draw.below(10) {
-        0 => vec![promote],
-        1 => vec![Action::Cut { node, server }],
+fn fault(draw: &mut Draw, setup: Setup, route: Route) -> Vec<Action> {
+    let [server, primary] = [(); 2].map(|()| draw.below(setup.servers as u64) as usize);
+    let change = |change| Action::Change(route.node, change);
+    let follow = change(Change::Follow(server, primary));
+    match draw.below(13) {
+        0 => vec![change(Change::Promote(primary))],
+        1 => vec![change(Change::Cut(server))],
         2..=4 => vec![follow],
         5 => vec![Action::Connect(route, server)],
+        6 => vec![change(Change::Restore(server)), change(Change::Follow(server, 0))],
+        7 => vec![change(Change::Prune(server))],
+        8 => vec![change(Change::Backup(server))],
         // A failover that one client follows at once. Its steps would rarely be drawn together.
-        _ => vec![promote, follow, Action::Connect(route, primary), Action::Confirm(route)],
+        _ => {
+            let followers = (0..usize::from(setup.confirm)).map(|offset| (server + offset) % setup.servers);
+            let mut actions = vec![change(Change::Promote(primary))];
+            actions.extend(followers.map(|server| change(Change::Follow(server, primary))));
+            actions.extend([Action::Connect(route, primary), Action::Confirm(route)]);
+            actions
+        }
     }
 }
 
@@ -74,11 +91,12 @@ fn work(draw: &mut Draw, world: &World, route: Route, delay_rate: u64) -> Vec<Ac
 fn recovers(mut world: World) -> bool {
     let routes: Vec<_> = (0..world.groups.len()).map(|node| Route { client: 0, node }).collect();
     for route @ Route { node, .. } in routes.iter().copied() {
-        let primary =
-            world.groups[node].iter().position(|server| server.follows.is_none()).expect("a primary");
-        for server in (0..SERVERS).filter(|server| *server != primary) {
-            world.apply(Action::Follow { node, server, primary });
+        let servers = &world.groups[node].servers;
+        let primary = servers.iter().position(|server| server.is_primary).expect("a primary");
+        for server in (0..servers.len()).filter(|server| *server != primary) {
+            world.apply(Action::Change(node, Change::Follow(server, primary)));
         }
+        world.apply(Action::Change(node, Change::Prune(primary)));
         world.apply(Action::Connect(route, primary));
         world.apply(Action::Confirm(route));
     }

@@ -1,21 +1,22 @@
-//! Groups of three servers and their clients. Nothing coordinates the servers: any replica may be promoted or moved at any
-//! time, and a client stays with its server until an action moves it.
+//! Groups and their clients. A client stays with its server until an action moves it.
 
 use std::time::Duration;
 
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::group::{
-    Confirmation, Confirmer, MAX_STEPS, Outcome, Reading, Request, Term, predecessor_wait,
+    Confirmation, Confirmer, MAX_STEPS, Outcome, Reading, Request, Step, Term, Verified, predecessor_wait,
 };
 use redquorum::protocol::lease::{Asking, Lease, Options, Terms, ToSend};
 use redquorum::protocol::message::{ConnectionId, Holder, Key, Operation, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, Quorum};
-use redquorum::protocol::restart::{Eligibility, Id, RestartDelay};
+use redquorum::protocol::restart::{Eligibility, RestartDelay};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::Timeouts;
 use redquorum::protocol::validity::{Drift, Ttl};
 
-pub const SERVERS: usize = 3;
+use super::released::{self, Released};
+use super::servers::{Change, Group};
+
 pub const TTL: Duration = Duration::from_millis(4_500);
 const DRIFT: Drift = Drift::parts_per_million(0);
 
@@ -33,6 +34,44 @@ pub enum Bug {
     TermKeptWhileConfirmed,
     /// Applies the single node's wait for extensions in a quorum.
     EarlyExtensionInQuorum,
+    OneAckSuffices,
+    /// Keeps the term's date if enough replicas are listed.
+    NoVerification,
+    VerificationAlwaysPasses,
+    /// Takes the oldest links for those that acknowledged.
+    OldestLinkAcknowledged,
+    /// Takes a link that was made after the record for a verified one.
+    EveryLinkVerified,
+    /// Keeps the term's date after a partial synchronisation, even if the replica has restarted.
+    RestartIgnored,
+    /// Keeps the term's date after a full synchronisation, if the replica has not restarted.
+    FullSyncIgnored,
+    /// Asks for `confirm` acknowledgements, however many replicas are listed.
+    SurplusIgnored,
+}
+
+/// The deployment.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup {
+    /// In each group.
+    pub servers: usize,
+    pub confirm: u8,
+    pub keeps_dead_links: bool,
+    /// Whether clients may list links and ask replicas.
+    pub has_permissions: bool,
+    /// The client that follows the rules of release 0.1.1.
+    pub released_client: Option<usize>,
+}
+
+impl Setup {
+    pub const THREE: Self = Self {
+        servers: 3,
+        confirm: 1,
+        keeps_dead_links: false,
+        has_permissions: true,
+        released_client: None,
+    };
+    pub const FIVE: Self = Self { servers: 5, confirm: 2, ..Self::THREE };
 }
 
 /// A client and one of its nodes.
@@ -45,21 +84,8 @@ pub struct Route {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
     Wait(Duration),
-    Promote {
-        node: usize,
-        server: usize,
-    },
-    /// A full synchronisation, which also demotes a primary.
-    Follow {
-        node: usize,
-        server: usize,
-        primary: usize,
-    },
-    /// The replica receives and acknowledges nothing more.
-    Cut {
-        node: usize,
-        server: usize,
-    },
+    /// In the group with this number.
+    Change(usize, Change),
     Connect(Route, usize),
     /// A whole confirmation, without delay.
     Confirm(Route),
@@ -72,20 +98,7 @@ pub enum Action {
     StepCall(Route),
 }
 
-#[derive(Clone, Copy, Debug)]
-pub struct Server {
-    /// `None` for a primary.
-    pub follows: Option<usize>,
-    pub is_linked: bool,
-    pub history: Id,
-    pub links: u64,
-    pub record: Option<Term>,
-    /// The expiry is an absolute time, and is replicated as such.
-    pub key: Option<(Owner, Instant)>,
-    pub clock_ahead: Duration,
-}
-
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum Confirming {
     Sent(Instant, Request),
     Executed(Reading),
@@ -94,7 +107,9 @@ pub enum Confirming {
 #[derive(Clone, Debug)]
 pub struct Connection {
     pub server: usize,
-    confirmer: Confirmer,
+    pub confirmer: Confirmer,
+    /// Takes the decisions of `confirmer` in the client of the earlier release.
+    pub released: Option<Released>,
     pub confirmation: Confirmation,
     pub confirming: Option<Confirming>,
     /// With its reply, once the server has executed it.
@@ -110,30 +125,29 @@ pub struct Client {
 #[derive(Clone, Debug)]
 pub struct World {
     pub now: Instant,
-    pub groups: Vec<[Server; SERVERS]>,
+    pub groups: Vec<Group>,
     pub clients: Vec<Client>,
+    setup: Setup,
     bug: Option<Bug>,
     quorum: Quorum,
-    /// The source of owners and replication IDs.
+    /// The source of owners.
     serial: u128,
 }
 
 impl World {
     /// Healthy groups in a term that is old enough to vote. Every client is connected to the primaries.
-    pub fn new(nodes: usize, clients: usize, bug: Option<Bug>) -> Self {
-        let history = Id::of(b"first");
-        let (record, clock_ahead) = (Some(Term { history, links: 0, since: 0 }), Duration::ZERO);
-        let replica =
-            Server { follows: Some(0), is_linked: true, history, links: 0, record, key: None, clock_ahead };
+    pub fn new(setup: Setup, nodes: usize, clients: usize, bug: Option<Bug>) -> Self {
         let mut world = Self {
             now: Instant::default().after(Duration::from_secs(1_000)),
-            groups: vec![[Server { follows: None, is_linked: false, ..replica }, replica, replica]; nodes],
+            groups: vec![Group::new(setup.servers, setup.keeps_dead_links); nodes],
             clients: Vec::new(),
+            setup,
             bug,
             quorum: Quorum::of(nodes).expect("a few nodes"),
             serial: 0,
         };
-        world.clients = vec![Client { connections: vec![world.connection(0); nodes], lease: None }; clients];
+        let client = |client| Client { connections: vec![world.connection(client, 0); nodes], lease: None };
+        world.clients = (0..clients).map(client).collect();
         world
     }
 
@@ -151,13 +165,9 @@ impl World {
     pub fn allows(&self, action: Action) -> bool {
         match action {
             Action::Wait(_) => true,
-            Action::Promote { node, server } => self.groups[node][server].follows.is_some(),
-            Action::Follow { node, server, primary } => {
-                server != primary && self.groups[node][primary].follows.is_none()
-            }
-            Action::Cut { node, server } => self.groups[node][server].is_linked,
+            Action::Change(node, change) => self.groups[node].allows(change),
             Action::Connect(route, server) => {
-                self.route(route).server != server && self.groups[route.node][server].follows.is_none()
+                self.route(route).server != server && self.groups[route.node].servers[server].is_primary
             }
             Action::Confirm(route) => self.route(route).confirming.is_none(),
             Action::StepConfirmation(_) => true,
@@ -170,14 +180,8 @@ impl World {
     pub fn apply(&mut self, action: Action) {
         match action {
             Action::Wait(time) => self.wait(time),
-            Action::Promote { node, server } => {
-                let history = Id::of(&self.next_serial());
-                let server = &mut self.groups[node][server];
-                (server.follows, server.is_linked, server.history) = (None, false, history);
-            }
-            Action::Follow { node, server, primary } => self.follow(node, server, primary),
-            Action::Cut { node, server } => self.groups[node][server].is_linked = false,
-            Action::Connect(route, server) => *self.route_mut(route) = self.connection(server),
+            Action::Change(node, change) => self.change(node, change),
+            Action::Connect(route, server) => *self.route_mut(route) = self.connection(route.client, server),
             Action::Confirm(route) => self.confirm(route),
             Action::StepConfirmation(route) => drop(self.step_confirmation(route)),
             Action::Acquire(client) => self.acquire(client),
@@ -205,11 +209,18 @@ impl World {
         &mut self.clients[route.client].connections[route.node]
     }
 
-    fn connection(&self, server: usize) -> Connection {
+    fn connection(&self, client: usize, server: usize) -> Connection {
         let alone = Quorum::of(1).filter(|_| self.bug == Some(Bug::EarlyExtensionInQuorum));
         let delay = RestartDelay::new(Ttl::unchecked(TTL), DRIFT);
-        let confirmer = Confirmer::new(1, alone.unwrap_or(self.quorum), Some(delay));
-        Connection { server, confirmer, confirmation: Confirmation::default(), confirming: None, call: None }
+        let confirm = if self.bug == Some(Bug::OneAckSuffices) { 1 } else { self.setup.confirm };
+        Connection {
+            server,
+            confirmer: Confirmer::new(confirm, alone.unwrap_or(self.quorum), Some(delay)),
+            released: (self.setup.released_client == Some(client)).then(Released::default),
+            confirmation: Confirmation::default(),
+            confirming: None,
+            call: None,
+        }
     }
 
     fn next_serial(&mut self) -> [u8; 16] {
@@ -229,28 +240,15 @@ impl World {
         }
     }
 
-    fn follow(&mut self, node: usize, server: usize, primary: usize) {
-        let group = &mut self.groups[node];
-        group
-            .iter_mut()
-            .filter(|other| other.follows == Some(server))
-            .for_each(|other| other.is_linked = false);
-        (group[server].follows, group[server].is_linked) = (Some(primary), true);
-        group[primary].links += 1;
-        self.replicate(node, primary);
+    fn change(&mut self, node: usize, change: Change) {
+        self.groups[node].apply(change, self.now);
+        let (Change::Follow(server, _) | Change::Restore(server)) = change else { return };
         // The probes notice that a server's data was replaced. They are not modelled, so its clients start afresh instead.
         for route in (0..self.clients.len()).map(|client| Route { client, node }) {
             if self.route(route).server == server {
-                *self.route_mut(route) = self.connection(server);
+                *self.route_mut(route) = self.connection(route.client, server);
             }
         }
-    }
-
-    /// Copies the primary's data to its linked replicas, and returns their number.
-    fn replicate(&mut self, node: usize, primary: usize) -> u64 {
-        let Server { key, record, .. } = self.groups[node][primary];
-        let linked = self.groups[node].iter_mut().filter(|it| it.is_linked && it.follows == Some(primary));
-        linked.map(|replica| (replica.key, replica.record) = (key, record)).count() as u64
     }
 
     fn confirm(&mut self, route: Route) {
@@ -265,68 +263,99 @@ impl World {
     /// Returns whether the confirmation has ended.
     fn step_confirmation(&mut self, route: Route) -> bool {
         let now = self.now;
-        let next = match self.route_mut(route).confirming.take() {
-            None => Some(Confirming::Sent(now, self.route(route).confirmer.request())),
+        let confirm = self.setup.confirm.into();
+        let connection = self.route_mut(route);
+        let server = connection.server;
+        let next = match connection.confirming.take() {
+            None => {
+                let released = connection.released.map(|released| released.request(confirm));
+                Some(Confirming::Sent(now, released.unwrap_or(connection.confirmer.request())))
+            }
             Some(Confirming::Sent(sent, request)) => {
-                self.read_term(route, sent, request).map(Confirming::Executed)
+                self.groups[route.node].read(server, request, sent, now).map(Confirming::Executed)
             }
             Some(Confirming::Executed(reading)) => return self.handle_reading(route, reading),
         };
+        let has_ended = next.is_none();
         self.route_mut(route).confirming = next;
-        next.is_none()
-    }
-
-    /// `None` if the server is a replica, which refuses the write.
-    fn read_term(&mut self, route: Route, sent: Instant, request: Request) -> Option<Reading> {
-        let index = self.route(route).server;
-        let server = Some(&mut self.groups[route.node][index]).filter(|server| server.follows.is_none())?;
-        server.record = request.record.or(server.record);
-        let Server { history, links, record, clock_ahead, .. } = *server;
-        let time = self.now.after(clock_ahead).as_nanos() / 1_000;
-        let replicas = self.replicate(route.node, index);
-        // `WAIT` returns as soon as it has the requested number.
-        let acks = replicas.min(request.acks);
-        Some(Reading {
-            sent,
-            received: sent,
-            acks,
-            replicas,
-            history,
-            syncs: links,
-            syncing: 0,
-            record,
-            time,
-        })
+        has_ended
     }
 
     fn handle_reading(&mut self, route: Route, mut reading: Reading) -> bool {
-        let (now, bug) = (self.now, self.bug);
+        reading.received = self.now;
+        reading.links = reading.links.filter(|_| self.setup.has_permissions);
+        self.inject(route, &mut reading);
+        let uptimes = match self.bug {
+            _ if !self.setup.has_permissions => Vec::new(),
+            Some(Bug::RestartIgnored) => vec![Duration::MAX; 2],
+            _ => self.groups[route.node].uptimes(reading.counters.history, self.now),
+        };
+        let World { bug, setup, .. } = *self;
         let connection = self.route_mut(route);
-        reading.received = now;
-        match bug {
-            Some(Bug::NoConfirmation) => reading.acks = reading.acks.max(1),
-            Some(Bug::ConfirmTakenFromServer) if reading.replicas == 0 => reading.acks = 1,
-            Some(Bug::ConfirmationCountedFromReply) => reading.sent = now,
-            Some(Bug::TermWithoutLinks) => reading.syncs = 0,
-            Some(Bug::TermKeptWhileConfirmed) if now < connection.confirmation.until => {
-                reading.record = reading.record.map(|term| Term { links: reading.syncs, ..term });
+        if let Some(released) = &mut connection.released {
+            match released.handle_reading(&reading, setup.confirm.into()) {
+                // Both releases derive the same waits from a term.
+                released::Outcome::Confirmed(term) => {
+                    reading.record =
+                        Some(Term { verified: Some(Verified { full_syncs: 0, newest_link: 0 }), ..term });
+                }
+                released::Outcome::Again => return false,
+                released::Outcome::Failed => return true,
             }
+        }
+        let confirmation = match connection.confirmer.handle_reading(&reading) {
+            Outcome::Confirmed(confirmation) => confirmation,
+            Outcome::Failed(_) => return true,
+            Outcome::Again => return false,
+            Outcome::AskReplicas => {
+                connection.confirmer.handle_uptimes(uptimes);
+                return false;
+            }
+        };
+        connection.confirmation = match bug {
+            Some(Bug::EarlyExtension) => Confirmation { extends_from: Instant::default(), ..confirmation },
+            Some(Bug::DelayWithoutConfirmationValidity) => Confirmation {
+                grants_from: confirmation.grants_from.before(predecessor_wait(DRIFT)),
+                ..confirmation
+            },
+            _ => confirmation,
+        };
+        true
+    }
+
+    /// Falsifies a reading, so that the shipped `Confirmer` decides as one with the bug would.
+    fn inject(&self, route: Route, reading: &mut Reading) {
+        let connection = self.route(route);
+        let confirm = u64::from(self.setup.confirm);
+        let is_verifying = matches!(connection.confirmer.progress().0, Step::Verify { .. });
+        let Reading { counters, replicas, .. } = *reading;
+        let without_new_links = reading.record.map(|term| Term { links: counters.syncs, ..term });
+        let has_enough_listed =
+            reading.record.is_some_and(|term| replicas + term.links >= confirm + counters.syncs);
+        let verified = reading.record.as_mut().and_then(|term| term.verified.as_mut());
+        match (self.bug, verified) {
+            (Some(Bug::NoConfirmation), _) => reading.acks = connection.confirmer.request().acks,
+            (Some(Bug::ConfirmTakenFromServer), _) if replicas == 0 => reading.acks = confirm,
+            (Some(Bug::ConfirmationCountedFromReply), _) => reading.sent = self.now,
+            (Some(Bug::TermWithoutLinks), _) => reading.record = without_new_links,
+            (Some(Bug::TermKeptWhileConfirmed), _) if self.now < connection.confirmation.until => {
+                reading.record = without_new_links;
+            }
+            (Some(Bug::NoVerification), _) if has_enough_listed => reading.record = without_new_links,
+            (Some(Bug::VerificationAlwaysPasses), _) if is_verifying && reading.acks >= confirm => {
+                reading.acks = connection.confirmer.request().acks;
+            }
+            (Some(Bug::OldestLinkAcknowledged), _) => {
+                reading.links.iter_mut().for_each(|links| links.truncate(reading.acks as usize));
+            }
+            (Some(Bug::EveryLinkVerified), Some(verified)) => verified.newest_link = u64::MAX,
+            (Some(Bug::FullSyncIgnored), Some(verified)) => verified.full_syncs = counters.full_syncs,
+            (Some(Bug::SurplusIgnored), _) => reading.replicas = replicas.min(2 * confirm),
             _ => {}
         }
-        let outcome = connection.confirmer.handle_reading(&reading);
-        if let Outcome::Confirmed(confirmation) = outcome {
-            connection.confirmation = match bug {
-                Some(Bug::EarlyExtension) => {
-                    Confirmation { extends_from: Instant::default(), ..confirmation }
-                }
-                Some(Bug::DelayWithoutConfirmationValidity) => Confirmation {
-                    grants_from: confirmation.grants_from.before(predecessor_wait(DRIFT)),
-                    ..confirmation
-                },
-                _ => confirmation,
-            };
+        if self.bug == Some(Bug::OneAckSuffices) {
+            reading.replicas = replicas.min(2);
         }
-        outcome != Outcome::Again
     }
 
     fn acquire(&mut self, client: usize) {
@@ -385,8 +414,8 @@ impl World {
 
     fn execute(&mut self, route: Route, operation: &Operation) -> Reply {
         let index = self.route(route).server;
-        let server = &mut self.groups[route.node][index];
-        if server.follows.is_some() {
+        let server = &mut self.groups[route.node].servers[index];
+        if !server.is_primary {
             return Reply::Refused("READONLY".into());
         }
         let now = self.now.after(server.clock_ahead);
@@ -401,7 +430,7 @@ impl World {
                 Reply::Granted
             }
         };
-        self.replicate(route.node, index);
+        self.groups[route.node].replicate(index);
         reply
     }
 }

@@ -4,6 +4,7 @@ mod cluster;
 mod contender;
 mod discovery;
 mod jobs;
+mod maintenance;
 mod mistakes;
 mod plain;
 mod sentinel;

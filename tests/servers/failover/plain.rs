@@ -105,7 +105,7 @@ async fn restarting_one_of_two_replicas_pauses_nothing() {
         redlock.try_acquire("k").await.expect("no pause").release().await.expect("released");
         tokio::time::sleep(ms(10)).await;
     }
-    assert_eq!(term().rsplit(':').next(), before.rsplit(':').next(), "the term's date");
+    assert_eq!(term().split(':').nth(2), before.split(':').nth(2), "the term's date");
     let _guard =
         client(confirmed(group[0].url())).await.try_acquire("k").await.expect("no pause for a new client");
 }
@@ -123,7 +123,7 @@ async fn a_group_of_two_grants_nothing_while_one_server_is_down() {
     eventually(SOON, "the confirmation ends", || group_of(&redlock).unconfirmed.is_some()).await;
     assert!(redlock.nodes()[0].vote == NodeVote::Unconfirmed && !redlock.has_quorum());
     let error = redlock.try_acquire("k").await.expect_err("unconfirmed").to_string();
-    for part in ["0 of the 1 required replicas", "restore it", "run 3 servers", "confirm=0"] {
+    for part in ["0 of the 1 required replicas", "restore it", "A group of only 2", "confirm=0"] {
         assert!(error.contains(part), "{error}");
     }
     drop(guard);
@@ -134,18 +134,17 @@ async fn a_group_of_two_grants_nothing_while_one_server_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn confirm_must_be_a_majority_of_the_group() {
+async fn a_primary_with_surplus_replicas_needs_a_majority_of_them() {
     let group = Group::start(4, 0);
-    let connect = async |confirm: u8| {
-        builder(format!("{}?confirm={confirm}", group[0].url()))
-            .without_restart_delay()
-            .build()
-            .await
-            .expect("connected")
-    };
-    let error = connect(1).await.try_acquire("k").await.expect_err("two of four").to_string();
-    assert!(error.contains("has 3 replicas") && error.contains("set confirm=2"), "{error}");
-    let _guard = connect(2).await.try_acquire("other").await.expect("three of four");
+    let connect =
+        async || builder(confirmed(group[0].url())).without_restart_delay().build().await.expect("connected");
+    let _guard = connect().await.try_acquire("k").await.expect("four of four");
+
+    group[2].freeze();
+    group[3].freeze();
+
+    let error = connect().await.try_acquire("other").await.expect_err("two of four").to_string();
+    assert!(error.contains("1 of its 3 replicas"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

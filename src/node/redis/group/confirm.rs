@@ -1,10 +1,12 @@
-//! The commands of a confirmation (rule G1), and the format of the term record: `replication ID:links:microseconds`.
+//! The commands of a confirmation (rule G1), and the format of the term record:
+//! `replication ID:links:microseconds:full synchronisations:newest link`.
 
 use std::sync::Arc;
 
 use redis::aio::MultiplexedConnection;
-use redis::{RedisError, RedisResult, Value};
+use redis::{Cmd, RedisError, RedisResult, Value};
 
+use super::replicas;
 use crate::node::redis::address::Address;
 use crate::node::redis::names;
 use crate::node::redis::probe::info::Info;
@@ -12,13 +14,20 @@ use crate::node::redis::probe::reading::micros;
 use crate::node::redis::query::{Response, command, is_forbidden, query_some};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
-use crate::protocol::group::{ACK_TIMEOUT, Confirmation, Confirmer, MAX_STEPS, Outcome, Reading, Term};
+use crate::protocol::group::{
+    ACK_TIMEOUT, Confirmation, Confirmer, Counters, Outcome, Reading, Request, Term, Verified,
+};
 use crate::protocol::message::ServerMessage;
 use crate::protocol::restart::{Id, Role};
 use crate::protocol::time::Instant;
 
 /// The field among the probe counters that a confirmation increments. `WAIT` proves nothing without a preceding write.
 const WRITTEN_FIELD: &str = "confirm";
+
+/// Runs a write on a full server, which lets a script grow its data once that has called another write command. The held
+/// locks depend on these few bytes. KEYS: the key, and one that never exists. ARGV: the command, and its other arguments.
+const WRITE_WHEN_FULL: &str =
+    "redis.call('DEL', KEYS[2]) return redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))";
 
 /// Why a confirmation failed.
 #[derive(Clone, Debug)]
@@ -34,6 +43,8 @@ pub(crate) enum Kind {
     Temporary,
     /// The server is a replica, or no longer owns the slot.
     NotPrimary,
+    /// The server has reached `maxmemory`.
+    Full,
     /// The server or the user lacks a command.
     Unsupported,
 }
@@ -41,50 +52,101 @@ pub(crate) enum Kind {
 /// The result of a confirmation on a working connection.
 pub(crate) type Verdict = Result<Confirmation, Refusal>;
 
-/// Confirms the server with `acks` replicas. The first commands are queued when this is first polled. `WAIT` blocks the
-/// connection, but a second connection might reach another server.
-pub(crate) async fn confirm(
-    connection: &MultiplexedConnection,
-    settings: &Settings,
-    address: &Address,
-    acks: u8,
-) -> RedisResult<Verdict> {
-    let mut confirmer = Confirmer::new(acks, settings.node_table.quorum(), settings.delay);
-    let (key, mut history) = (names::term(&settings.prefix), Arc::<str>::default());
-    // A connection attempt must outlast it, and zero would block for ever.
-    let timeout = ACK_TIMEOUT.min(settings.stall_timeout() / 2).as_millis().max(1) as u64;
-    for _ in 0..MAX_STEPS {
-        let request = confirmer.request();
-        let commands = [
-            request
-                .record
-                .map(|term| command!("SET", &key, format!("{history}:{}:{}", term.links, term.since))),
-            Some(command!("HINCRBY", names::probe_counters(&settings.prefix), WRITTEN_FIELD, 1)),
-            Some(command!("WAIT", request.acks, timeout)),
+/// The confirmations of one connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Confirming {
+    /// `WAIT` blocks it, but a second connection might reach another server.
+    connection: MultiplexedConnection,
+    confirmer: Confirmer,
+    /// The server's replication ID at the last reading.
+    history: Arc<str>,
+    /// Whether the server has refused a write for lack of memory during this confirmation.
+    is_full: bool,
+}
+
+impl Confirming {
+    /// At least `acks` replicas must acknowledge.
+    pub(crate) fn new(connection: &MultiplexedConnection, settings: &Settings, acks: u8) -> Self {
+        Self {
+            connection: connection.clone(),
+            confirmer: Confirmer::new(acks, settings.node_table.quorum(), settings.delay),
+            history: Arc::default(),
+            is_full: false,
+        }
+    }
+
+    /// Runs a whole confirmation.
+    pub(crate) async fn run(&mut self, settings: &Settings, address: &Address) -> RedisResult<Verdict> {
+        loop {
+            if let Some(verdict) = self.step(settings, address).await? {
+                return Ok(verdict);
+            }
+        }
+    }
+
+    /// Runs one round trip, whose commands are queued when this is first polled. `None` if another must follow.
+    pub(crate) async fn step(
+        &mut self,
+        settings: &Settings,
+        address: &Address,
+    ) -> RedisResult<Option<Verdict>> {
+        let sent = settings.clock.now();
+        let responses = query_some(&self.connection, self.commands(settings)).await?;
+        let verdict = match read(responses, sent, settings, address) {
+            Ok((reading, history)) => {
+                self.history = history;
+                match self.confirmer.handle_reading(&reading) {
+                    Outcome::Confirmed(confirmation) => Ok(confirmation),
+                    Outcome::Failed(why) => Err(Refusal::new(Kind::Temporary, why.to_string())),
+                    Outcome::Again => return Ok(None),
+                    Outcome::AskReplicas => {
+                        let uptimes = replicas::uptimes(&self.connection, settings, address, &self.history);
+                        self.confirmer.handle_uptimes(uptimes.await);
+                        return Ok(None);
+                    }
+                }
+            }
+            Err(refusal) if refusal.kind == Kind::Full && !self.is_full => {
+                self.is_full = true;
+                return Ok(None);
+            }
+            // Without scripts, a full server cannot be confirmed. That is no fault of the address.
+            Err(refusal) if refusal.kind == Kind::Unsupported && self.is_full => Err(Refusal::new(
+                Kind::Full,
+                "the server is full (maxmemory), and this user may run no script",
+            )),
+            Err(refusal) => Err(refusal),
+        };
+        self.confirmer.reset();
+        self.is_full = false;
+        Ok(Some(verdict))
+    }
+
+    fn commands(&self, settings: &Settings) -> [Option<Cmd>; 8] {
+        let Request { record, lists_links, acks } = self.confirmer.request();
+        let key = names::term(&settings.prefix);
+        // A connection attempt must outlast it, and zero would block for ever.
+        let timeout = ACK_TIMEOUT.min(settings.stall_timeout() / 2).as_millis().max(1) as u64;
+        let write = |name: &str, key: &[u8], arguments: &[&str]| match self.is_full {
+            false => command!(name, key, arguments),
+            true => command!("EVAL", WRITE_WHEN_FULL, 2, key, names::none(&settings.prefix), name, arguments),
+        };
+        [
+            record.map(|term| write("SET", &key, &[&format_term(&self.history, term)])),
+            lists_links.then(replicas::list),
+            Some(write("HINCRBY", &names::probe_counters(&settings.prefix), &[WRITTEN_FIELD, "1"])),
+            Some(command!("WAIT", acks, timeout)),
             Some(command!("INFO", "replication")),
             Some(command!("INFO", "stats")),
             Some(command!("GET", &key)),
             Some(command!("TIME")),
-        ];
-        let sent = settings.clock.now();
-        let responses = query_some(connection, commands).await?;
-        let reading;
-        (reading, history) = match read(responses, sent, settings, address) {
-            Ok(read) => read,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        match confirmer.handle_reading(&reading) {
-            Outcome::Confirmed(confirmation) => return Ok(Ok(confirmation)),
-            Outcome::Failed(why) => return Ok(Err(Refusal::new(Kind::Temporary, why.to_string()))),
-            Outcome::Again => {}
-        }
+        ]
     }
-    Ok(Err(Refusal::new(Kind::Temporary, "the term record keeps changing")))
 }
 
 /// Interprets the responses to one round trip, and publishes the replicas. Also returns the replication ID.
 fn read(
-    [stored, written, acks, replication, stats, record, time]: [Option<Response>; 7],
+    [stored, links, written, acks, replication, stats, record, time]: [Option<Response>; 8],
     sent: Instant,
     settings: &Settings,
     address: &Address,
@@ -108,8 +170,8 @@ fn read(
         record => parse_term(&value("GET", record)?),
     };
     let time = micros(&value("TIME", time)?);
-    let (Value::Int(acks @ 0..), Some(Role::Primary), Some(history), Some(syncs), Some(time)) =
-        (acks, info.role, info.replication.clone(), info.syncs(), time)
+    let (Value::Int(acks @ 0..), Some(Role::Primary), Some(history), Some((syncs, full_syncs)), Some(time)) =
+        (acks, info.role, info.replication.clone(), info.syncs().zip(info.full_syncs), time)
     else {
         return Err(Refusal::new(
             Kind::Unsupported,
@@ -118,18 +180,28 @@ fn read(
         ));
     };
     settings.node_table.update_group(settings.node, |group| group.replicas.clone_from(&info.replicas));
+    let counters = Counters {
+        history: Id::of(history.as_bytes()),
+        syncs,
+        full_syncs,
+        syncing: info.replicas.iter().filter(|replica| replica.is_syncing).count() as u64,
+    };
     let reading = Reading {
         sent,
         received,
+        links: links.and_then(replicas::links),
         acks: acks.unsigned_abs(),
         replicas: info.replicas.iter().filter(|replica| replica.is_in_sync()).count() as u64,
-        history: Id::of(history.as_bytes()),
-        syncs,
-        syncing: info.replicas.iter().filter(|replica| replica.is_syncing).count() as u64,
+        counters,
         record,
         time,
     };
     Ok((reading, history))
+}
+
+fn format_term(history: &str, Term { links, since, verified, .. }: Term) -> String {
+    let verified = verified.map(|it| format!(":{}:{}", it.full_syncs, it.newest_link)).unwrap_or_default();
+    format!("{history}:{links}:{since}{verified}")
 }
 
 fn parse_term(record: &Value) -> Option<Term> {
@@ -137,7 +209,12 @@ fn parse_term(record: &Value) -> Option<Term> {
     // Later releases may append fields.
     let mut fields = std::str::from_utf8(record).ok()?.split(':');
     let history = Id::of(fields.next()?.as_bytes());
-    Some(Term { history, links: fields.next()?.parse().ok()?, since: fields.next()?.parse().ok()? })
+    let mut number = || fields.next()?.parse::<u64>().ok();
+    let links = number()?;
+    let since = number()?;
+    let verified =
+        number().zip(number()).map(|(full_syncs, newest_link)| Verified { full_syncs, newest_link });
+    Some(Term { history, links, since, verified })
 }
 
 impl Refusal {
@@ -154,11 +231,12 @@ impl Refusal {
                 format!("confirm needs the {command} command (ACL +{rule}): {text}"),
             );
         }
-        let has_moved = matches!(error.code(), Some("READONLY" | "MOVED" | "UNBLOCKED"));
-        Self::new(
-            if has_moved { Kind::NotPrimary } else { Kind::Temporary },
-            format!("{command} failed: {text}"),
-        )
+        let kind = match error.code() {
+            Some("READONLY" | "MOVED" | "UNBLOCKED") => Kind::NotPrimary,
+            Some("OOM") => Kind::Full,
+            _ => Kind::Temporary,
+        };
+        Self::new(kind, format!("{command} failed: {text}"))
     }
 }
 
@@ -170,9 +248,13 @@ mod tests {
     #[test]
     fn term_records_are_parsed() {
         let parse = |text: &str| parse_term(&Value::BulkString(text.into()));
-        let term = Some(Term { history: Id::of(b"8371b4fb"), links: 2, since: 1_700_000_000_000_000 });
-        assert_eq!(parse("8371b4fb:2:1700000000000000"), term);
-        assert_eq!(parse("8371b4fb:2:1700000000000000:later"), term);
+        let term =
+            Term { history: Id::of(b"8371b4fb"), links: 2, since: 1_700_000_000_000_000, verified: None };
+        assert_eq!(parse("8371b4fb:2:1700000000000000"), Some(term));
+        assert_eq!(parse("8371b4fb:2:1700000000000000:later"), Some(term));
+        let term = Term { verified: Some(Verified { full_syncs: 3, newest_link: 17 }), ..term };
+        assert_eq!(format_term("8371b4fb", term), "8371b4fb:2:1700000000000000:3:17");
+        assert_eq!(parse("8371b4fb:2:1700000000000000:3:17:later"), Some(term));
         assert_eq!(["", "8371b4fb:2", "8371b4fb:-1:5", "a:b:c"].map(parse), [None; 4]);
     }
 }

@@ -6,6 +6,7 @@ pub(super) mod confirm;
 pub(super) mod discovery;
 pub(super) mod monitor;
 pub(super) mod poll;
+mod replicas;
 pub(super) mod replicate;
 pub(super) mod seed;
 pub(super) mod watch;

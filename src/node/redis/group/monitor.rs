@@ -7,7 +7,8 @@ use futures::future::BoxFuture;
 use redis::RedisResult;
 use tokio::time::Instant as TokioInstant;
 
-use super::confirm::{Kind, Verdict, confirm};
+use super::confirm::{Confirming, Kind, Verdict};
+use crate::node::redis::address::Address;
 use crate::node::redis::handshake::Link;
 use crate::node::redis::settings::Settings;
 use crate::protocol::group::{ACK_TIMEOUT, Confirmation, Schedule};
@@ -24,28 +25,36 @@ pub(crate) enum Leave {
 /// The confirmations of one connection. Dropping it ends the node's confirmation.
 pub(crate) struct Monitor<'a> {
     settings: &'a Settings,
-    acks: u8,
+    /// As it was after the last confirmation that ended.
+    confirming: Confirming,
     schedule: Schedule,
     confirmation: Confirmation,
     /// Why the last confirmation failed.
     failure: Option<ServerMessage>,
-    job: Option<BoxFuture<'a, RedisResult<Verdict>>>,
+    job: Option<BoxFuture<'a, Stepped>>,
     blocked_until: TokioInstant,
+    /// Whether `job` is not the first round trip of its confirmation.
+    is_continuing: bool,
+    has_surplus: bool,
 }
+
+/// The result of one round trip, with what the next one needs.
+type Stepped = (RedisResult<Option<Verdict>>, Confirming, Address);
 
 impl<'a> Monitor<'a> {
     /// Publishes the handshake's confirmation. `None` if the node needs none.
     pub(crate) fn new(settings: &'a Settings, link: &Link) -> Option<Self> {
-        let (acks, first) =
-            settings.address.topology().required_acks().zip(link.negotiated.confirmation.clone())?;
+        let (confirming, first) = link.negotiated.confirmation.clone()?;
         let mut monitor = Self {
             settings,
-            acks,
+            confirming,
             schedule: Schedule::new(settings.connection.probe_interval, settings.clock.now()),
             confirmation: Confirmation::default(),
             failure: None,
             job: None,
             blocked_until: TokioInstant::now(),
+            is_continuing: false,
+            has_surplus: false,
         };
         monitor.handle_verdict(first);
         Some(monitor)
@@ -59,6 +68,12 @@ impl<'a> Monitor<'a> {
     /// Whether confirmations suggest that another server may be the primary.
     pub(crate) fn should_search(&self) -> bool {
         self.schedule.should_search(self.settings.clock.now())
+    }
+
+    /// Whether replies should be held back. An idle client sends its request right behind the first round trip of a
+    /// confirmation. If that needs more, the reply would not count yet.
+    pub(crate) fn holds_replies(&self) -> bool {
+        self.is_continuing && self.settings.clock.now() >= self.confirmation.until
     }
 
     /// Requests are about to be sent. Poll before sending them.
@@ -83,28 +98,60 @@ impl<'a> Monitor<'a> {
 
     /// Sends a new confirmation and applies a finished one. Must be called before the replies behind it are counted.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Result<(), Leave> {
-        let Some(Poll::Ready(result)) = self.job.as_mut().map(|job| job.poll_unpin(cx)) else {
-            return Ok(());
-        };
-        (self.job, self.blocked_until) = (None, TokioInstant::now());
-        match result {
-            Ok(Err(refusal)) if refusal.kind == Kind::NotPrimary => return Err(Leave::Replaced),
-            Ok(verdict) => self.handle_verdict(verdict),
-            // The session notices a broken connection by itself.
-            Err(_) => self.schedule.handle_result(false, self.settings.clock.now()),
+        while let Some(Poll::Ready((result, confirming, address))) =
+            self.job.as_mut().map(|job| job.poll_unpin(cx))
+        {
+            self.job = None;
+            self.blocked_until = TokioInstant::now();
+            if std::mem::replace(&mut self.is_continuing, matches!(result, Ok(None))) {
+                // Replies may have been held back.
+                cx.waker().wake_by_ref();
+            }
+            match result {
+                Ok(None) => self.start_step(confirming, address),
+                Ok(Some(Err(refusal))) if refusal.kind == Kind::NotPrimary => return Err(Leave::Replaced),
+                Ok(Some(verdict)) => {
+                    self.confirming = confirming;
+                    self.handle_verdict(verdict);
+                }
+                // The session notices a broken connection by itself.
+                Err(_) => self.schedule.handle_result(false, self.settings.clock.now()),
+            }
         }
         Ok(())
     }
 
     fn confirm_if_due(&mut self, link: &Link) {
         if self.schedule.poll_due(self.settings.clock.now()) {
-            let (settings, acks) = (self.settings, self.acks);
-            let (connection, address) = (link.connected.connection.clone(), link.address.clone());
-            if self.job.is_none() {
-                self.blocked_until = TokioInstant::now() + ACK_TIMEOUT;
-            }
-            self.job = Some(async move { confirm(&connection, settings, &address, acks).await }.boxed());
+            self.is_continuing = false;
+            self.start_step(self.confirming.clone(), link.address.clone());
         }
+    }
+
+    fn start_step(&mut self, mut confirming: Confirming, address: Address) {
+        // If an unanswered step is replaced, the server's silence still counts from that one.
+        if self.job.is_none() {
+            self.blocked_until = TokioInstant::now() + ACK_TIMEOUT;
+        }
+        let settings = self.settings;
+        self.job =
+            Some(async move { (confirming.step(settings, &address).await, confirming, address) }.boxed());
+    }
+
+    /// Warns when the primary begins to have more replicas than `confirm` provides for (T1).
+    fn check_size(&mut self) {
+        let Settings { node, node_table, address, .. } = self.settings;
+        let group = node_table.group(*node);
+        let replicas = group.replicas.iter().filter(|replica| replica.is_in_sync()).count();
+        let confirm = address.topology().required_acks().unwrap_or_default();
+        let has_surplus = replicas > 2 * usize::from(confirm);
+        if has_surplus && !self.has_surplus {
+            tracing::warn!(
+                safety = true, %node, address = %address.name(), replicas, confirm,
+                "this group has more replicas than confirm provides for: while that lasts, a partition can give a lock two holders"
+            );
+        }
+        self.has_surplus = has_surplus;
     }
 
     fn handle_verdict(&mut self, verdict: Verdict) {
@@ -112,6 +159,7 @@ impl<'a> Monitor<'a> {
         self.failure =
             verdict.map(|confirmation| self.confirmation = confirmation).err().map(|refusal| refusal.reason);
         self.publish(self.failure.clone());
+        self.check_size();
     }
 
     /// Publishes the confirmation, or the `failure` once the confirmation has expired. Logs each change between the two.

@@ -189,7 +189,7 @@ impl Asker<'_> {
     }
 
     /// One round trip on a connection of its own.
-    async fn send<const N: usize>(
+    pub(super) async fn send<const N: usize>(
         self,
         seed: &Server,
         login: &Address,

@@ -14,7 +14,7 @@ use super::pushes::{Pushes, Subscription};
 use crate::config::LONGEST_CONNECT;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, sources};
-use crate::node::redis::group::confirm::{Kind, Refusal, Verdict, confirm};
+use crate::node::redis::group::confirm::{Confirming, Kind, Refusal, Verdict};
 use crate::node::redis::names;
 use crate::node::redis::permissions::Permissions;
 use crate::node::redis::probe::canary::Canary;
@@ -41,7 +41,7 @@ pub(crate) struct Negotiated {
     pub(crate) run_id: Option<Arc<str>>,
     pub(crate) client_id: Option<u64>,
     /// The first confirmation, if the node needs one.
-    pub(crate) confirmation: Option<Verdict>,
+    pub(crate) confirmation: Option<(Confirming, Verdict)>,
 }
 
 /// Shakes hands. `polls` is a reason not to subscribe.
@@ -68,12 +68,14 @@ pub(super) async fn run(
     if needs_marker {
         mark(connection, settings, health, tracked).await?;
     }
-    let acks = address.topology().required_acks();
-    let confirmation = OptionFuture::from(acks.map(|acks| confirm(connection, settings, address, acks)))
-        .await
-        .transpose()?;
-    if let Some(Err(Refusal { kind: Kind::Unsupported, reason })) = confirmation {
-        return Err(Aborted::Unusable(Failed::misconfigured(reason.to_string())));
+    let mut confirmation = None;
+    if let Some(acks) = address.topology().required_acks() {
+        let mut confirming = Confirming::new(connection, settings, acks);
+        let verdict = confirming.run(settings, address).await?;
+        if let Err(Refusal { kind: Kind::Unsupported, reason }) = verdict {
+            return Err(Aborted::Unusable(Failed::misconfigured(reason.to_string())));
+        }
+        confirmation = Some((confirming, verdict));
     }
 
     let (by_version, sent) = (probe.info.capabilities(), settings.clock.now());

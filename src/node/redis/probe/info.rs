@@ -43,7 +43,7 @@ pub(crate) struct Info {
     /// The groups that a Sentinel monitors.
     pub(crate) groups: Vec<Arc<str>>,
     pub(crate) replicas: Vec<Replica>,
-    full_syncs: Option<u64>,
+    pub(crate) full_syncs: Option<u64>,
     partial_syncs: Option<u64>,
 }
 

@@ -241,7 +241,9 @@ impl<'a> Session<'a> {
     fn deliver_replies(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
         // Replies that this task reads itself need not wake it.
         let waker = if self.link.connected.io.is_inline() { Waker::noop() } else { cx.waker() };
-        while let Poll::Ready(batch) = self.pipeline.poll_replies(&mut Context::from_waker(waker)) {
+        while !self.holds_replies(cx)?
+            && let Poll::Ready(batch) = self.pipeline.poll_replies(&mut Context::from_waker(waker))
+        {
             let (replies, sent) =
                 batch.map_err(|error| Ended::Closed(server_error::describe(&error, &self.link.address)))?;
             // An earlier probe was answered before, and says what these replies are worth.
@@ -262,6 +264,12 @@ impl<'a> Session<'a> {
         self.link.unread.reader.register(cx.waker());
         self.link.unread.was_read();
         Ok(())
+    }
+
+    fn holds_replies(&mut self, cx: &mut Context<'_>) -> Result<bool, Ended> {
+        let Some(monitor) = &mut self.monitor else { return Ok(false) };
+        monitor.poll(cx)?;
+        Ok(monitor.holds_replies())
     }
 
     fn check_connection(&self, cx: &Context<'_>) -> Result<(), Ended> {

@@ -1,0 +1,120 @@
+//! Optional evidence for dating a term (rule G3): the primary's links to its replicas, and the replicas' uptimes.
+//!
+//! Whatever cannot be read only makes a term begin later.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::future::join_all;
+use redis::aio::MultiplexedConnection;
+use redis::{Cmd, ConnectionAddr, ProtocolVersion, Value};
+
+use super::seed::{Asker, Server};
+use crate::node::redis::address::Address;
+use crate::node::redis::connect::dns::Resolver;
+use crate::node::redis::probe::info::Info;
+use crate::node::redis::query::{Response, command, query};
+use crate::node::redis::settings::Settings;
+use crate::node::topology::Endpoint;
+use crate::protocol::group::{ACK_TIMEOUT, Link};
+use crate::protocol::restart::{Role, UPTIME_ROUNDING};
+
+pub(super) fn list() -> Cmd {
+    command!("CLIENT", "LIST", "TYPE", "replica")
+}
+
+/// Parses the response to [`list`]. `None` unless all of it is understood, since a missing link could be the newest.
+pub(super) fn links(response: Response) -> Option<Vec<Link>> {
+    let text = text(response)?;
+    // A backup, or a replica that has acknowledged nothing yet, has sent no command since it asked for the data.
+    let synchronised = text.lines().filter(|line| !matches!(field(line, "cmd"), Some("sync" | "psync")));
+    let link = |line| {
+        let age = Duration::from_secs(field(line, "age")?.parse().ok()?);
+        Some(Link { id: field(line, "id")?.parse().ok()?, age: age.saturating_sub(UPTIME_ROUNDING) })
+    };
+    synchronised.map(link).collect()
+}
+
+/// Lower bounds for the uptimes of the primary's replicas that reply in time and have the replication ID `history`.
+pub(super) async fn uptimes(
+    primary: &MultiplexedConnection,
+    settings: &Settings,
+    address: &Address,
+    history: &str,
+) -> Vec<Duration> {
+    let limit = ACK_TIMEOUT.min(settings.stall_timeout() / 2);
+    let may_connect =
+        async { address.topology().discovery.is_some() || shares_network(primary, address).await };
+    if tokio::time::timeout(limit, may_connect).await != Ok(true) {
+        return Vec::new();
+    }
+    let replicas = settings.node_table.group(settings.node).replicas;
+    let endpoints =
+        replicas.iter().filter(|it| it.is_in_sync()).filter_map(|it| Endpoint::announced(&it.address, ""));
+    let asker = Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout: limit };
+    let queries = endpoints.map(|endpoint| tokio::time::timeout(limit, info(asker, Server::new(endpoint))));
+    let replies = join_all(queries).await.into_iter().flatten().flatten();
+    // By run ID, because two listed addresses may lead to one server.
+    let by_server: BTreeMap<_, _> = replies
+        .filter(|info| info.role == Some(Role::Replica))
+        .filter(|info| info.replication.as_deref() == Some(history))
+        .filter_map(|info| info.run_id.zip(info.uptime))
+        .collect();
+    by_server.into_values().map(|uptime| uptime.saturating_sub(UPTIME_ROUNDING)).collect()
+}
+
+/// Whether the replicas reach the primary at the same address as this client. Otherwise a proxy or NAT lies in between, and
+/// the replicas' addresses may mean other machines here, which must not be sent the credentials.
+async fn shares_network(primary: &MultiplexedConnection, address: &Address) -> bool {
+    let (ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. }) =
+        address.with_protocol(ProtocolVersion::RESP2).addr().clone()
+    else {
+        return false;
+    };
+    let own = Resolver::default().resolve(&host, port).await.unwrap_or_default();
+    let Some(text) = query(primary, list()).await.ok().and_then(text) else { return false };
+    let local = |line| field(line, "laddr")?.parse::<SocketAddr>().ok();
+    !text.is_empty() && text.lines().all(|line| local(line).is_some_and(|local| own.contains(&local)))
+}
+
+async fn info(asker: Asker<'_>, replica: Server) -> Option<Info> {
+    let sections = ["server", "replication"].map(|section| Some(command!("INFO", section)));
+    let responses = asker.send(&replica, asker.address, sections).await.ok()?;
+    let mut info = Info::default();
+    responses.iter().flatten().flatten().for_each(|section| info.read(section));
+    info.redact(asker.address);
+    Some(info)
+}
+
+/// A list of whole lines. A very long reply is cut short when it is read.
+fn text(response: Response) -> Option<String> {
+    let text = match response.ok()? {
+        Value::BulkString(bytes) => String::from_utf8(bytes).ok()?,
+        Value::VerbatimString { text, .. } => text,
+        _ => return None,
+    };
+    (text.is_empty() || text.ends_with('\n')).then_some(text)
+}
+
+/// One value of a line such as `id=3 addr=10.0.0.2:53838 age=10`.
+fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+    line.split(' ').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_lists_of_synchronised_links_count() {
+        let parse = |text: &str| links(Ok(Value::BulkString(text.into())));
+        let link = |id, seconds| Link { id, age: Duration::from_secs(seconds) };
+
+        let listed =
+            "id=3 age=10 cmd=replconf\nid=9 age=1 cmd=sync\nid=11 age=2 cmd=psync\nid=12 age=0 cmd=ping\n";
+        assert_eq!(parse(listed), Some(vec![link(3, 9), link(12, 0)]));
+        assert_eq!(parse(""), Some(Vec::new()));
+        assert_eq!([parse("id=3 age=10 cmd=replc"), parse("id=3 age=10\nid=4 cmd=replconf\n")], [None, None]);
+    }
+}
