@@ -207,7 +207,10 @@ impl Confirmer {
         }
 
         let term = reading.term();
-        if let Some(term) = term.filter(|term| term.verified.is_some() && reading.new_links() == Some(0)) {
+        // A full synchronisation is recorded as soon as it begins. Its link then carries the term on, even if the other
+        // replica leaves at the moment that it ends, as in a rolling restart.
+        let is_current = reading.new_links() == Some(0) && reading.has_only_partial_syncs();
+        if let Some(term) = term.filter(|_| is_current) {
             return Outcome::Confirmed(self.confirmation(term, reading));
         }
         match self.step {

@@ -53,13 +53,15 @@ impl Counters {
     }
 }
 
-/// A replica's connection that has finished synchronising. The replica may have left it since.
+/// A replica's connection, as the primary lists it. The replica may have left it since.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Link {
     /// The server numbers its connections in order.
     pub id: u64,
     /// A lower bound.
     pub age: Duration,
+    /// Whether it has acknowledged nothing yet.
+    pub is_syncing: bool,
 }
 
 /// The replies to one round trip, from a server that reports itself as a primary.
@@ -122,6 +124,7 @@ impl Reading {
 
         let newest_verified = self.term().and_then(|term| Some((term.verified?.newest_link, term.since)));
         let mut links = self.links.clone().unwrap_or_default();
+        links.retain(|link| !link.is_syncing);
         links.sort_unstable_by_key(|link| std::cmp::Reverse(link.id));
         let by_link = links.get(spare as usize).map(|link| match newest_verified {
             Some((newest, since)) if link.id <= newest => since,

@@ -34,7 +34,12 @@ fn counters(syncs: u64, full_syncs: u64) -> Counters {
 
 /// Links by ID and age in seconds.
 fn links(links: &[(u64, u64)]) -> Option<Vec<Link>> {
-    Some(links.iter().map(|&(id, age)| Link { id, age: Duration::from_secs(age) }).collect())
+    Some(
+        links
+            .iter()
+            .map(|&(id, age)| Link { id, age: Duration::from_secs(age), is_syncing: false })
+            .collect(),
+    )
 }
 
 /// The date in seconds that is recorded if every round trip has this result, and the number of round trips before.
@@ -97,7 +102,7 @@ fn an_unusable_record_starts_a_term() {
 #[test]
 fn a_reconnected_replica_keeps_the_term_only_if_a_majority_stayed() {
     let syncing = Reading { counters: Counters { syncing: 1, ..counters(3, 3) }, replicas: 1, ..reading() };
-    assert!(matches!(confirmer(1).handle_reading(&syncing), Outcome::Confirmed(_)));
+    assert_eq!(date(&syncing), 0);
 
     let rejoined = Reading { counters: counters(3, 3), acks: 2, ..reading() };
     let mut verifying = confirmer(1);

@@ -41,6 +41,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Whether it only downloads a snapshot, as `redis-cli --rdb` does. Such a client listens on no port.
+    pub(crate) fn is_backup(&self) -> bool {
+        self.is_syncing && self.address.ends_with(":0")
+    }
+
     pub(crate) fn is_in_sync(&self) -> bool {
         !self.is_syncing && !self.is_silent
     }
@@ -65,6 +70,10 @@ impl NodeTable {
         }
         cell.is_required.store(true, Ordering::Release);
         self.eligibility_changed.notify_one();
+    }
+
+    pub(crate) fn needs_confirmation(&self, node: NodeId) -> bool {
+        self.confirmation(node).is_some()
     }
 
     /// `None` if the node needs no confirmation.

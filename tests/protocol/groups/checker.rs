@@ -166,7 +166,11 @@ impl Fingerprint<'_> {
         ]);
         self.add([self.age(server.started), server.links.len() as u64]);
         for link in &server.links {
-            self.add([link.replica.map_or(0, |it| it as u64 + 1), self.age(link.started)]);
+            self.add([
+                link.replica.map_or(0, |it| it as u64 + 1),
+                self.age(link.started),
+                link.is_syncing.into(),
+            ]);
         }
         self.term(server.record.filter(|_| server.is_primary), server);
     }
@@ -221,9 +225,10 @@ impl Fingerprint<'_> {
         self.add([acks]);
         self.term(record, server);
         self.add(match step {
-            Step::Verify { counters, uptime, .. } => {
-                [1 + server.counters.syncs.wrapping_sub(counters.syncs), uptime.map_or(0, |it| 1 + ticks(it))]
-            }
+            Step::Verify { counters, uptime, .. } => [
+                1 + server.counters.syncs.wrapping_sub(counters.syncs) * 8 + counters.syncing,
+                uptime.map_or(0, |it| 1 + ticks(it)),
+            ],
             Step::Read | Step::Record(_) => [0, 0],
         });
         match connection.released {
@@ -250,7 +255,7 @@ impl Fingerprint<'_> {
                 ..
             })) => {
                 self.add([2, self.age(*sent), self.age_of_date(*time), *acks, *replicas]);
-                self.add([server.counters.syncs.wrapping_sub(counters.syncs)]);
+                self.add([server.counters.syncs.wrapping_sub(counters.syncs), counters.syncing]);
                 self.add(links.iter().flatten().map(|link| 1 + ticks(link.age)).chain([0]));
                 self.term(*record, server);
             }

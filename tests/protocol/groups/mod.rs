@@ -20,7 +20,7 @@ use redquorum::protocol::timeout::Timeouts;
 use redquorum::protocol::validity::{Drift, Ttl};
 
 use self::checker::{Scope, search};
-use self::servers::Change::{Backup, Cut, Follow, Promote, Prune, Restore};
+use self::servers::Change::{Backup, Cut, Follow, Join, Promote, Prune, Restore, Synchronise};
 use self::world::{Action, Bug, Route, Setup, TTL, World};
 
 const FAILOVER: Scope = Scope {
@@ -54,6 +54,12 @@ const NO_PERMISSIONS: Scope =
 const OLD_SNAPSHOT: Scope = Scope {
     name: "old snapshot",
     changes: &[Promote(1), Follow(2, 1), Restore(2), Follow(2, 0)],
+    ..FAILOVER
+};
+/// A replica abandons one full synchronisation for the successor, and returns with another.
+const SLOW_SYNC: Scope = Scope {
+    name: "slow synchronisation",
+    changes: &[Join(2, 0), Promote(1), Follow(2, 1), Join(2, 0), Synchronise(2)],
     ..FAILOVER
 };
 const FIVE: Scope = Scope {
@@ -100,7 +106,7 @@ fn check(scopes: impl IntoIterator<Item = Scope>) {
 
 #[test]
 fn no_order_of_events_gives_two_holders() {
-    check([SLOW_CONFIRMATIONS, SLOW_CALLS, RETURN, NO_PERMISSIONS, OLD_SNAPSHOT, SURPLUS]);
+    check([SLOW_CONFIRMATIONS, SLOW_CALLS, RETURN, NO_PERMISSIONS, OLD_SNAPSHOT, SLOW_SYNC, SURPLUS]);
 }
 
 #[test]
@@ -121,17 +127,19 @@ fn clients_of_two_releases_never_hold_a_lock_together() {
     check([0, 1].into_iter().flat_map(|client| [RETURN, OLD_SNAPSHOT].map(|it| beside_released(client, it))));
 }
 
-/// No client is connected during the maintenance, and the next one gets the lock at its first attempt.
+/// A client that arrives after the maintenance gets the lock at its first attempt, if it has the permissions.
 #[test]
 fn maintenance_starts_no_term() {
     let two = Setup { servers: 2, ..Setup::THREE };
     let wait = Action::Wait(Duration::from_secs(8));
+    let witness = Action::Confirm(Route { client: 0, node: 0 });
     let change = |change| Action::Change(0, change);
     for (setup, events) in [
         (two, vec![change(Backup(0))]),
         (two, vec![change(Follow(1, 0))]),
         (Setup::THREE, vec![change(Backup(0)), change(Backup(0)), change(Follow(1, 0))]),
         (Setup::THREE, vec![change(Follow(1, 0)), change(Follow(2, 0))]),
+        (Setup::THREE, vec![change(Join(1, 0)), witness, change(Synchronise(1)), change(Join(2, 0))]),
         (
             Setup::THREE,
             vec![change(Restore(1)), change(Follow(1, 0)), wait, change(Restore(2)), change(Follow(2, 0))],
@@ -143,7 +151,7 @@ fn maintenance_starts_no_term() {
     ] {
         let acquires = |has_permissions| {
             let mut world = World::new(Setup { has_permissions, ..setup }, 1, 2, None);
-            world.apply(Action::Confirm(Route { client: 0, node: 0 }));
+            world.apply(witness);
             events.iter().for_each(|event| world.apply(*event));
             world.apply(Action::Confirm(Route { client: 1, node: 0 }));
             world.apply_at_once(1, Action::Acquire(1));

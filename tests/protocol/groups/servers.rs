@@ -13,6 +13,10 @@ pub enum Change {
     Promote(usize),
     /// The first server connects to the second, which also demotes a primary.
     Follow(usize, usize),
+    /// Like `Follow`, but the link has only begun a full synchronisation.
+    Join(usize, usize),
+    /// The replica finishes that.
+    Synchronise(usize),
     /// The replica receives and acknowledges nothing more.
     Cut(usize),
     /// The replica restarts from a snapshot of the first primary's history.
@@ -30,6 +34,7 @@ pub struct Listed {
     pub started: Instant,
     /// `None` once the replica has left: the link is listed, but acknowledges nothing.
     pub replica: Option<usize>,
+    pub is_syncing: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -71,8 +76,12 @@ impl Group {
             clock_ahead: Duration::ZERO,
         };
         let mut servers = vec![server; size];
-        let link =
-            |replica| Listed { id: replica as u64, started: Instant::default(), replica: Some(replica) };
+        let link = |replica| Listed {
+            id: replica as u64,
+            started: Instant::default(),
+            replica: Some(replica),
+            is_syncing: false,
+        };
         servers[0].is_primary = true;
         servers[0].links = (1..size).map(link).collect();
         Self { servers, keeps_dead_links, serial: size as u64 }
@@ -86,7 +95,14 @@ impl Group {
         let is_primary = |server: usize| self.servers[server].is_primary;
         match change {
             Change::Promote(server) | Change::Restore(server) => !is_primary(server),
-            Change::Follow(server, primary) => server != primary && is_primary(primary),
+            Change::Follow(server, primary) | Change::Join(server, primary) => {
+                server != primary && is_primary(primary)
+            }
+            Change::Synchronise(server) => self
+                .servers
+                .iter()
+                .flat_map(|it| &it.links)
+                .any(|it| it.replica == Some(server) && it.is_syncing),
             Change::Cut(server) => self.primary_of(server).is_some(),
             Change::Prune(server) => self.servers[server].links.iter().any(|link| link.replica.is_none()),
             Change::Backup(server) => is_primary(server),
@@ -101,7 +117,15 @@ impl Group {
                 self.servers[server].is_primary = true;
                 self.servers[server].counters.history = Id::of(&self.serial.to_le_bytes());
             }
-            Change::Follow(server, primary) => self.follow(server, primary, now),
+            Change::Follow(server, primary) => {
+                // A real successor also accepts its predecessor's ID for a partial synchronisation, but only from a replica
+                // that has acknowledged nothing since the promotion. Such a replica is loyal, so this hides no fault.
+                let is_full = self.servers[server].counters.history != self.servers[primary].counters.history;
+                self.join(server, primary, is_full, now);
+                self.synchronise(server);
+            }
+            Change::Join(server, primary) => self.join(server, primary, true, now),
+            Change::Synchronise(server) => self.synchronise(server),
             Change::Cut(server) => self.cut(server),
             Change::Restore(server) => {
                 self.cut(server);
@@ -124,27 +148,32 @@ impl Group {
         }
     }
 
-    /// A real successor also accepts its predecessor's ID for a partial synchronisation, but only from a replica that has
-    /// acknowledged nothing since the promotion. Such a replica is loyal, so counting it as a full one hides no fault.
-    fn follow(&mut self, server: usize, primary: usize, now: Instant) {
+    fn join(&mut self, server: usize, primary: usize, is_full: bool, now: Instant) {
         self.cut(server);
-        let history = self.servers[primary].counters.history;
-        let is_full = self.servers[server].counters.history != history;
-        let replica = &mut self.servers[server];
-        replica.is_primary = false;
-        replica.counters.history = history;
-        replica.links.clear();
+        self.servers[server].is_primary = false;
+        self.servers[server].links.clear();
         let leader = &mut self.servers[primary];
         leader.counters.syncs += 1;
         leader.counters.full_syncs += u64::from(is_full);
-        leader.links.push(Listed { id: self.serial, started: now, replica: Some(server) });
+        leader.links.push(Listed { id: self.serial, started: now, replica: Some(server), is_syncing: true });
+    }
+
+    fn synchronise(&mut self, server: usize) {
+        let Some(primary) = self.primary_of(server) else { return };
+        self.servers[server].counters.history = self.servers[primary].counters.history;
+        let links = self.servers[primary].links.iter_mut();
+        links.filter(|link| link.replica == Some(server)).for_each(|link| link.is_syncing = false);
         self.replicate(primary);
     }
 
     /// Copies the primary's data to its linked replicas, and returns their number.
     pub fn replicate(&mut self, primary: usize) -> u64 {
         let Server { key, record, .. } = self.servers[primary];
-        let replicas: Vec<_> = self.servers[primary].links.iter().filter_map(|link| link.replica).collect();
+        let replicas: Vec<_> = self.servers[primary]
+            .links
+            .iter()
+            .filter_map(|link| link.replica.filter(|_| !link.is_syncing))
+            .collect();
         for replica in &replicas {
             self.servers[*replica].key = key;
             self.servers[*replica].record = record;
@@ -159,14 +188,19 @@ impl Group {
         // `WAIT` returns as soon as it has the requested number.
         let acks = self.replicate(index).min(request.acks);
         let server = &self.servers[index];
-        let links = server.links.iter().map(|link| Link { id: link.id, age: now.since(link.started) });
+        let links = server.links.iter().map(|link| Link {
+            id: link.id,
+            age: now.since(link.started),
+            is_syncing: link.is_syncing,
+        });
+        let syncing = server.links.iter().filter(|link| link.is_syncing).count() as u64;
         Some(Reading {
             sent,
             received: sent,
             links: request.lists_links.then(|| links.collect()),
             acks,
-            replicas: server.links.len() as u64,
-            counters: server.counters,
+            replicas: server.links.len() as u64 - syncing,
+            counters: Counters { syncing, ..server.counters },
             record: server.record,
             time: now.after(server.clock_ahead).as_nanos() / 1_000,
         })

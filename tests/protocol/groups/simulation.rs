@@ -49,7 +49,7 @@ fn fault(draw: &mut Draw, setup: Setup, route: Route) -> Vec<Action> {
     let [server, primary] = [(); 2].map(|()| draw.below(setup.servers as u64) as usize);
     let change = |change| Action::Change(route.node, change);
     let follow = change(Change::Follow(server, primary));
-    match draw.below(13) {
+    match draw.below(15) {
         0 => vec![change(Change::Promote(primary))],
         1 => vec![change(Change::Cut(server))],
         2..=4 => vec![follow],
@@ -57,6 +57,8 @@ fn fault(draw: &mut Draw, setup: Setup, route: Route) -> Vec<Action> {
         6 => vec![change(Change::Restore(server)), change(Change::Follow(server, 0))],
         7 => vec![change(Change::Prune(server))],
         8 => vec![change(Change::Backup(server))],
+        9 => vec![change(Change::Join(server, primary))],
+        10 => (0..setup.servers).map(|server| change(Change::Synchronise(server))).collect(),
         // A failover that one client follows at once. Its steps would rarely be drawn together.
         _ => {
             let followers = (0..usize::from(setup.confirm)).map(|offset| (server + offset) % setup.servers);

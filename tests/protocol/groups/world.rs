@@ -242,7 +242,9 @@ impl World {
 
     fn change(&mut self, node: usize, change: Change) {
         self.groups[node].apply(change, self.now);
-        let (Change::Follow(server, _) | Change::Restore(server)) = change else { return };
+        let (Change::Follow(server, _) | Change::Join(server, _) | Change::Restore(server)) = change else {
+            return;
+        };
         // The probes notice that a server's data was replaced. They are not modelled, so its clients start afresh instead.
         for route in (0..self.clients.len()).map(|client| Route { client, node }) {
             if self.route(route).server == server {

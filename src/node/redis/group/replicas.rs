@@ -27,13 +27,15 @@ pub(super) fn list() -> Cmd {
 /// Parses the response to [`list`]. `None` unless all of it is understood, since a missing link could be the newest.
 pub(super) fn links(response: Response) -> Option<Vec<Link>> {
     let text = text(response)?;
-    // A backup, or a replica that has acknowledged nothing yet, has sent no command since it asked for the data.
-    let synchronised = text.lines().filter(|line| !matches!(field(line, "cmd"), Some("sync" | "psync")));
     let link = |line| {
-        let age = Duration::from_secs(field(line, "age")?.parse().ok()?);
-        Some(Link { id: field(line, "id")?.parse().ok()?, age: age.saturating_sub(UPTIME_ROUNDING) })
+        Some(Link {
+            id: field(line, "id")?.parse().ok()?,
+            age: Duration::from_secs(field(line, "age")?.parse().ok()?).saturating_sub(UPTIME_ROUNDING),
+            // An acknowledgement would be a later command.
+            is_syncing: matches!(field(line, "cmd"), Some("sync" | "psync")),
+        })
     };
-    synchronised.map(link).collect()
+    text.lines().map(link).collect()
 }
 
 /// Lower bounds for the uptimes of the primary's replicas that reply in time and have the replication ID `history`.
@@ -107,13 +109,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_lists_of_synchronised_links_count() {
+    fn only_whole_lists_of_links_count() {
         let parse = |text: &str| links(Ok(Value::BulkString(text.into())));
-        let link = |id, seconds| Link { id, age: Duration::from_secs(seconds) };
+        let link = |id, seconds, is_syncing| Link { id, age: Duration::from_secs(seconds), is_syncing };
 
         let listed =
             "id=3 age=10 cmd=replconf\nid=9 age=1 cmd=sync\nid=11 age=2 cmd=psync\nid=12 age=0 cmd=ping\n";
-        assert_eq!(parse(listed), Some(vec![link(3, 9), link(12, 0)]));
+        assert_eq!(
+            parse(listed),
+            Some(vec![link(3, 9, false), link(9, 0, true), link(11, 1, true), link(12, 0, false)])
+        );
         assert_eq!(parse(""), Some(Vec::new()));
         assert_eq!([parse("id=3 age=10 cmd=replc"), parse("id=3 age=10\nid=4 cmd=replconf\n")], [None, None]);
     }

@@ -81,7 +81,7 @@ impl Log {
 
     /// Warns once about a primary with replicas whose address has no `confirm`.
     pub(super) fn unconfirmed_replicas(&mut self, info: &Info) {
-        let replicas = info.replicas.len();
+        let replicas = info.replicas.iter().filter(|replica| !replica.is_backup()).count();
         if replicas == 0 || std::mem::replace(&mut self.warned_of_replicas, true) {
             return;
         }
