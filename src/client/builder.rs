@@ -245,18 +245,19 @@ impl RedlockBuilder {
         self
     }
 
-    /// How long an acquire waits for a lock, unless its request sets a limit. Default: 30 s.
+    /// How long an acquire waits for a lock, unless its request sets a limit. Default: 30 s, not counting a
+    /// restart delay. A limit that is set here includes it.
     ///
     /// A wait longer than the TTL and the restart delay outlasts a crashed holder or a restart of the nodes. A shorter
     /// one reports contention and outages sooner.
     pub fn wait(mut self, limit: Duration) -> Self {
-        self.config.wait = Wait::AtMost(limit);
+        self.config.wait = Some(Wait::AtMost(limit));
         self
     }
 
     /// Makes acquires wait without limit, unless their request sets one.
     pub fn wait_forever(mut self) -> Self {
-        self.config.wait = Wait::Unlimited;
+        self.config.wait = Some(Wait::Unlimited);
         self
     }
 
@@ -460,7 +461,7 @@ mod tests {
         let (least, most) = (millis(DEFAULT_RETRY_LEAST), millis(DEFAULT_RETRY_MOST));
         let rows = [
             format!("| `ttl` | {ttl} |"),
-            format!("| `wait`, `wait_forever` | {wait} |"),
+            format!("| `wait`, `wait_forever` | {wait}, not counting"),
             format!("| `retry_delay` | random, up to {least} at first, doubling to {most} |"),
             format!("| `connect_timeout` | {} |", seconds(DEFAULT_CONNECT_TIMEOUT)),
             "| `restart_delay`, `without_restart_delay` | the longest TTL of a request".to_owned(),

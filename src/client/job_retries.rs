@@ -18,7 +18,7 @@ pub(super) async fn acquire(
     outages: Wait,
 ) -> Result<Acquired, AcquireError> {
     let (clock, (least, most)) = (redlock.epochs.clock(), redlock.epochs.config().retry);
-    let mut retries = JobRetries::new(outages.deadline(clock.now()), Backoff::new(least, most));
+    let mut retries = JobRetries::new(outages, clock.now(), Backoff::new(least, most));
     loop {
         let error = match target.acquire(&redlock.epochs).await {
             Ok(acquired) => return Ok(acquired),

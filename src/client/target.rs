@@ -164,7 +164,7 @@ impl Target {
         let spec = Spec {
             target,
             terms,
-            wait: options.wait.unwrap_or(config.wait),
+            wait: options.wait.unwrap_or_else(|| config.wait()),
             queues: config.in_queue,
             backoff: Backoff::new(config.retry.0, config.retry.1),
             fenced: options.fenced,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::protocol::acquire::Wait;
 use crate::protocol::fencing::Retention;
+use crate::protocol::group::predecessor_wait;
 use crate::protocol::lease::Terms;
 use crate::protocol::message::{Key, RESERVED_SUFFIXES};
 use crate::protocol::quorum::Quorum;
@@ -66,7 +67,7 @@ pub(crate) struct Config {
     pub(crate) reply_timeout: Option<Duration>,
     pub(crate) connect_timeout: Option<Duration>,
     pub(crate) connection: ConnectionOptions,
-    pub(crate) wait: Wait,
+    pub(crate) wait: Option<Wait>,
     pub(crate) retry: (Duration, Duration),
     /// Whether waiters use the queue rather than random backoff.
     pub(crate) in_queue: bool,
@@ -115,7 +116,7 @@ impl Default for Config {
             reply_timeout: None,
             connect_timeout: None,
             connection: ConnectionOptions::default(),
-            wait: Wait::AtMost(DEFAULT_WAIT),
+            wait: None,
             retry: (DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST),
             in_queue: true,
             keeping: KeepAlive::default(),
@@ -146,6 +147,19 @@ impl Config {
         let checked = Ttl::new(delay, self.drift, delay);
         let checked = checked.map_err(|error| InvalidRequest::from_ttl(delay, error))?;
         Ok(Some(RestartDelay::new(checked, self.drift)))
+    }
+
+    /// How long a request waits unless it says otherwise. The default allows for two restart delays of a replicated group,
+    /// since the old primary's return can start the second.
+    pub(crate) fn wait(&self) -> Wait {
+        self.wait.unwrap_or_else(|| {
+            let delay = self.delay().ok().flatten();
+            let longest = delay.map(|delay| delay.min_age().saturating_add(predecessor_wait(self.drift)));
+            Wait::AfterDelay {
+                limit: DEFAULT_WAIT,
+                for_delays: longest.unwrap_or_default().saturating_mul(2),
+            }
+        })
     }
 
     /// The initial reply timeouts for this TTL, before they adapt to measured round trips.
@@ -294,7 +308,7 @@ mod tests {
         assert_eq!(config.check(three()), Ok(()));
         assert_eq!((terms.ttl.duration(), config.max_ttl()), (ms(10_000), ms(10_000)));
         assert_eq!((terms.timeouts.reply, terms.min_validity), (ms(200), ms(1_000)));
-        assert_eq!(config.wait, Wait::AtMost(ms(30_000)));
+        assert_eq!(config.wait(), Wait::AfterDelay { limit: ms(30_000), for_delays: ms(26_268) });
         assert_eq!(config.connect_timeout(), ms(1_000));
         assert_eq!(config.timeouts(ms(100)).reply, ms(10));
         assert_eq!(config.timeouts(ms(60_000)).reply, ms(500));

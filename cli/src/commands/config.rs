@@ -44,6 +44,7 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
     let ttl = config.ttl.unwrap_or(TTL);
     let wait = match config.wait(Default::default()) {
         Wait::AtMost(limit) => duration(limit),
+        Wait::Default => duration(crate::config::WAIT),
         Wait::No => "0".to_owned(),
         Wait::Forever => "forever".to_owned(),
     };

@@ -9,6 +9,8 @@ use redquorum::LockRequest;
 pub enum Wait {
     No,
     AtMost(Duration),
+    /// The library's default, which does not count a restart delay.
+    Default,
     Forever,
 }
 
@@ -17,6 +19,7 @@ impl Wait {
     pub fn of<G>(self, request: LockRequest<G>, began: Instant) -> LockRequest<G> {
         match self {
             Self::No => request.without_waiting(),
+            Self::Default => request,
             Self::Forever => request.wait_forever(),
             Self::AtMost(limit) => request.wait(limit.saturating_sub(began.elapsed())),
         }
@@ -26,7 +29,7 @@ impl Wait {
 // Not a doc comment, which clap would take for the description of the command.
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub struct WaitArgs {
-    /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or `forever` [default: 30s]
+    /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or `forever` [default: 30s, plus a restart delay]
     #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = parse_wait, default_value_if("nonblock", "true", "0"))]
     pub(super) wait: Option<Wait>,
 

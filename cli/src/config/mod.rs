@@ -25,7 +25,7 @@ use tls::Tls;
 
 /// The library's defaults.
 pub const TTL: Duration = Duration::from_secs(10);
-const WAIT: Duration = Duration::from_secs(30);
+pub const WAIT: Duration = Duration::from_secs(30);
 
 /// The nodes, and what was said about a client of them.
 #[derive(Clone)]
@@ -142,7 +142,7 @@ impl Config {
 
     /// How long to wait for a lock. A flag is stronger than the file.
     pub fn wait(&self, given: duration::WaitArgs) -> Wait {
-        given.wait.or(self.wait).unwrap_or(Wait::AtMost(WAIT))
+        given.wait.or(self.wait).unwrap_or(Wait::Default)
     }
 
     /// A client for locks with this TTL. If there is time to wait for the lock, there is time to wait for the nodes.
@@ -151,6 +151,7 @@ impl Config {
         let is_over = || match wait {
             Wait::No => true,
             Wait::AtMost(limit) => began.elapsed() >= limit,
+            Wait::Default => began.elapsed() >= WAIT,
             Wait::Forever => false,
         };
         match builder.clone().build().await {

@@ -339,7 +339,7 @@ impl OnceRequest {
     /// The lock; `None` if another client has it. Outages and split votes are waited out, as in any acquire.
     async fn unless_held(&self) -> Result<Option<LockGuard>, AcquireError> {
         let LockRequest { redlock, mut target, .. } = self.lock.clone().keep_alive();
-        let wait = target.options.wait.unwrap_or(redlock.epochs.config().wait);
+        let wait = target.options.wait.unwrap_or(redlock.epochs.config().wait());
         if !self.stands_by {
             target.options.wait.get_or_insert(Wait::No);
         }

@@ -37,6 +37,12 @@ pub enum Wait {
     No,
     /// At most this long.
     AtMost(Duration),
+    /// At most `limit`, counted from the end of a restart delay if the acquisition meets one. Delays add at most
+    /// `for_delays` in all, so that nodes that keep restarting cause an error at last.
+    AfterDelay {
+        limit: Duration,
+        for_delays: Duration,
+    },
     Unlimited,
 }
 
@@ -45,8 +51,18 @@ impl Wait {
     pub fn deadline(self, started: Instant) -> Instant {
         match self {
             Self::No => started,
-            Self::AtMost(limit) => started.after(limit),
+            Self::AtMost(limit) | Self::AfterDelay { limit, .. } => started.after(limit),
             Self::Unlimited => Instant::FAR_FUTURE,
+        }
+    }
+
+    /// The same, given that a restart delay is known to end at `delay_end`.
+    pub fn deadline_after(self, started: Instant, delay_end: Instant) -> Instant {
+        match self {
+            Self::AfterDelay { for_delays, .. } if delay_end != Instant::FAR_FUTURE => {
+                self.deadline(delay_end.clamp(started, started.after(for_delays)))
+            }
+            _ => self.deadline(started),
         }
     }
 }
@@ -207,6 +223,11 @@ impl Acquisition {
         self.started < self.deadline && self.deadline <= now
     }
 
+    /// When the wait ends. A restart delay may postpone it.
+    pub fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
     /// Whether no failure has been reported yet.
     pub fn is_first_attempt(&self) -> bool {
         self.last.is_none()
@@ -217,6 +238,7 @@ impl Acquisition {
         if self.state != State::Attempting {
             return;
         }
+        self.allow_for_delay(failed.failure);
         let (is_final, contended) = (failed.is_final(), failed.failure == Failure::Contended);
         self.last = Some(Box::new(failed));
         if is_final || self.wait == Wait::No {
@@ -244,6 +266,7 @@ impl Acquisition {
         if self.state != State::Queueing {
             return;
         }
+        self.allow_for_delay(failed.failure);
         let (is_final, failure) = (failed.is_final(), failed.failure);
         self.last = Some(Box::new(failed));
         if is_final {
@@ -282,6 +305,9 @@ impl Acquisition {
     /// rechecks the availability. It fails immediately if the first check shows that the delay will outlast the wait.
     pub fn handle_availability(&mut self, availability: Availability, random: u64, now: Instant) {
         let State::CheckingAvailability { again, queued } = self.state else { return };
+        if let Availability::Surely(until) = availability {
+            self.allow_for_delay(Failure::TooYoung { until });
+        }
         let until = match availability {
             Availability::Open if again && queued => return self.state = State::Queueing,
             Availability::Open if again => return self.state = State::Attempting,
@@ -323,6 +349,12 @@ impl Acquisition {
         let holder = self.holder.and_then(|(node, holder)| Some((node, holder?)));
         let holder = holder.filter(|_| waited.is_some() && last.failure == Failure::Contended);
         End { last, waited, holder }
+    }
+
+    fn allow_for_delay(&mut self, failure: Failure) {
+        if let Failure::TooYoung { until } = failure {
+            self.deadline = self.deadline.max(self.wait.deadline_after(self.started, until));
+        }
     }
 
     /// Waits outside the queue: for the restart delay, or with backoff.

@@ -356,6 +356,22 @@ fn a_restart_delay_that_outlasts_the_wait_fails_at_once() {
     assert_eq!(slept(&acquisition, at(1_002)), RECHECK_INTERVAL);
 }
 
+#[test]
+fn the_default_wait_counts_from_the_end_of_a_restart_delay() {
+    let wait = Wait::AfterDelay { limit: ms(5_000), for_delays: ms(20_000) };
+    let mut acquisition = begun(Rules { wait, ..rules() });
+    acquisition.handle_failure(young(), 0, at(1_002));
+    assert_eq!(acquisition.deadline(), at(8_000));
+
+    for (delay_end, deadline) in [(12_000, 17_000), (11_000, 17_000), (99_000, 26_000)] {
+        acquisition.handle_availability(Availability::Surely(at(delay_end)), 0, at(1_002));
+        assert_eq!(acquisition.deadline(), at(deadline));
+        let Step::Sleep(until) = acquisition.step() else { panic!("{:?}", acquisition.step()) };
+        acquisition.handle_timeout(until);
+    }
+    assert_eq!(wait.deadline_after(at(0), Instant::FAR_FUTURE), at(5_000), "its end is not known");
+}
+
 /// During the restart delay, availability is rechecked at least every 250 ms. Only the first check can fail early.
 #[test]
 fn availability_is_rechecked_during_the_restart_delay() {

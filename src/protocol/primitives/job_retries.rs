@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::holder::Occupancy;
+use crate::protocol::acquire::Wait;
 use crate::protocol::backoff::{Backoff, RetryReason};
 use crate::protocol::time::Instant;
 
@@ -24,15 +25,17 @@ pub enum Cause {
 /// The retries of one request.
 #[derive(Clone, Debug)]
 pub struct JobRetries {
+    wait: Wait,
+    started: Instant,
     deadline: Instant,
     backoff: Backoff,
     splits: u32,
 }
 
 impl JobRetries {
-    /// Outages and split votes are retried until `deadline`.
-    pub fn new(deadline: Instant, backoff: Backoff) -> Self {
-        Self { deadline, backoff, splits: 0 }
+    /// Outages and split votes are retried until `wait` is over.
+    pub fn new(wait: Wait, started: Instant, backoff: Backoff) -> Self {
+        Self { wait, started, deadline: wait.deadline(started), backoff, splits: 0 }
     }
 
     /// The pause before the next attempt; `None` to give up.
@@ -43,7 +46,13 @@ impl JobRetries {
                 self.splits = self.splits.saturating_add(1);
                 self.splits <= SPLIT_RETRIES || now < self.deadline
             }
-            Cause::Outage(lasts) => now.after(*lasts) < self.deadline,
+            Cause::Outage(lasts) => {
+                let end = now.after(*lasts);
+                if end > now {
+                    self.deadline = self.deadline.max(self.wait.deadline_after(self.started, end));
+                }
+                end < self.deadline
+            }
         };
         retries.then(|| self.backoff.next(RetryReason::Unavailable, random))
     }

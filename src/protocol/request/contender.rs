@@ -100,6 +100,10 @@ impl Contender {
         self.acquisition.step() == Step::Fail
     }
 
+    pub(super) fn deadline(&self) -> Instant {
+        self.acquisition.deadline()
+    }
+
     pub(super) fn waiter(&self) -> Option<&Waiter> {
         self.queued.as_ref().map(|queued| &queued.waiter)
     }

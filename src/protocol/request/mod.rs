@@ -245,6 +245,10 @@ impl Request {
                 if self.spec.target.leases() == 1 {
                     return self.phase = Phase::Acquired;
                 }
+                // A restart delay that has postponed this key's deadline does so for the following keys.
+                if contender.deadline() > self.spec.wait.deadline(self.started).max(host.now()) {
+                    self.spec.wait = Wait::AtMost(contender.deadline().since(self.started));
+                }
                 let random = host.random() as u32;
                 if let Some(lease) = host.lease(index) {
                     let renewal = Renewal::new(lease, lease.longest(), random);
