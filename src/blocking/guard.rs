@@ -180,6 +180,11 @@ impl LockGuard {
         self.inner.report()
     }
 
+    /// See [`crate::LockGuard::extension_failure`]. Does not block.
+    pub fn extension_failure(&self) -> Option<String> {
+        self.inner.extension_failure()
+    }
+
     /// Converts the guard into [`LockParts`] without releasing the lock, so that another process can resume it. Blocks
     /// for up to one reply timeout. See [`redquorum::LockGuard::into_parts`](crate::LockGuard::into_parts).
     ///

@@ -162,6 +162,25 @@ impl LockGuard {
         Report::new(&self.round(), &self.shared.nodes)
     }
 
+    /// Why the latest extension failed or is overdue, such as a failover or a missing replica. `None` if it succeeded. The
+    /// text is for people, and has no addresses.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let lost = guard.lost().await;
+    /// println!("{lost}: {}", guard.extension_failure().unwrap_or_default());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn extension_failure(&self) -> Option<String> {
+        self.with_driver(Driver::extension_failure)?
+    }
+
+    fn extension_report(&self) -> Report {
+        self.report().of_an_extension().with_hint(self.extension_failure())
+    }
+
     fn round(&self) -> Round {
         self.lease
             .with_driver(Driver::round)
@@ -245,15 +264,15 @@ impl LockGuard {
                 Err(ExtendError::Unconfirmed {
                     key,
                     remaining: self.remaining(),
-                    report: self.report().of_an_extension(),
+                    report: self.extension_report(),
                 })
             }
             Err(NotExtended::Lost) => {
-                tracing::warn!(%key, "lock lost: too few nodes still hold its key");
-                Err(ExtendError::Lost { key, report: self.report().of_an_extension() })
+                tracing::warn!(%key, cause = self.extension_failure(), "lock lost: too few nodes still hold its key");
+                Err(ExtendError::Lost { key, report: self.extension_report() })
             }
             Err(NotExtended::Expired) => {
-                tracing::warn!(%key, "lock lost: it expired before it was extended");
+                tracing::warn!(%key, cause = self.extension_failure(), "lock lost: it expired before it was extended");
                 Err(ExtendError::Expired { key })
             }
         }

@@ -17,6 +17,7 @@ pub mod in_doubt;
 pub mod lease;
 pub mod lists_in_use;
 pub mod message;
+pub mod obstacle;
 mod per_node;
 pub mod primitives;
 pub mod quorum;

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use crate::protocol::group::CONFIRM_INTERVAL;
 use crate::protocol::lease::{Event, Lease, NotExtended};
 use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
@@ -12,6 +13,13 @@ use crate::protocol::validity::Ttl;
 
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
 pub const INTERVAL_DIVISOR: u32 = 3;
+
+/// On a single replicated group no extension counts during a failover, so a lease should enter it with most of its validity.
+/// There an extension is due after TTL / this, but no more often than the group is confirmed.
+const GROUP_INTERVAL_DIVISOR: u32 = 10;
+
+/// The most leases of a client that get the shorter interval, which therefore costs about this many extensions a second.
+pub const MAX_HASTENED: usize = 1_000;
 
 /// An extension is brought forward at random by up to interval / this, so that leases that were acquired together spread
 /// out.
@@ -97,6 +105,14 @@ impl Renewal {
         self.renews && lease.validity().is_some_and(|validity| validity.until() < lease.limit())
     }
 
+    /// Brings the next extension forward, for a lease on a single replicated group whose client renews `leases` in all. Call
+    /// it after the lease was acquired or extended.
+    pub fn hasten(&mut self, lease: &Lease, leases: usize, random: u32) {
+        if leases <= MAX_HASTENED {
+            self.schedule.hasten(lease.round().started(), random);
+        }
+    }
+
     /// The holder asks for an extension to `ttl` now. [`Renewal::handle_event`] tells which event answers it.
     pub fn request(&mut self, ttl: Ttl) {
         self.explicit = Some(Explicit::Wanted(ttl));
@@ -180,6 +196,11 @@ impl Schedule {
         *self = Self::new(self.ttl, started.min(until.before(self.ttl.duration())), random);
     }
 
+    fn hasten(&mut self, started: Instant, random: u32) {
+        let interval = (self.ttl.duration() / GROUP_INTERVAL_DIVISOR).max(CONFIRM_INTERVAL);
+        self.due = self.due.min(started.after(interval - share(interval / JITTER_DIVISOR, random)));
+    }
+
     fn unconfirmed(&mut self, now: Instant, random: u32) {
         let pause = self.ttl.duration() / RETRY_DIVISOR;
         self.due = now.after((pause / 2 + share(pause, random)).max(MIN_PAUSE));
@@ -216,6 +237,15 @@ mod tests {
         let mut keep = Schedule::new(ttl(9_000), at(500), 0);
         keep.extended(at(3_400), at(12_400), u32::MAX / 2);
         assert!(keep.due > at(5_890) && keep.due < at(5_910), "{:?}", keep.due);
+    }
+
+    #[test]
+    fn a_single_group_is_due_at_a_tenth_of_the_ttl_but_not_within_a_second() {
+        for (millis, due) in [(30_000, 3_000), (10_000, 1_000), (6_000, 1_000), (900, 300)] {
+            let mut schedule = Schedule::new(ttl(millis), at(0), 0);
+            schedule.hasten(at(0), 0);
+            assert_eq!(schedule.due, at(due), "{millis}");
+        }
     }
 
     /// Repeated explicit extensions to less than the TTL do not postpone the automatic one.

@@ -21,8 +21,10 @@ use super::timer::Timer;
 use crate::clock::Clock;
 use crate::metrics;
 use crate::node::Outgoing;
-use crate::protocol::lease::{End, Event, Lease};
-use crate::protocol::round::Round;
+use crate::protocol::lease::{End, Event, Lease, NotExtended};
+use crate::protocol::obstacle::Obstacle;
+use crate::protocol::quorum::NodeId;
+use crate::protocol::round::{Round, Verdict};
 use crate::protocol::time::Instant;
 use crate::registry::{Answers, Listening, Mailbox};
 use crate::runtime::shared::{Counted, Shared};
@@ -45,6 +47,8 @@ pub(crate) struct Driver {
     /// Makes `close` wait for the lease.
     counted: Option<Counted>,
     is_registered: bool,
+    /// Why the last extension failed.
+    obstacle: Option<Obstacle>,
 }
 
 impl Driver {
@@ -61,6 +65,7 @@ impl Driver {
             is_renewed,
             counted,
             is_registered,
+            obstacle: None,
             shared,
         }
     }
@@ -114,6 +119,19 @@ impl Driver {
         round
     }
 
+    pub(crate) fn is_on_single_group(&self) -> bool {
+        self.shared.nodes.len() == 1 && self.shared.node_table.needs_confirmation(NodeId::new(0))
+    }
+
+    /// Why the last extension failed, or the present one is overdue.
+    pub(crate) fn extension_failure(&self) -> Option<String> {
+        let round = self.lease.round();
+        let waited = self.shared.clock.now().since(round.started());
+        let is_overdue = round.verdict() == Verdict::Pending && waited > self.shared.timeouts().reply;
+        let obstacle = self.obstacle.or_else(|| Obstacle::of(round).filter(|_| is_overdue))?;
+        Some(super::cause::describe(obstacle, &self.shared))
+    }
+
     /// The lease's validity, as published to its guard and watchers.
     pub(crate) fn watched(&self) -> &Arc<Watched> {
         &self.watched
@@ -157,7 +175,13 @@ impl Driver {
         let event = self.lease.poll_event()?;
         self.hold.happened(event, || self.shared.clock.now());
         match event {
-            Event::Extended(_) => self.publish(),
+            Event::Extended(_) => {
+                self.obstacle = None;
+                self.publish();
+            }
+            Event::NotExtended(NotExtended::Unconfirmed | NotExtended::Lost) => {
+                self.obstacle = Obstacle::of(self.lease.round());
+            }
             // Retire the owner even if no undo was sent: its waiter continues with a new one (rule 2).
             Event::Failed(_) if self.lease.end().is_some() => {
                 self.mailbox().end();

@@ -2,6 +2,7 @@
 
 pub(crate) mod acquire;
 pub(crate) mod broadcast;
+pub(crate) mod cause;
 mod data_loss;
 pub(crate) mod driver;
 pub(crate) mod gate;

@@ -1,6 +1,6 @@
 //! Turns the library's errors into exit codes, messages and advice.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redquorum::{
     AcquireError, BuildError, InvalidRequest, ListError, Outcome, Redlock, ReleaseError, Report, RevokeError,
@@ -74,9 +74,22 @@ fn metadata(lock: Option<LockView>) -> String {
 impl From<AcquireError> for Failure {
     fn from(error: AcquireError) -> Self {
         let (code, kind, next) = classify(&error);
+        let next = match remaining_delay(&error) {
+            // A second more, since the end of a delay is an estimate.
+            Some(left) => next.replace("with --wait", &format!("with --wait {}s", left.as_secs() + 2)),
+            None => next.to_owned(),
+        };
         let what = with_flag_names(&strip_errno(&summarize(&error)));
         let nodes = error.report().cloned().map(Box::new);
         Self { nodes, ..Self::new(code, kind, what).next(next) }
+    }
+}
+
+fn remaining_delay(error: &AcquireError) -> Option<Duration> {
+    match error {
+        AcquireError::TimedOut { last, .. } => remaining_delay(last),
+        AcquireError::NodesTooYoung { remaining, .. } => *remaining,
+        _ => None,
     }
 }
 
@@ -90,11 +103,7 @@ fn summarize(error: &AcquireError) -> String {
             format!("{error}; {}", node_errors(report, false).join("; "))
         }
         AcquireError::NodesTooYoung { report, .. } => {
-            // The library's advice names its own API.
-            let text = error.to_string();
-            let cause = text.rsplit_once(". Wait").map_or(&*text, |(cause, _)| cause);
-            let all = [vec![cause.to_owned()], node_errors(report, true)].concat();
-            all.join("; ")
+            [vec![error.to_string()], node_errors(report, true)].concat().join("; ")
         }
         AcquireError::Held { report, .. } => {
             let text = error.to_string();
@@ -139,10 +148,12 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
             "attempts_exhausted",
             "check what that attempt did; --again runs the job once more (name a past period with --once)",
         ),
-        // The message has the cure.
-        AcquireError::NodesTooYoung { report, .. } if report.hint().is_some() => {
-            (NO_QUORUM, "too_young", CHECK_NODES)
-        }
+        // The message has the cause, and `--no-restart-delay` would be no cure for it.
+        AcquireError::NodesTooYoung { report, .. } if report.hint().is_some() => (
+            NO_QUORUM,
+            "too_young",
+            "wait for the restart delay with --wait; `redquorum doctor` checks each node",
+        ),
         AcquireError::NodesTooYoung { report, .. } if !node_errors(report, true).is_empty() => (
             NO_QUORUM,
             "too_young",

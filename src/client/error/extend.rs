@@ -59,10 +59,12 @@ impl fmt::Display for ExtendError {
                     f,
                     "lock \"{key}\" not extended, too few nodes confirmed; it is still held for {remaining:.1?}"
                 )?;
+                report.hint().map_or(Ok(()), |hint| write!(f, "; {hint}"))?;
                 with_answers(f, Some(report))
             }
             Self::Lost { key, report } => {
                 write!(f, "lock \"{key}\" is lost: too few nodes still hold its key")?;
+                report.hint().map_or(Ok(()), |hint| write!(f, "; {hint}"))?;
                 with_answers(f, Some(report))
             }
             Self::Expired { key } => write!(f, "lock \"{key}\" expired before it was extended"),

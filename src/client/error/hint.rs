@@ -5,33 +5,46 @@ use std::time::Duration;
 use crate::protocol::acquire::Failed;
 use crate::protocol::group::CONFIRMATION_VALIDITY;
 use crate::protocol::lease::{Failure, Terms};
+use crate::protocol::obstacle::{Kind, Obstacle};
 use crate::protocol::restart::{Eligibility, Evidence};
+use crate::runtime::cause;
 use crate::runtime::shared::Shared;
 
 /// A clause for the error's message, without addresses.
 pub(super) fn of(failed: &Failed, terms: &Terms, shared: &Shared) -> Option<String> {
-    if let Some(hint) = group(failed, shared) {
-        return Some(hint);
-    }
     match failed.failure {
-        Failure::TooYoung { .. } => restart_delay(failed, shared),
-        Failure::Unavailable if !failed.round.timed_out().is_empty() => distance(failed, terms, shared),
+        Failure::TooYoung { .. } => new_term(failed, shared).or_else(|| restart_delay(failed, shared)),
+        Failure::Unavailable if failed.round.timed_out().is_empty() => refusal(failed, shared),
+        Failure::Unavailable => refusal(failed, shared).or_else(|| distance(failed, terms, shared)),
         Failure::Exhausted { .. } => distance(failed, terms, shared),
-        Failure::Unavailable | Failure::Contended => None,
+        Failure::Contended => None,
     }
 }
 
-/// Why a replicated group did not vote, if one did not.
-fn group(failed: &Failed, shared: &Shared) -> Option<String> {
-    let table = &shared.node_table;
-    shared.quorum.all().find_map(|node| match (failed.failure, table.last_eligibility(node)) {
-        (Failure::Unavailable, _) => Some(format!("{node} is not confirmed: {}", table.group(node).unconfirmed?)),
-        (Failure::TooYoung { .. }, Eligibility::Confirmed { from, .. }) if from > failed.round.started() => Some(format!(
-            "{node} is a replicated group, which waits for the delay plus {} s after its first use and after each failover",
-            CONFIRMATION_VALIDITY.as_secs()
-        )),
-        _ => None,
-    })
+/// Why a node did not vote, unless the error already says as much.
+fn refusal(failed: &Failed, shared: &Shared) -> Option<String> {
+    let has_reached = |node| shared.node_table.server_info(node).scripts.is_some();
+    let obstacle = Obstacle::of(&failed.round).filter(|obstacle| match obstacle.kind {
+        Kind::KeyMissing | Kind::TooYoung => false,
+        // A group that this client has never reached may well be misconfigured.
+        Kind::Unreachable => {
+            shared.node_table.needs_confirmation(obstacle.node) && has_reached(obstacle.node)
+        }
+        _ => true,
+    });
+    Some(cause::describe(obstacle?, shared))
+}
+
+fn new_term(failed: &Failed, shared: &Shared) -> Option<String> {
+    let node = shared.quorum.all().find(|node| {
+        let eligibility = shared.node_table.last_eligibility(*node);
+        matches!(eligibility, Eligibility::Confirmed { from, .. } if from > failed.round.started())
+    })?;
+    Some(format!(
+        "{node} is a replicated group, which waits for the delay plus {} s after its first use, a failover, or a time \
+         without replicas",
+        CONFIRMATION_VALIDITY.as_secs()
+    ))
 }
 
 fn distance(failed: &Failed, terms: &Terms, shared: &Shared) -> Option<String> {

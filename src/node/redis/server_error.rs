@@ -9,7 +9,12 @@ use crate::protocol::message::ServerMessage;
 /// What an error of a connection or of a server says, fit to be shown.
 pub(super) fn describe(error: &RedisError, address: &Address) -> ServerMessage {
     // Redacted first: shortening may cut through a long token.
-    shown(&address.redact(&ServerError::of(error).map_or_else(|| error.to_string(), |error| error.text())))
+    shown(
+        &address.redact(
+            &ServerError::of(error)
+                .map_or_else(|| error.to_string(), |error| error.text(address.topology().is_cluster())),
+        ),
+    )
 }
 
 /// An answer of the server, an error of the server, or the end of the connection.
@@ -50,21 +55,25 @@ impl ServerError {
     /// The same error, whose message does not show this node's password. Code and detail stay: what they mean must not depend
     /// on the password.
     pub(super) fn without_password(self, address: &Address) -> Self {
-        let shown = address.has_password().then(|| shown(&address.redact(&self.text())));
+        let is_cluster = address.topology().is_cluster();
+        let shown =
+            (is_cluster || address.has_password()).then(|| shown(&address.redact(&self.text(is_cluster))));
         Self { shown, ..self }
     }
 
     /// The error in one line of bounded length, whatever the server sent.
     pub(super) fn message(&self) -> ServerMessage {
-        self.shown.clone().unwrap_or_else(|| shown(&self.text()))
+        self.shown.clone().unwrap_or_else(|| shown(&self.text(false)))
     }
 
-    fn text(&self) -> String {
+    /// `is_cluster` says whether the node has a cluster address.
+    fn text(&self, is_cluster: bool) -> String {
         let separator = if self.detail.is_empty() { "" } else { " " };
         let cause = match self.code.as_str() {
-            "MOVED" | "ASK" => {
+            "MOVED" if !is_cluster => {
                 " (Redis Cluster redirect: a sharded cluster needs a redis+cluster:// address, and a prefix with a hash tag)"
             }
+            "ASK" => " (the slot is migrating; `redis-cli --cluster fix` ends a stuck migration)",
             _ => "",
         };
         [self.code.as_str(), separator, self.detail.as_str(), cause].concat()

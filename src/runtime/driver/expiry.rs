@@ -21,7 +21,7 @@ impl Driver {
     pub(super) fn report_lapse(&self, why: Lost) {
         let (key, now) = (self.lease.key(), self.shared.clock.now());
         if self.is_renewed == Some(true) {
-            return tracing::warn!(%key, %why, "auto-renewed lock lost");
+            return tracing::warn!(%key, %why, cause = self.extension_failure(), "auto-renewed lock lost");
         }
         let silence = |until| (now.as_nanos() >= until).then(|| now.after(WARNING_INTERVAL).as_nanos());
         if self.shared.next_expiry_warning.fetch_update(Ordering::Relaxed, Ordering::Relaxed, silence).is_ok()

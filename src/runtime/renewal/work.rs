@@ -106,9 +106,10 @@ fn log(event: Event, driver: &Driver, now: Instant) {
         }
         Event::NotExtended(NotExtended::Lost | NotExtended::Expired) => {
             let why = driver.watched().lost_by(now).unwrap_or(Lost::Expired);
+            let cause = driver.extension_failure();
             match driver.is_renewed {
-                Some(false) => tracing::warn!(%key, %why, "lock lost after a node lost data"),
-                _ => tracing::warn!(%key, %why, "kept lock lost"),
+                Some(false) => tracing::warn!(%key, %why, cause, "lock lost after a node lost data"),
+                _ => tracing::warn!(%key, %why, cause, "kept lock lost"),
             }
         }
         _ => {}
@@ -118,7 +119,10 @@ fn log(event: Event, driver: &Driver, now: Instant) {
 impl Work {
     fn take_order(&mut self, order: Order) {
         match order {
-            Order::Renew { slot, schedule } => {
+            Order::Renew { slot, mut schedule } => {
+                if let Some(driver) = slot.lock().as_ref().filter(|driver| driver.is_on_single_group()) {
+                    schedule.hasten(driver.lease(), self.leases.len() + 1, random());
+                }
                 let id = slot.id;
                 self.leases.insert(id, Renewing { slot, schedule, waits_for: Due::Nothing });
                 if self.closed {
@@ -227,6 +231,7 @@ impl Work {
 
     /// Handles a lease's replies and its event, and reschedules it.
     fn process(&mut self, id: LeaseId) {
+        let leases = self.leases.len();
         let Some(Renewing { slot, schedule, .. }) = self.leases.get_mut(&id) else { return };
         let waits_for = slot.lock().as_mut().map_or(Due::Nothing, |driver| {
             let waker = Waker::from(Arc::new(ReplyWaker(id, self.replied.clone())));
@@ -242,6 +247,9 @@ impl Work {
                     && let Some(result_sender) = self.result_senders.remove(&id)
                 {
                     let _ = result_sender.send(event);
+                }
+                if matches!(event, Event::Extended(_)) && driver.is_on_single_group() {
+                    schedule.hasten(driver.lease(), leases, random());
                 }
             }
             driver.free_mailbox();

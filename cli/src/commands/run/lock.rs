@@ -129,6 +129,12 @@ impl Lock {
         self.locks().iter().map(LockGuard::remaining).min().unwrap_or_default()
     }
 
+    /// `reason`, followed by why an extension has failed if that is known.
+    pub fn with_cause(&self, reason: &str) -> String {
+        let cause = self.locks().iter().find_map(LockGuard::extension_failure);
+        cause.map_or_else(|| reason.to_owned(), |cause| format!("{reason}: {cause}"))
+    }
+
     pub fn is_valid(&self) -> bool {
         !self.remaining().is_zero()
     }

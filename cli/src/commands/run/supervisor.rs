@@ -216,7 +216,7 @@ impl<'a> Supervisor<'a> {
         }
         if self.job.deadlines.stop_at(self.until) <= now {
             self.request_stop(StopReason::Lock {
-                reason: "it cannot be extended".to_owned(),
+                reason: self.lock.with_cause("it cannot be extended"),
                 next: AFTER_OUTAGE,
             });
         } else if self.limit <= now {
@@ -259,7 +259,10 @@ impl<'a> Supervisor<'a> {
                         Lost::Forgotten => AFTER_FORGETTING,
                         _ => AFTER_OUTAGE,
                     };
-                    self.request_stop(StopReason::Lock { reason: reason.to_string(), next });
+                    self.request_stop(StopReason::Lock {
+                        reason: self.lock.with_cause(&reason.to_string()),
+                        next,
+                    });
                 }
                 None
             }

@@ -1,0 +1,96 @@
+//! The likely cause of a failed round, for error messages and logs. No decision depends on it.
+
+use crate::protocol::message::{NotSent, Reply, Uncounted, Unknown};
+use crate::protocol::quorum::NodeId;
+use crate::protocol::round::Round;
+
+/// Why one node did not vote.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Obstacle {
+    pub node: NodeId,
+    pub kind: Kind,
+}
+
+/// The most telling kinds come first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Kind {
+    KeyMissing,
+    Full,
+    SlotMigrating,
+    ClusterDown,
+    /// `min-replicas-to-write` is not met.
+    WritesNeedReplicas,
+    Unconfirmed,
+    /// The node's restart delay or new term.
+    TooYoung,
+    Demoted,
+    Unreachable,
+}
+
+impl Obstacle {
+    /// The most telling obstacle in a round. A node that has not replied counts as unreachable.
+    pub fn of(round: &Round) -> Option<Self> {
+        let obstacle = |(node, reply): (NodeId, Option<&Reply>)| {
+            Some(Self { node, kind: reply.map_or(Some(Kind::Unreachable), Kind::of_reply)? })
+        };
+        let replies = round.quorum().all().zip(round.votes().map(|vote| vote.reply));
+        let is_denied = !round.quorum().is_reached_without(round.denied());
+        let obstacles = replies.filter_map(obstacle);
+        obstacles.filter(|it| is_denied || it.kind != Kind::KeyMissing).min_by_key(|it| it.kind)
+    }
+}
+
+impl Kind {
+    fn of_reply(reply: &Reply) -> Option<Self> {
+        match reply {
+            Reply::Absent | Reply::NotOurs => Some(Self::KeyMissing),
+            Reply::Uncounted(Uncounted::Unconfirmed) => Some(Self::Unconfirmed),
+            Reply::Uncounted(Uncounted::TooYoung { .. }) => Some(Self::TooYoung),
+            Reply::Uncounted(Uncounted::Replica) => Some(Self::Demoted),
+            Reply::Refused(message) | Reply::Unknown(Unknown::Error(message)) => Self::of_message(message),
+            Reply::NotSent(NotSent::Down(message)) | Reply::Unknown(Unknown::ConnectionLost(message)) => {
+                Self::of_message(message).or(Some(Self::Unreachable))
+            }
+            Reply::NotSent(NotSent::Suspect) | Reply::Unknown(Unknown::Timeout(_)) => Some(Self::Unreachable),
+            _ => None,
+        }
+    }
+
+    /// Finds a server's error code in a message, which may quote it from a failed handshake or confirmation.
+    pub fn of_message(message: &str) -> Option<Self> {
+        message.split(' ').find_map(|word| match word {
+            "OOM" => Some(Self::Full),
+            "ASK" | "TRYAGAIN" => Some(Self::SlotMigrating),
+            "CLUSTERDOWN" => Some(Self::ClusterDown),
+            "NOREPLICAS" => Some(Self::WritesNeedReplicas),
+            "READONLY" => Some(Self::Demoted),
+            _ => None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::fixtures::at;
+    use crate::protocol::quorum::Quorum;
+
+    #[test]
+    fn the_most_telling_reply_is_the_obstacle() {
+        let down = |why: &str| Reply::NotSent(NotSent::Down(why.into()));
+        let full = Reply::Refused("OOM command not allowed".into());
+        for (replies, expected) in [
+            (vec![Reply::Granted, Reply::Granted, Reply::Granted], None),
+            (vec![Reply::Granted], Some((1, Kind::Unreachable))),
+            (vec![down("refused"), Reply::Absent, full], Some((2, Kind::Full))),
+            (vec![down("refused"), Reply::Absent, Reply::Absent], Some((1, Kind::KeyMissing))),
+            (vec![down("primary a:1: ASK 7 b:1")], Some((0, Kind::SlotMigrating))),
+        ] {
+            let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
+            for (node, reply) in replies.iter().enumerate() {
+                round.record(NodeId::new(node), reply.clone(), at(1));
+            }
+            assert_eq!(Obstacle::of(&round).map(|it| (it.node.index(), it.kind)), expected, "{replies:?}");
+        }
+    }
+}

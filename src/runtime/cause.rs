@@ -1,0 +1,48 @@
+//! Words an [`Obstacle`], with what the client knows of the node. The text has no addresses.
+
+use crate::protocol::group::CONFIRMATION_VALIDITY;
+use crate::protocol::obstacle::{Kind, Obstacle};
+use crate::protocol::restart::Evidence;
+use crate::runtime::shared::Shared;
+
+/// A clause that begins with the node's name.
+pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> String {
+    let group = shared.node_table.group(node);
+    // An unconfirmed primary may be silent, or refuse the confirmation's own commands.
+    let unconfirmed = group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
+    let quoted = unconfirmed.as_deref().and_then(Kind::of_message);
+    let is_delayed = shared.node_table.last_eligibility(node).objection(shared.clock.now()).is_some();
+    let evidence = shared.node_table.server_info(node).delayed_by.filter(|_| is_delayed);
+    let has_failed_over =
+        group.is_group && matches!(evidence, Some(Evidence::Replaced | Evidence::RoleChanged));
+    let cause = match (quoted.unwrap_or(kind), unconfirmed, evidence) {
+        (Kind::Full, ..) => "is full: free memory on it, or raise maxmemory",
+        (Kind::SlotMigrating, ..) => {
+            "is migrating the locks' slot to another shard: if that is stuck, run `redis-cli --cluster fix`"
+        }
+        (Kind::ClusterDown, ..) => {
+            "is in a cluster that is down: with cluster-require-full-coverage yes, any failed shard causes that"
+        }
+        (Kind::WritesNeedReplicas, ..) => "has fewer replicas than its min-replicas-to-write",
+        (Kind::Demoted, ..) => "has become a replica, as after a failover",
+        (Kind::KeyMissing, ..) if has_failed_over => "has failed over, and its new primary lacks the key",
+        (Kind::KeyMissing, _, Some(evidence)) => return format!("{node} has lost the key, since {evidence}"),
+        (Kind::KeyMissing, _, None) => "no longer has the key",
+        (Kind::TooYoung, ..) if group.is_group => {
+            let event =
+                if has_failed_over { "has failed over" } else { "has failed over or regained its replicas" };
+            let seconds = CONFIRMATION_VALIDITY.as_secs();
+            return format!("{node} {event}, and extends no lock for at least {seconds} s afterwards");
+        }
+        (Kind::TooYoung, ..) => "is in its restart delay",
+        (Kind::Unconfirmed | Kind::Unreachable, Some(why), _) => {
+            return format!("{node} is not confirmed: {why}");
+        }
+        (Kind::Unconfirmed, None, _) => "is not confirmed: a replica is missing, or a failover is under way",
+        (Kind::Unreachable, None, _) if group.is_group => {
+            "has no reachable primary, and no failover has finished yet"
+        }
+        (Kind::Unreachable, None, _) => "does not reply",
+    };
+    format!("{node} {cause}")
+}
