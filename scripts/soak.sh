@@ -33,9 +33,19 @@ step_storm() { REDQUORUM_STORM_SECONDS=$(scaled 3600 90) tests --test torture --
 step_reconfiguration() { REDQUORUM_STORM_SECONDS=$(scaled 600 90) tests --test torture -- --ignored nodes_change; }
 step_sentinel() { REDQUORUM_STORM_SECONDS=$(scaled 600 30) tests --test torture -- --ignored sentinel_group; }
 step_failover() { tests --test servers -- --ignored failover::; }
-step_checker() { tests --test protocol -- --ignored checker::; }
+step_checker() { tests --test protocol -- --ignored checker:: groups::; }
 step_loom() { LOOM_MAX_PREEMPTIONS=$(scaled 4 3) tests --test loom --; }
-step_cli() { tests --test cli -- --ignored; }
+step_cli() { tests --test cli -- --ignored --skip drills::; }
+# The drills mostly wait, so each round runs them side by side.
+step_drills() {
+    local server
+    for server in "$(scripts/servers.sh default)" "$(scripts/servers.sh valkey)"; do
+        for _ in $(seq "$(scaled 20 1)"); do
+            REDQUORUM_REDIS_SERVER=$server cargo test --locked --profile "$profile" --workspace --all-features --test cli -- \
+                --include-ignored --test-threads 16 drills::
+        done
+    done
+}
 step_servers() {
     tests --test servers -- --ignored credentials:: renewal:: wall_clock:: crowds:: leftovers:: queue:: max_clients:: resources::
 }
@@ -52,7 +62,7 @@ step_containers() {
         "cargo test --locked --profile $profile --workspace --all-features --test torture -- --ignored containers --nocapture"
 }
 
-[ $# != 0 ] || set -- storm reconfiguration sentinel failover checker loom cli servers no_scripts signals hostile lua \
+[ $# != 0 ] || set -- storm reconfiguration sentinel failover drills checker loom cli servers no_scripts signals hostile lua \
     config_files containers
 scripts/servers.sh matrix >/dev/null
 scripts/faketime.sh >/dev/null

@@ -9,6 +9,7 @@ mod demo;
 mod doctor;
 mod doctor_fixes;
 mod documentation;
+mod drills;
 mod general;
 mod group_doctor;
 mod groups;

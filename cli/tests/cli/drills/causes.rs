@@ -1,0 +1,76 @@
+//! Events that a default job cannot survive. Whoever loses a lock or is refused one learns the cause.
+
+use harness::{Group, Sharded};
+
+use super::Drill;
+use crate::support::{code, err};
+
+impl Drill {
+    #[track_caller]
+    fn assert_all_learn(self, cause: &str, cause_for_cron: &str) -> String {
+        let Self { job, service, nodes, flags, .. } = self;
+        let job = job.end();
+        let stopped = err(&job).lines().find(|line| line.contains("was lost")).map(str::to_owned);
+        assert!(code(&job) == 76 && stopped.is_some_and(|line| line.contains(cause)), "{}", err(&job));
+        let refusal = service.take_refusals().pop().expect("a refusal");
+        assert!(refusal.contains(cause), "{refusal}");
+        let cron = super::cron(&nodes, &flags, &["--wait", "1s"]);
+        assert!(code(&cron) == 69 && err(&cron).contains(cause_for_cron), "{}", err(&cron));
+        [err(&job), refusal, err(&cron)].concat()
+    }
+}
+
+#[test]
+fn a_missing_replica() {
+    let group = Group::with_defaults(2, 0);
+    let drill = Drill::start(vec![format!("{}?confirm=1", group[0].url())]);
+    group[1].kill9();
+    drill.assert_all_learn("a replica is missing", "a replica is missing");
+}
+
+#[test]
+fn a_failover_that_does_not_come() {
+    let group = Group::with_defaults(3, 1);
+    group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "down-after-milliseconds", "30000"]);
+    let drill = Drill::start(vec![group.url()]);
+    group[0].kill9();
+    drill.assert_all_learn("no failover has finished yet", &format!("primary 127.0.0.1:{}", group[0].port()));
+}
+
+#[test]
+fn a_slot_migration_that_is_stuck() {
+    let Some(cluster) = Sharded::start() else { return };
+    let nodes = vec![format!("{}?confirm=1", cluster.url())];
+    let drill =
+        Drill::start_with(nodes, &["--prefix", Sharded::PREFIX], |builder| builder.prefix(Sharded::PREFIX));
+    cluster.begin_migration(0, 3);
+    let messages = drill.assert_all_learn("redis-cli --cluster fix", "redis-cli --cluster fix");
+    assert!(!messages.contains("needs a redis+cluster:// address"), "{messages}");
+}
+
+#[test]
+fn a_refusal_for_a_delay_names_a_wait_that_suffices() {
+    let group = Group::with_defaults(3, 0);
+    let nodes = [format!("{}?confirm=1", group[0].url())];
+
+    let refused = err(&super::cron(&nodes, &[], &["--nonblock"]));
+    let wait = refused.split("with --wait ").nth(1).and_then(|rest| rest.split(';').next());
+    let granted = super::cron(&nodes, &[], &["--wait", wait.unwrap_or_else(|| panic!("{refused}"))]);
+
+    assert!(code(&granted) == 0 && !refused.contains("--no-restart-delay"), "{refused}{}", err(&granted));
+}
+
+#[test]
+fn the_default_wait_outlasts_a_long_delay() {
+    let group = Group::with_defaults(3, 0);
+    let nodes = [format!("{}?confirm=1", group[0].url())];
+    std::thread::scope(|scope| {
+        for flags in [&[][..], &["--once", "today"], &["--writer"], &["--also", "other"]] {
+            let nodes = &nodes;
+            scope.spawn(move || {
+                let output = super::cron(nodes, &[], &[&["--ttl", "30s"], flags].concat());
+                assert_eq!(code(&output), 0, "{}", err(&output));
+            });
+        }
+    });
+}

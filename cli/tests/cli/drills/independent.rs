@@ -1,0 +1,82 @@
+//! Maintenance of independent nodes.
+
+use std::fs;
+
+use harness::{Cluster, Server, server_where};
+use redquorum::Credentials;
+
+use super::Drill;
+use crate::support::{Scratch, cli, code, eventually, out, run_to_end};
+
+/// Each node comes back empty with another server version. The next one follows once it votes.
+#[test]
+fn nodes_are_upgraded_one_by_one() {
+    let nodes = Cluster::start(3);
+    let present = nodes[0].version();
+    let Some(other) = server_where(|version| version != present) else { return };
+    let drill = Drill::start(nodes.urls());
+
+    for node in nodes.iter() {
+        node.replace(&other);
+        drill.assert_no_pause("a node is upgraded");
+        eventually("the node votes", || {
+            let listed = run_to_end(cli(&nodes, &["nodes", "--json"]));
+            code(&listed) == 0 && out(&listed).matches("\"counts\"").count() == nodes.len()
+        });
+        // Other clients may have noticed the restart later, by up to their pause between two connection attempts.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+    }
+
+    drill.finish();
+}
+
+#[test]
+fn nodes_are_backed_up() {
+    let nodes = Cluster::start(3);
+    let drill = Drill::start(nodes.urls());
+
+    for node in nodes.iter() {
+        node.command(&["BGSAVE"]);
+        node.download_snapshot();
+        drill.assert_no_pause("a backup");
+    }
+
+    assert_eq!(drill.finish(), "");
+}
+
+/// Connections are ended after each change, so that every client needs the new secrets.
+#[test]
+fn passwords_and_certificates_rotate() {
+    if !Server::supports_tls() || !Server::start().version().at_least((7, 0), (7, 2)) {
+        return harness::skip("needs TLS, and CONFIG SET of two settings at once (Redis 7.0)");
+    }
+    let nodes = Cluster::start_with(3, |_| Server::builder().tls());
+    let issuer = Server::builder().tls().start();
+    let scratch = Scratch::new();
+    let [password, roots] = ["password", "roots.pem"].map(|name| scratch.path(name));
+    let authorities: Vec<u8> =
+        nodes.iter().chain([&issuer]).flat_map(|it| fs::read(it.ca()).expect("a file")).collect();
+    fs::write(&roots, &authorities).expect("a file");
+    fs::write(&password, "Zebra").expect("a file");
+    nodes.command(&["ACL", "SETUSER", "default", ">Zebra"]);
+    let [password_flag, roots_flag] = [&password, &roots].map(|path| path.to_str().expect("a plain path"));
+    let flags = ["--password-file", password_flag, "--tls-roots", roots_flag];
+    let file = password.clone();
+    let drill = Drill::start_with(nodes.urls(), &flags, |builder| {
+        let read = move |_: &str| std::future::ready(fs::read_to_string(&file).map(Credentials::password));
+        builder.tls_root_certificates(authorities).credentials_provider(read)
+    });
+
+    nodes.command(&["ACL", "SETUSER", "default", ">Quartz"]);
+    fs::write(&password, "Quartz").expect("a file");
+    let [certificate, key] =
+        ["server.pem", "server.key"].map(|name| issuer.ca().with_file_name(name).display().to_string());
+    for node in nodes.iter() {
+        node.command(&["ACL", "SETUSER", "default", "<Zebra"]);
+        node.command(&["CONFIG", "SET", "tls-cert-file", &certificate, "tls-key-file", &key]);
+        node.command(&["CLIENT", "KILL", "USER", "default"]);
+        drill.assert_no_pause("a node's secrets change");
+    }
+
+    drill.finish();
+}

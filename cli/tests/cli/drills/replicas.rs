@@ -1,0 +1,114 @@
+//! Maintenance that leaves the primary in place.
+
+use std::thread;
+use std::time::Duration;
+
+use harness::{Group, Sharded};
+
+use super::Drill;
+use crate::support::{code, err};
+
+const SURPLUS_WARNING: &str = "more replicas than confirm provides for";
+
+/// Longer than the default TTL, so that a job survives only if it is renewed.
+const OVER_A_TTL: Duration = Duration::from_secs(11);
+
+fn start(group: &Group) -> Drill {
+    Drill::start(vec![format!("{}?confirm=1", group[0].url())])
+}
+
+#[test]
+fn replicas_restart_and_statistics_are_reset() {
+    let group = Group::with_defaults(3, 3);
+    let drill = Drill::start(vec![group.url()]);
+
+    group[1].command(&["CLIENT", "KILL", "TYPE", "master"]);
+    group[0].until_replicas(2);
+    drill.assert_no_pause("a replica reconnects");
+    group.rejoin(1, 0);
+    drill.assert_no_pause("a replica restarts");
+    group.rejoin(2, 0);
+    group.rejoin(1, 0);
+    drill.assert_no_pause("a rolling restart");
+    group[0].command(&["CONFIG", "RESETSTAT"]);
+    drill.assert_no_pause("the statistics are reset");
+
+    assert_eq!(drill.finish(), "");
+}
+
+fn backups_and_reconnections(servers: usize) {
+    let group = Group::with_defaults(servers, 0);
+    let drill = start(&group);
+
+    for _ in 0..2 {
+        group[0].command(&["CLIENT", "KILL", "TYPE", "replica"]);
+        group[0].until_replicas(servers - 1);
+        drill.assert_no_pause("the replicas reconnect");
+        thread::scope(|scope| [(); 2].map(|()| drop(scope.spawn(|| group[0].download_snapshot()))));
+        drill.assert_no_pause("two backups");
+    }
+
+    assert_eq!(drill.finish(), "");
+}
+
+#[test]
+fn a_group_of_two_is_backed_up_and_reconnects() {
+    backups_and_reconnections(2);
+}
+
+#[test]
+fn a_group_of_three_is_backed_up_and_reconnects() {
+    backups_and_reconnections(3);
+}
+
+#[test]
+fn a_replacement_joins_before_the_old_server_leaves() {
+    let group = Group::with_defaults(3, 0);
+    let drill = start(&group);
+
+    let _replacement = group.start_replica(0);
+    group[0].until_replicas(3);
+    drill.assert_no_pause("the replacement joins");
+    thread::sleep(OVER_A_TTL);
+    // A deleted pod closes no connection.
+    group[2].freeze();
+    drill.assert_no_pause("the old server leaves");
+
+    assert_eq!(drill.finish().matches(SURPLUS_WARNING).count(), 1);
+}
+
+#[test]
+fn a_cluster_is_scaled_in_onto_the_shard() {
+    let Some(mut cluster) = Sharded::start() else { return };
+    cluster[0].delay_full_syncs();
+    let nodes = vec![format!("{}?confirm=1", cluster.url())];
+    let drill =
+        Drill::start_with(nodes, &["--prefix", Sharded::PREFIX], |builder| builder.prefix(Sharded::PREFIX));
+
+    cluster.absorb(3, 0);
+    cluster[0].until_replicas(5);
+    drill.assert_no_pause("three more replicas");
+    thread::sleep(OVER_A_TTL);
+
+    assert_eq!(drill.finish().matches(SURPLUS_WARNING).count(), 1);
+}
+
+#[test]
+fn the_primary_is_full() {
+    let group = Group::with_defaults(3, 0);
+    let drill = start(&group);
+
+    group[0].command(&["CONFIG", "SET", "maxmemory", "1"]);
+    // This needs a new term record, too.
+    group[0].command(&["CLIENT", "KILL", "TYPE", "replica"]);
+    thread::sleep(OVER_A_TTL);
+
+    let refused = drill.cron(&["--nonblock"]);
+    assert!(code(&refused) == 69 && err(&refused).contains("n1 is full"), "{}", err(&refused));
+    assert!(drill.service.take_refusals().last().is_some_and(|error| error.contains("n1 is full")));
+    group[0].command(&["CONFIG", "SET", "maxmemory", "0"]);
+    drill.service.until_granted();
+    drill.service.take_refusals();
+    drill.assert_no_pause("memory is free again");
+    drill.finish();
+}
