@@ -187,7 +187,7 @@ fn the_simulation_catches_each_bug() {
         // These two need a rare coincidence, so their search starts at a seed that is known to have it.
         let first = match bug {
             Bug::ConfirmationCheckedAtRoundStart => 31_140,
-            Bug::TermKeptWhileConfirmed => 69_981,
+            Bug::TermKeptWhileConfirmed => 59_553,
             _ => 0,
         };
         let seed = (first..200_000).find(|seed| simulation::run(*seed, 1, Some(bug)).is_some());

@@ -298,8 +298,10 @@ impl World {
             match released.handle_reading(&reading, setup.confirm.into()) {
                 // Both releases derive the same waits from a term.
                 released::Outcome::Confirmed(term) => {
-                    reading.record =
-                        Some(Term { verified: Some(Verified { full_syncs: 0, newest_link: 0 }), ..term });
+                    reading.record = Some(Term {
+                        verified: Some(Verified { full_syncs: reading.counters.full_syncs, newest_link: 0 }),
+                        ..term
+                    });
                 }
                 released::Outcome::Again => return false,
                 released::Outcome::Failed => return true,
