@@ -174,7 +174,7 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn extension_failure(&self) -> Option<String> {
-        self.with_driver(Driver::extension_failure)?
+        self.lease.with_driver(Driver::extension_failure)?
     }
 
     fn extension_report(&self) -> Report {
