@@ -105,7 +105,7 @@ fn exit_codes_and_json_fields_remain() {
         ("run --timeout 0.1 k -- true", 75),
         ("status k", 0),
         ("list", 0),
-        ("bench --count 10 --contenders 2", 0),
+        ("--config three bench --count 10 --contenders 2", 0),
         ("revoke --holder none free", 76),
         ("revoke --holder none k", 75),
         ("revoke k", 0),
@@ -193,6 +193,9 @@ fn compare_with(release: &str, more: &[(&str, i32)]) {
         cluster[0].command(&["SET", "taken", "another", "EX", "50"]);
         let config = format!("nodes = {:?}\nno-restart-delay = true\nttl = '60s'", cluster.urls());
         std::fs::write(folder.path().join("config"), config).expect("written");
+        // Some fields of `bench` are null with a single node.
+        let three = Cluster::start(3);
+        std::fs::write(folder.path().join("three"), format!("nodes = {:?}", three.urls())).expect("written");
         let mut found = BTreeSet::new();
         for &(arguments, code) in cases.iter().chain(more) {
             let mut command = redquorum(version);

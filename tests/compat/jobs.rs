@@ -36,7 +36,7 @@ fn attempts_and_history_are_shared() {
         });
         let runs = old.as_array().expect("a history");
         let attempts: Vec<_> =
-            runs.iter().map(|run| format!("{} {}", run["period"], run["attempts"])).collect();
+            runs.iter().map(|run| format!("{} {}", run["period"], run["attempt"])).collect();
         assert_eq!(attempts, [r#""wednesday" 1"#, r#""tuesday" 2"#, r#""monday" 2"#], "{one}: {old:#}");
         for (index, run) in runs.iter().enumerate() {
             for (field, value) in run.as_object().expect("a run") {

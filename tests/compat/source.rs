@@ -8,8 +8,10 @@ use serde_json::Value;
 
 use crate::{CURRENT, FIRST, FOURTH, SECOND, THIRD, folder, stdout};
 
-const CRATES: [&str; 11] = [
+const CRATES: [&str; 14] = [
     "axum",
+    "chrono",
+    "cron",
     "futures",
     "metrics_exporter_prometheus",
     "opentelemetry",
@@ -17,6 +19,7 @@ const CRATES: [&str; 11] = [
     "redquorum",
     "rusqlite",
     "tokio",
+    "tokio_util",
     "tracing",
     "tracing_opentelemetry",
     "tracing_subscriber",
@@ -69,32 +72,40 @@ fn examples_of_the_fourth_release_run_unchanged() {
     assert_eq!(run_examples(FOURTH, &[]), 14);
 }
 
-/// The README's program with only its addresses replaced, on five new servers that keep closing its connections.
-#[test]
-#[ignore = "make compat"]
-fn the_readme_program_runs_on_real_servers() {
+/// Runs the README's program with only its addresses replaced, and calls `meanwhile` until it has ended.
+fn run_readme_program(nodes: &str, meanwhile: impl Fn()) {
     let readme = fs::read_to_string(harness::top().join("README.md")).expect("the README");
-    let mut source = readme
-        .split("```")
-        .find_map(|block| block.strip_prefix("rust,no_run"))
-        .expect("a program")
-        .to_owned();
-    let (cluster, scratch) = (harness::Cluster::just_started(5), tempfile::tempdir().expect("a folder"));
-    for (port, server) in (7101..).zip(cluster.iter()) {
-        source = source.replace(&format!("127.0.0.1:{port}"), &server.url());
-    }
-    fs::write(scratch.path().join("main.rs"), source).expect("written");
+    let source = readme.split("```").find_map(|block| block.strip_prefix("rust,no_run")).expect("a program");
+    let listed = (7101..=7105).map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
+    assert!(source.contains(&listed), "{source}");
+    let scratch = tempfile::tempdir().expect("a folder");
+    fs::write(scratch.path().join("main.rs"), source.replace(&listed, nodes)).expect("written");
     stdout(Command::new("rustc").args(["--edition=2024", "main.rs"]).args(libraries()).current_dir(&scratch));
 
     let mut program =
         Command::new(scratch.path().join("main")).current_dir(&scratch).spawn().expect("started");
     while program.try_wait().expect("a status").is_none() {
         std::thread::sleep(std::time::Duration::from_millis(1_500));
-        cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+        meanwhile();
     }
 
     assert!(program.wait().expect("a status").success());
     assert!(scratch.path().join("invoice-4711.txt").exists());
+}
+
+/// The servers are new, and keep closing its connections.
+#[test]
+#[ignore = "make compat"]
+fn the_readme_program_runs_on_real_servers() {
+    let cluster = harness::Cluster::just_started(5);
+    run_readme_program(&cluster.urls().join(","), || cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]));
+}
+
+#[test]
+#[ignore = "make compat"]
+fn the_readme_program_runs_on_a_sentinel_group() {
+    let group = harness::Group::start(3, 3);
+    run_readme_program(&group.url(), || {});
 }
 
 /// The exception matches on renamed struct variants, which cannot have an alias.
