@@ -33,6 +33,9 @@ pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(10);
 /// Three times the default TTL, to outlast one or two holders that crash.
 pub(crate) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
+/// The most that restart delays add to the default wait. A caller is better served by an error than by hours of silence.
+const MAX_DEFAULT_DELAY_WAIT: Duration = Duration::from_secs(300);
+
 /// By default, a connection attempt that keeps making progress may take this long.
 pub(crate) const LONGEST_CONNECT: Duration = Duration::from_secs(10);
 
@@ -157,7 +160,7 @@ impl Config {
             let longest = delay.map(|delay| delay.min_age().saturating_add(predecessor_wait(self.drift)));
             Wait::AfterDelay {
                 limit: DEFAULT_WAIT,
-                for_delays: longest.unwrap_or_default().saturating_mul(2),
+                for_delays: longest.unwrap_or_default().saturating_mul(2).min(MAX_DEFAULT_DELAY_WAIT),
             }
         })
     }
