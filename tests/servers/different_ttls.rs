@@ -25,7 +25,8 @@ async fn take_over(rival: &Redlock, guards: &[LockGuard]) {
     for guard in guards {
         let _taken = rival.acquire(guard.key().as_bytes()).await.expect("free after the delay");
         assert!(!guard.is_valid(), "two holders: {guard:?}");
-        assert_eq!(guard.lost().await, Lost::Forgotten);
+        // The check may meet the key of an attempt that the rival is about to undo.
+        assert!(matches!(guard.lost().await, Lost::Forgotten | Lost::TakenOver));
     }
 }
 
