@@ -4,6 +4,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * 0"
 
 permissions:
   contents: read
@@ -27,6 +29,24 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
       # As root: set-up installs packages, and some tests create namespaces or run the CLI as another user.
+      - run: chmod o+x "$HOME" && sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make ${{ matrix.target }}
+
+  weekly:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test-matrix, soak PERCENT=17] # ten minutes of torture
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - run: chmod o+x "$HOME" && sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make ${{ matrix.target }}
 
   # Supported versions that conda-forge lacks, built from their source.
