@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clients::{SOON, a_moment};
-use futures::future::join_all;
 use harness::{Cluster, Group, Proxy, Server, eventually};
 use redquorum::{LockGuard, Lost, Redlock};
 
@@ -21,17 +20,17 @@ async fn hold(redlock: &Redlock) -> [LockGuard; 2] {
     [renewed, redlock.acquire("unrenewed").await.expect("free")]
 }
 
-async fn take_over(rival: &Redlock, guards: &[LockGuard]) {
+async fn take_over(rival: &Redlock, holder: &Redlock, guards: &[LockGuard]) {
     for guard in guards {
         let _taken = rival.acquire(guard.key().as_bytes()).await.expect("free after the delay");
-        assert!(!guard.is_valid(), "two holders: {guard:?}");
+        assert!(!guard.is_valid(), "two holders: {guard:?}, on {:?}", holder.nodes());
         // The check may meet the key of an attempt that the rival is about to undo.
         assert!(matches!(guard.lost().await, Lost::Forgotten | Lost::TakenOver));
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_stops_before_a_rival_starts_on_restarted_servers() {
+#[test]
+fn a_holder_stops_before_a_rival_starts_on_restarted_servers() {
     let case = async |nodes: usize, (ttl, rival_ttl)| {
         let cluster = Cluster::start(nodes);
         let holder = client(cluster.urls(), ttl).await;
@@ -39,22 +38,28 @@ async fn a_holder_stops_before_a_rival_starts_on_restarted_servers() {
         a_moment(Duration::from_secs(3)).await;
 
         let majority = &cluster[..nodes / 2 + 1];
-        tokio::task::block_in_place(|| {
-            majority.iter().for_each(Server::kill9);
-            majority.iter().for_each(Server::restart);
-        });
+        majority.iter().for_each(Server::kill9);
+        majority.iter().for_each(Server::restart);
 
-        take_over(&client(cluster.urls(), rival_ttl).await, &guards).await;
+        take_over(&client(cluster.urls(), rival_ttl).await, &holder, &guards).await;
     };
-    let cases = TTLS.into_iter().flat_map(|ttls| [1, 5].map(|nodes| tokio::spawn(case(nodes, ttls))));
-    join_all(cases).await.into_iter().for_each(|result| result.expect("one holder"));
+    // Starting and stopping servers blocks. On a worker thread, that would pause another case's holder.
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    std::thread::scope(|scope| {
+        for (nodes, ttls) in TTLS.into_iter().flat_map(|ttls| [(1, ttls), (5, ttls)]) {
+            let (runtime, case) = (&runtime, &case);
+            scope.spawn(move || runtime.block_on(case(nodes, ttls)));
+        }
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_or_flushed_minority_is_healed_before_the_next_renewal() {
     let cluster = Cluster::start(5);
     let holder = client(cluster.urls(), 55).await;
+    clients::all_vote(&holder).await;
     let guards = hold(&holder).await;
+    cluster.key_on_all("renewed", SOON).await;
     cluster.key_on_all("unrenewed", SOON).await;
 
     cluster[0].restart();
@@ -82,7 +87,7 @@ async fn a_new_term_ends_only_the_locks_that_the_primary_lacks() {
     proxy.leads_to(&group[1]);
     proxy.reset();
 
-    take_over(&client(vec![format!("{}?confirm=1", group[1].url())], 1).await, &[missing]).await;
+    take_over(&client(vec![format!("{}?confirm=1", group[1].url())], 1).await, &holder, &[missing]).await;
     assert!(kept[0].is_valid());
     assert_eq!(kept[1].lost().await, Lost::Expired);
 }
