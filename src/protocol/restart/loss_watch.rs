@@ -17,16 +17,27 @@ const CONFIRMATION_JITTER: Duration = Duration::from_millis(250);
 pub struct LossWatch {
     /// The end of the restart delay that caused the last check.
     checked: Instant,
+    /// Whether the node's eligibility has ever been known.
+    was_known: bool,
+    /// Whether the node is back from an interruption, and its eligibility has not been looked at since.
+    has_returned: bool,
 }
 
 impl LossWatch {
     /// The node was unreachable for a while, so the last check may have missed it.
     pub fn handle_interruption(&mut self) {
-        *self = Self::default();
+        self.checked = Instant::default();
+        self.has_returned = self.was_known;
     }
 
     /// Takes the eligibility of a node that accepts calls. Returns whether to check all held leases now.
     pub fn handle_eligibility(&mut self, eligibility: Eligibility, now: Instant) -> bool {
+        let has_returned = std::mem::take(&mut self.has_returned);
+        if eligibility == Eligibility::UNSEEN {
+            // A restarted node's new marker takes another probe to confirm. Do not wait for that.
+            return has_returned;
+        }
+        self.was_known = true;
         let Some(remaining) = eligibility.remaining(now) else { return false };
         let is_group = matches!(eligibility, Eligibility::Confirmed { .. });
         let jitter = if is_group { CONFIRMATION_JITTER } else { Duration::ZERO };
@@ -60,6 +71,9 @@ mod tests {
         assert!(watch.handle_eligibility(delayed(11_002), at(5_000)));
         watch.handle_interruption();
         assert!(!watch.handle_eligibility(delayed(11_002), at(12_000)));
+        watch.handle_interruption();
+        assert!(watch.handle_eligibility(Eligibility::UNSEEN, at(13_000)));
+        assert!(!watch.handle_eligibility(Eligibility::UNSEEN, at(13_001)));
     }
 
     #[test]
