@@ -2,9 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
+use jiff::{SignedDuration, Timestamp};
 use redquorum::{JobResult, JobRun, Redlock};
 
 use super::lock_view::{LockView, State};
+use super::period_id::period_start;
 use crate::output::format::{millis, time};
 use crate::output::json;
 use crate::output::style::Tone;
@@ -12,7 +14,18 @@ use crate::output::table::{Table, cell, plain};
 
 /// In UTC, to the second.
 pub fn moment(at: SystemTime) -> String {
-    format!("{:.0}", jiff::Timestamp::try_from(at).unwrap_or(jiff::Timestamp::MAX))
+    format!("{:.0}", timestamp(at))
+}
+
+fn timestamp(at: SystemTime) -> Timestamp {
+    Timestamp::try_from(at).unwrap_or(Timestamp::MAX)
+}
+
+/// The median of the nodes' clocks.
+pub fn node_time(redlock: &Redlock) -> Option<SystemTime> {
+    let mut times: Vec<_> = redlock.nodes().iter().filter_map(|node| node.time).collect();
+    times.sort();
+    times.get(times.len() / 2).copied()
 }
 
 pub fn value(run: &JobRun) -> json::JobRun {
@@ -39,42 +52,78 @@ fn may_hold(run: &JobRun, lock: &LockView) -> bool {
     lock.state() == State::Held && !holder.revoked && holder.metadata.is_none_or(is_runner)
 }
 
-/// The newest period of a job that is not running now.
+/// A success that seems to lie no further in the future has just happened, on a clock that is slightly ahead.
+const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(30);
+
+/// How long before UTC a date begins in the easternmost time zone.
+const MAX_UTC_OFFSET: SignedDuration = SignedDuration::from_hours(14);
+
+/// The latest period of a job, apart from one that is running and has not succeeded yet.
 pub struct LatestPeriod {
-    pub last_run: JobRun,
-    /// How long ago it succeeded; `None` if it has not.
-    pub success_age: Option<Duration>,
+    last_run: JobRun,
+    /// How long ago it succeeded; `None` if it has not. A wrong clock can make it negative.
+    success_age: Option<SignedDuration>,
 }
 
 impl LatestPeriod {
     pub async fn fetch(redlock: &Redlock, key: &str, runs: &[JobRun], lock: &LockView) -> Option<Self> {
-        let is_running =
-            runs.first().is_some_and(|run| run.result == JobResult::Unknown && may_hold(run, lock));
-        let last_run = runs.get(usize::from(is_running))?.clone();
-        let success = match last_run.result {
-            JobResult::Succeeded => Some(last_run.clone()),
-            // The last attempt may have repeated a period that had succeeded. Reading needs no particular retention.
-            _ => redlock.lock(key).once_per(&last_run.period, Duration::from_secs(1)).success().await,
+        // The last attempt may have repeated a period that had succeeded. Reading needs no particular retention.
+        let success = async |run: &JobRun| match run.result {
+            JobResult::Succeeded => Some(run.clone()),
+            _ => redlock.lock(key).once_per(&run.period, Duration::from_secs(1)).success().await,
         };
-        let success_age =
-            success.map(|run| run.ended_at.unwrap_or(run.started_at).elapsed().unwrap_or_default());
+        let newest = runs.first()?;
+        let is_pending =
+            newest.result == JobResult::Unknown && may_hold(newest, lock) && success(newest).await.is_none();
+        // The later clock counts, since one that is behind would hide an overdue job.
+        let now = timestamp(node_time(redlock).into_iter().fold(SystemTime::now(), Ord::max));
+        let last_run = of_latest_period(&runs[usize::from(is_pending)..], now)?.clone();
+        let success_age = success(&last_run).await.map(|run| {
+            let age = now.duration_since(timestamp(run.ended_at.unwrap_or(run.started_at)));
+            if age < -CLOCK_TOLERANCE { age } else { age.max(SignedDuration::ZERO) }
+        });
         Some(Self { last_run, success_age })
     }
 
+    /// Whether it succeeded, but longer ago than `limit`, or as far in the future.
+    pub fn is_outside(&self, limit: Duration) -> bool {
+        self.success_age.is_some_and(|age| age.unsigned_abs() > limit)
+    }
+
+    pub fn succeeded_within(&self, limit: Duration) -> bool {
+        self.success_age.is_some() && !self.is_outside(limit)
+    }
+
     pub fn summary(&self) -> String {
-        let period = &self.last_run.period;
-        match self.success_age {
-            Some(age) => format!("its latest period \"{period}\" succeeded {} ago", time(age)),
-            None => format!("its latest period \"{period}\" has not succeeded: {}", self.last_run),
-        }
+        let result = match self.success_age {
+            Some(age) if age.is_negative() => {
+                format!("succeeded {} in the future by its host's clock", time(age.unsigned_abs()))
+            }
+            Some(age) => format!("succeeded {} ago", time(age.unsigned_abs())),
+            None => format!("has not succeeded: {}", self.last_run),
+        };
+        format!("its latest period \"{}\" {result}", self.last_run.period)
     }
 
     pub fn value(&self) -> json::LatestPeriod {
         json::LatestPeriod {
             period: self.last_run.period.clone(),
-            succeeded_ago_ms: self.success_age.map(millis),
+            succeeded_ago_ms: self.success_age.map(|age| millis(age.try_into().unwrap_or_default())),
         }
     }
+}
+
+/// The newest of `runs`, unless it went back to an earlier period than another. Periods that have not begun do not count as
+/// later, so that one mistyped ID does not hide the runs after it.
+fn of_latest_period(runs: &[JobRun], now: Timestamp) -> Option<&JobRun> {
+    let newest = runs.first()?;
+    let Some((form, start)) = period_start(&newest.period) else { return Some(newest) };
+    let later = runs.iter().filter_map(|run| {
+        let (its_form, its_start) = period_start(&run.period)?;
+        let has_begun = now.duration_until(its_start) <= MAX_UTC_OFFSET;
+        (its_form == form && its_start > start && has_begun).then_some((its_start, run))
+    });
+    Some(later.max_by_key(|(start, _)| *start).map_or(newest, |(_, run)| run))
 }
 
 /// One row for each period. The newest may still get its result, if it holds the job's `lock`.

@@ -7,4 +7,5 @@ pub mod lock_view;
 pub mod nested;
 pub mod nodes;
 pub mod parts_file;
+pub mod period_id;
 pub mod permits;

@@ -105,16 +105,15 @@ impl Named {
             );
         }
         let latest = self.latest_period.as_ref();
-        let age = latest.and_then(|latest| latest.success_age);
         let mut summary =
             latest.map_or_else(|| "no finished period is on record".to_owned(), LatestPeriod::summary);
-        if age.is_some_and(|age| age > limit) {
+        if latest.is_some_and(|latest| latest.is_outside(limit)) {
             summary += &format!(", which is not within {}", time(limit));
         }
         if !output.json {
             output.line(escape_controls(&format!("job \"{key}\": {summary}")))?;
         }
-        Ok(if age.is_some_and(|age| age <= limit) { exit::OK } else { exit::OVERDUE })
+        Ok(if latest.is_some_and(|latest| latest.succeeded_within(limit)) { exit::OK } else { exit::OVERDUE })
     }
 }
 

@@ -91,3 +91,131 @@ fn every_warns_of_another_zone_unless_the_hosts_name_one() {
         assert!(out(&output).ends_with("+05:30\n") && err(&output).is_empty(), "{output:?}");
     }
 }
+
+#[test]
+fn zones_that_name_the_same_periods_cause_no_warning() {
+    let Some(hosts) = Hosts::start() else { return };
+    let warns = |month: u8, schedule, zone| {
+        let run =
+            |day, zone| hosts.run(zone, &format!("2027-0{month}-{day}T12:41Z"), &["--schedule", schedule]);
+        run(10, "UTC");
+        err(&run(11, zone)).contains("another time zone")
+    };
+    assert!(!warns(1, "*/5 * * * *", "Europe/Berlin"));
+    assert!(warns(2, "*/5 9-17 * * *", "Europe/Berlin"));
+    assert!(warns(3, "@hourly", "Asia/Kolkata"));
+}
+
+#[test]
+fn a_crontabs_zone_that_is_not_used_causes_a_warning() {
+    let cluster = Cluster::start(1);
+    let run = |cron_zone: &str, words: &str| {
+        let mut command = cli(&cluster, &words.split(' ').collect::<Vec<_>>());
+        command.env("TZ", "UTC").env("CRON_TZ", cron_zone);
+        err(&run_to_end(command))
+    };
+    assert!(run("Europe/Berlin", "run -q --schedule @daily a -- true").contains("CRON_TZ"));
+    assert_eq!(run("Europe/Berlin", "run --schedule @daily --zone UTC b -- true"), "");
+    assert_eq!(run("Etc/UTC", "run --schedule @daily c -- true"), "");
+}
+
+#[test]
+fn skipping_a_day_that_only_kubernetes_schedules_causes_a_warning() {
+    let Some(hosts) = Hosts::start() else { return };
+    let warns =
+        |now| err(&hosts.run("UTC", now, &["-q", "--schedule", "0 3 */2 * mon"])).contains("Kubernetes");
+    let starts = ["2027-03-01T03:00Z", "2027-03-02T03:00Z", "2027-03-03T03:00Z", "2027-03-08T03:00Z"];
+    assert_eq!(starts.map(warns), [false, false, true, true]);
+}
+
+#[test]
+fn a_retention_shorter_than_a_named_month_causes_a_warning() {
+    let cluster = Cluster::start(1);
+    let run = |retention| {
+        let words = ["run", "-q", "--once", "2026-12", "--retention", retention, "job", "--", "true"];
+        err(&run_to_end(cli(&cluster, &words)))
+    };
+    assert!(run("7d").contains("shorter than the period"));
+    assert_eq!(run("31d"), "");
+}
+
+#[test]
+fn a_scheduled_time_that_no_host_started_is_remembered_like_the_others() {
+    let Some(hosts) = Hosts::start() else { return };
+    hosts.run("UTC", "2027-01-01T00:00Z", &["--schedule", "@monthly"]);
+    hosts.run("UTC", "2027-02-02T09:00Z", &["--once", "2027-02-01T00:00:00Z"]);
+
+    let node = &hosts.cluster[0];
+    let records = node.keys().into_iter().filter(|key| key.ends_with(":done"));
+    let days = records.map(|key| node.pttl(&key).unwrap().as_secs().div_ceil(86_400));
+    assert_eq!(days.collect::<Vec<_>>(), [93, 93]);
+}
+
+/// Runs a command for one period of `job`.
+fn run_once(cluster: &Cluster, job: &str, period: &str, command: &str) {
+    let output = run_to_end(cli(cluster, &["run", "--once", period, job, "--", command]));
+    assert_eq!(code(&output), i32::from(command == "false"), "{output:?}");
+}
+
+fn monitor(cluster: &Cluster, job: &str) -> Output {
+    run_to_end(cli(cluster, &["status", "--succeeded-within", "1h", job]))
+}
+
+#[test]
+fn monitoring_is_not_misled_by_a_repeat_of_an_earlier_period() {
+    let cluster = Cluster::start(1);
+    for [earlier, latest] in [
+        ["2020-01-01T03:00:00Z", "2020-01-02T03:00:00Z"],
+        ["2020-10-25T02+02:00", "2020-10-25T02+01:00"],
+        ["2020-01-01", "2020-01-02"],
+        ["2020-W53", "2021-W01"],
+        ["2020-12", "2021-01"],
+    ] {
+        for (command, repeat, expected) in [("false", "true", 80), ("true", "false", 0)] {
+            let job = format!("{latest}-{command}");
+            run_once(&cluster, &job, latest, command);
+            run_once(&cluster, &job, earlier, repeat);
+            let output = monitor(&cluster, &job);
+            assert!(
+                code(&output) == expected && out(&output).contains(&format!("\"{latest}\"")),
+                "{output:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn monitoring_takes_the_last_run_if_periods_cannot_be_compared() {
+    let cluster = Cluster::start(1);
+    for [first, last] in [["b", "a"], ["2020-01-20", "2020-01"], ["2999-01-01", "2020-01-01"]] {
+        run_once(&cluster, first, first, "true");
+        run_once(&cluster, first, last, "false");
+        assert_eq!(code(&monitor(&cluster, first)), 80, "{first}");
+    }
+}
+
+#[test]
+fn monitoring_counts_a_success_while_its_period_runs_again() {
+    let cluster = Cluster::start(1);
+    run_once(&cluster, "job", "a", "false");
+    run_once(&cluster, "job", "b", "true");
+    let status = cli(&cluster, &["status", "--succeeded-within", "1h", "job"]);
+    let mut again = cli(&cluster, &["run", "--once", "b", "--again", "--pass-nodes", "job", "--"]);
+    again.arg(status.get_program()).args(status.get_args());
+    let output = run_to_end(again);
+    assert!(out(&output).contains("\"b\" succeeded"), "{output:?}");
+}
+
+#[test]
+fn a_wrong_clock_does_not_keep_a_success_recent() {
+    let Some(hosts) = Hosts::start() else { return };
+    hosts.run("UTC", "2099-01-01T00:00Z", &["--once", "ahead"]);
+    let output = monitor(&hosts.cluster, "job");
+    assert!(code(&output) == 80 && out(&output).contains("in the future"), "{output:?}");
+
+    // The monitor's clock stands at the time of an old success.
+    hosts.run("UTC", "2020-01-01T00:00Z", &["--once", "old"]);
+    let mut status = cli(&hosts.cluster, &["status", "--succeeded-within", "1h", "job"]);
+    harness::with_clock_in(&mut status, &hosts.faketime, &hosts.scratch.path("clock"));
+    assert_eq!(code(&run_to_end(status)), 80);
+}

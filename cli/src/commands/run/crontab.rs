@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use jiff::SignedDuration;
 use jiff::civil::{Date, Time, date};
 
 const MONTHS: &str = "january february march april may june july august september october november december";
@@ -24,6 +25,8 @@ pub struct Crontab {
     weekdays: Values,
     /// Neither day field starts with `*`, so a date needs to match only one of them.
     is_either_day: bool,
+    /// The same in Kubernetes, where a star with a step is no star.
+    is_either_day_in_kubernetes: bool,
 }
 
 impl Crontab {
@@ -34,6 +37,7 @@ impl Crontab {
             "@weekly" => "0 0 * * 0",
             "@daily" | "@midnight" => "0 0 * * *",
             "@hourly" => "0 * * * *",
+            "@reboot" => return Err("@reboot has no scheduled times: name the period with --once".to_owned()),
             text if text.starts_with('@') => {
                 return Err("expected @hourly, @daily, @weekly, @monthly or @yearly".to_owned());
             }
@@ -55,9 +59,18 @@ impl Crontab {
             // 7 is Sunday too.
             weekdays: Values((weekday_values.0 | weekday_values.0 >> 7) & 0x7f),
             is_either_day: [days, weekdays].iter().all(|field| !field.starts_with(['*', '?'])),
+            is_either_day_in_kubernetes: [days, weekdays]
+                .iter()
+                .all(|field| field.split(',').all(|item| !matches!(item, "*" | "?" | "*/1" | "?/1"))),
         };
         let fires = crontab.sample_dates().next().is_some();
         fires.then_some(crontab).ok_or_else(|| "it never fires, because no such date exists".to_owned())
+    }
+
+    /// The schedule as a CronJob reads it, if that fires on more days.
+    pub fn wider_in_kubernetes(&self) -> Option<Self> {
+        (self.is_either_day_in_kubernetes && !self.is_either_day)
+            .then(|| Self { is_either_day: true, ..*self })
     }
 
     pub fn fires_on(&self, date: Date) -> bool {
@@ -69,6 +82,13 @@ impl Crontab {
 
     pub fn fires_every_hour(&self) -> bool {
         self.hours.iter().count() == 24
+    }
+
+    /// Whether it fires in every hour of every day, at minutes that `shift` maps onto each other.
+    pub fn repeats_after(&self, shift: SignedDuration) -> bool {
+        let shift = shift.as_mins().rem_euclid(60) as i8;
+        self.longest_gap() <= Duration::from_secs(3_600)
+            && self.minutes.iter().all(|minute| self.minutes.contains((minute + shift) % 60))
     }
 
     /// The times of day at which it fires, in order.
@@ -196,7 +216,8 @@ mod tests {
         for (text, cause) in [
             ("", "five fields"),
             ("0 0 3 * * *", "five fields"),
-            ("@reboot", "@daily"),
+            ("@reboot", "--once"),
+            ("@every 5m", "@daily"),
             ("CRON_TZ=UTC 0 3 * * *", "--zone"),
             ("60 * * * *", "\"60\" is no minute"),
             ("*/0 * * * *", "is no minute"),

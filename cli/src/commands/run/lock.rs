@@ -56,7 +56,7 @@ impl Lock {
     ) -> Result<Option<Self>, Failure> {
         let (key, options) = (&args.key, Options { args, wait, began });
         let acquired: Result<_, AcquireError> = if let Some(period) = &job.period {
-            let request = job.once_per(period, options.apply(redlock.lock(key)));
+            let request = job.once_per(redlock, period, options.apply(redlock.lock(key))).await;
             match request.clone().begin().await {
                 Ok(OnceStart::Due(guard)) => {
                     job.open_attempt.set(Some(guard.attempt()));

@@ -6,9 +6,12 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 use redquorum::{JobRun, Redlock};
 
+use super::crontab::Crontab;
 use super::job::Job;
-use super::period::{Calendar, Period};
-use super::schedule::EARLY_START;
+use super::period::{Calendar, Period, named_length};
+use super::schedule::{EARLY_START, Schedule};
+use super::zone::parse_zone;
+use crate::client::history::node_time;
 use crate::client::identity::identity;
 use crate::output::format::{needs_escape, time};
 use crate::output::json::Event;
@@ -29,6 +32,18 @@ impl Job<'_> {
                 "the period ID {id:?} has surrounding space or an invisible character, so a host without it runs the job again"
             ));
         }
+        let Some(Period { id, retention, calendar }) = &self.period else { return };
+        if named_length(id).is_some_and(|length| *retention < length) {
+            self.warn(&format!(
+                "--retention may be shorter than the period \"{id}\", so the job can run twice in it: leave it out"
+            ));
+        }
+        if let Some(name) = calendar.as_ref().filter(|_| self.args.zone.is_none()).and_then(other_cron_zone) {
+            self.warn(&format!(
+                "CRON_TZ is {name:?}, but periods follow this host's time zone, so a run may be skipped: give --zone the \
+                 zone that cron uses"
+            ));
+        }
     }
 
     /// Warns if this host's clock or time zone differs from that of the others.
@@ -44,13 +59,20 @@ impl Job<'_> {
         let is_this_run = |run: &&JobRun| run.period == *id && this_runner.starts_with(&run.runner);
         let history = redlock.history(&self.args.key).await.unwrap_or_default();
         let previous = history.iter().filter(|run| !is_this_run(run)).find(|run| run.utc_offset.is_some());
-        if let Some((run, theirs)) = previous.and_then(|run| Some((run, foreign_offset(run, zone)?))) {
+        let foreign = previous.and_then(|run| Some((run, foreign_offset(run, zone)?)));
+        let ours = zone.to_offset(Timestamp::now());
+        let has_same_periods = |theirs| {
+            self.args
+                .schedule
+                .as_ref()
+                .is_some_and(|crontab| crontab.repeats_after(ours.duration_since(theirs)))
+        };
+        if let Some((run, theirs)) = foreign.filter(|(_, theirs)| !has_same_periods(*theirs)) {
             self.warn(&format!(
-                "job \"{}\" last ran in another time zone (UTC{theirs}, {}) than here (UTC{}), so it may run twice or be \
+                "job \"{}\" last ran in another time zone (UTC{theirs}, {}) than here (UTC{ours}), so it may run twice or be \
                  skipped: give all hosts the same --zone",
                 self.args.key,
-                run.runner,
-                zone.to_offset(Timestamp::now())
+                run.runner
             ));
         }
     }
@@ -68,6 +90,19 @@ impl Job<'_> {
         }
     }
 
+    /// Warns if a CronJob would have started this skipped run for a later time than its period.
+    pub fn warn_of_other_reading(&self, Period { id, calendar, .. }: &Period) {
+        let wider = self.args.schedule.as_ref().and_then(Crontab::wider_in_kubernetes);
+        let Some((crontab, Calendar { zone, .. })) = wider.as_ref().zip(calendar.as_ref()) else { return };
+        let Some((due, _)) = (Schedule { crontab, zone }).period(Timestamp::now()) else { return };
+        if id.parse().is_ok_and(|start: Timestamp| start < due) {
+            self.warn(&format!(
+                "Kubernetes also starts this schedule at {due}, because it accepts either day field where cron needs both: \
+                 for a CronJob, replace the * before the step with a range, as in 1-31/2"
+            ));
+        }
+    }
+
     /// `--quiet` does not hide these, since a skipped or repeated job shows no other sign.
     fn warn(&self, text: &str) {
         self.alert(Event::Warning, &format!("warning: {text}"));
@@ -76,13 +111,19 @@ impl Job<'_> {
 
 /// How far this host's clock is from the median of the nodes', if that is more than an early start may be.
 fn clock_error(redlock: &Redlock) -> Option<(&'static str, Duration)> {
-    let mut times: Vec<_> = redlock.nodes().iter().filter_map(|node| node.time).collect();
-    times.sort();
-    let (direction, by) = match SystemTime::now().duration_since(*times.get(times.len() / 2)?) {
+    let (direction, by) = match SystemTime::now().duration_since(node_time(redlock)?) {
         Ok(ahead) => ("ahead of", ahead),
         Err(behind) => ("behind", behind.duration()),
     };
     (by > EARLY_START.unsigned_abs()).then_some((direction, by))
+}
+
+/// `CRON_TZ`, if its time differs from the calendar's. It is not the default zone, because some crons ignore it.
+fn other_cron_zone(Calendar { zone, .. }: &Calendar) -> Option<String> {
+    let name = std::env::var("CRON_TZ").ok().filter(|name| !name.is_empty())?;
+    let now = Timestamp::now();
+    let is_same = parse_zone(&name).is_ok_and(|theirs| theirs.to_offset(now) == zone.to_offset(now));
+    (!is_same).then_some(name)
 }
 
 /// The run's UTC offset, unless `zone` had the same. The run may have waited for the lock while clocks changed, so the offset

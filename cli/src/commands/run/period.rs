@@ -6,11 +6,11 @@ mod replay;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use jiff::civil::Date;
 use jiff::tz::TimeZone;
 
 use super::crontab::Crontab;
 use super::schedule::{EARLY_START, Schedule};
+use crate::client::period_id::{Form, period_start};
 use crate::config::duration::parse_duration;
 use crate::exit::Failure;
 
@@ -51,13 +51,6 @@ impl Every {
         };
         seconds.map(Duration::from_secs)
     }
-
-    /// The unit that has IDs of this form, if it is longer than a day.
-    fn of_id(id: &str) -> Option<Self> {
-        let is_month = format!("{id}-01").parse::<Date>().is_ok();
-        let is_week = Date::strptime("%G-W%V-%u", format!("{id}-1")).is_ok();
-        is_month.then_some(Self::Month).or(is_week.then_some(Self::Week))
-    }
 }
 
 /// What a job runs once for.
@@ -79,8 +72,7 @@ pub struct Calendar {
 impl Period {
     /// The period of `--once`. The ID of a week or month gets the retention that `--every` gives it.
     pub fn named(id: &str, retention: Option<Duration>) -> Self {
-        let longest = Every::of_id(id).map(|every| every.lengths()[1]);
-        let retention = retention.unwrap_or(default_retention(longest.unwrap_or_default()));
+        let retention = retention.unwrap_or(default_retention(named_length(id).unwrap_or_default()));
         Self { id: id.to_owned(), retention, calendar: None }
     }
 
@@ -115,6 +107,23 @@ impl Period {
             calendar: Some(Calendar { zone, length: start.duration_until(end).unsigned_abs() }),
         })
     }
+}
+
+/// The longest that a period with an ID of this form lasts, if it is a week or a month.
+pub fn named_length(id: &str) -> Option<Duration> {
+    match period_start(id)?.0 {
+        Form::Week => Some(Every::Week.lengths()[1]),
+        Form::Month => Some(Every::Month.lengths()[1]),
+        Form::Instant | Form::Day => None,
+    }
+}
+
+/// The default retention for a schedule that has had the periods `ids`. Their gaps count up to a year.
+pub fn retention_from_gaps<'a>(ids: impl Iterator<Item = &'a str>) -> Duration {
+    let mut times: Vec<Timestamp> = ids.filter_map(|id| id.parse().ok()).collect();
+    times.sort();
+    let longest = times.windows(2).map(|pair| pair[0].duration_until(pair[1]).unsigned_abs()).max();
+    default_retention(longest.unwrap_or_default().min(Duration::from_secs(366 * DAY)))
 }
 
 fn default_retention(longest_period: Duration) -> Duration {

@@ -1,23 +1,37 @@
 //! What `run` adds for a job with a period: its request, and what becomes of the command's result.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use nix::sys::signal::Signal;
-use redquorum::{JobRun, LockRequest, OnceGuard, OnceRequest};
+use redquorum::{JobRun, LockRequest, OnceGuard, OnceRequest, Redlock};
 
 use super::job::Job;
-use super::period::Period;
+use super::period::{Period, retention_from_gaps};
 use crate::client::history;
 use crate::exit;
 use crate::output::json::Event;
 
 impl Job<'_> {
-    pub fn once_per(&self, period: &Period, lock: LockRequest) -> OnceRequest {
-        let request = lock.once_per(&period.id, period.retention);
+    pub async fn once_per(&self, redlock: &Redlock, period: &Period, lock: LockRequest) -> OnceRequest {
+        let request = lock.once_per(&period.id, self.retention(redlock, period).await);
         let request = self.args.attempts.into_iter().fold(request, OnceRequest::attempts);
         let offset =
             period.calendar.as_ref().map(|calendar| calendar.zone.to_offset(Timestamp::now()).seconds());
         let request = offset.into_iter().fold(request, OnceRequest::utc_offset);
         if self.args.again { request.again() } else { request }
+    }
+
+    /// A scheduled time that is given to `--once` does not tell how long its period lasts, but the job's other periods do.
+    async fn retention(&self, redlock: &Redlock, period: &Period) -> Duration {
+        if period.calendar.is_some()
+            || self.args.retention.is_some()
+            || period.id.parse::<Timestamp>().is_err()
+        {
+            return period.retention;
+        }
+        let history = redlock.history(&self.args.key).await.unwrap_or_default();
+        retention_from_gaps(history.iter().map(|run| run.period.as_str()).chain([period.id.as_str()]))
     }
 
     pub fn report_done(&self, period @ Period { id, .. }: &Period, run: Option<JobRun>) {
@@ -29,6 +43,7 @@ impl Job<'_> {
         if let Some(run) = &run {
             self.warn_of_old_success(period, run);
         }
+        self.warn_of_other_reading(period);
     }
 
     /// If the job's attempt did not succeed, says which one it was and what happens next.
