@@ -75,6 +75,8 @@ struct Admission {
     /// The connection that takes calls; 0 while there is none.
     connection: AtomicU64,
     suspect: AtomicBool,
+    /// Whether a set or claim has ever been refused here.
+    missed_lock: AtomicBool,
     /// Whether a newer epoch's connection now reports this node's metrics.
     replaced: AtomicBool,
     inside: OpenCalls,
@@ -155,6 +157,7 @@ pub(crate) fn node(
         limits,
         connection: AtomicU64::new(0),
         suspect: AtomicBool::new(false),
+        missed_lock: AtomicBool::new(false),
         replaced: AtomicBool::new(false),
         inside: OpenCalls(AtomicUsize::new(0)),
         corked: AtomicBool::new(false),
@@ -187,6 +190,7 @@ impl Node {
         let connection = match self.admit(request.operation.creates()) {
             Ok(connection) => connection,
             Err(reason) => {
+                self.admission.missed_lock.fetch_or(request.operation.creates(), Ordering::Relaxed);
                 self.admission.add_cleanup(request.cleanup);
                 return Err(reason);
             }
@@ -220,6 +224,10 @@ impl Node {
             return Err(NotSent::Backlog);
         }
         Ok(ConnectionId(connection))
+    }
+
+    pub(crate) fn has_missed_lock(&self) -> bool {
+        self.admission.missed_lock.load(Ordering::Relaxed)
     }
 
     /// The node's address, without secrets.

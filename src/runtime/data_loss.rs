@@ -29,8 +29,10 @@ pub(super) async fn run(
             if state.has_changed() {
                 watch.handle_interruption();
             }
-            must_check |= *state == State::Up
-                && watch.handle_eligibility(node_table.last_eligibility(NodeId::new(index)), now);
+            if *state == State::Up {
+                must_check |= watch.handle_connected(nodes[index].has_missed_lock());
+                must_check |= watch.handle_eligibility(node_table.last_eligibility(NodeId::new(index)), now);
+            }
         }
         if must_check {
             renewal.check_all(clock.now());

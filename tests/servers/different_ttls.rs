@@ -53,6 +53,21 @@ fn a_holder_stops_before_a_rival_starts_on_restarted_servers() {
     });
 }
 
+/// Until then the lock has no node to spare, and the first step of a rolling restart would end it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_connects_after_the_first_lock_gets_its_key_at_once() {
+    let cluster = Cluster::start(3);
+    let late = Proxy::start(&cluster[2]);
+    late.refuse();
+    let holder = client(vec![cluster[0].url(), cluster[1].url(), late.url()], 55).await;
+    let _guards = hold(&holder).await;
+
+    late.accept();
+
+    cluster.key_on_all("renewed", SOON).await;
+    cluster.key_on_all("unrenewed", SOON).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_or_flushed_minority_is_healed_before_the_next_renewal() {
     let cluster = Cluster::start(5);

@@ -21,6 +21,7 @@ pub struct LossWatch {
     was_known: bool,
     /// Whether the node is back from an interruption, and its eligibility has not been looked at since.
     has_returned: bool,
+    was_connected: bool,
 }
 
 impl LossWatch {
@@ -28,6 +29,14 @@ impl LossWatch {
     pub fn handle_interruption(&mut self) {
         self.checked = Instant::default();
         self.has_returned = self.was_known;
+    }
+
+    /// The node accepts calls. Returns whether to check all held leases now, to give it the keys that it has missed.
+    ///
+    /// A client starts locking with a bare quorum, and such a lock would not survive the restart of one node. Later
+    /// connections cause no check, since a flapping node could cause ten a second.
+    pub fn handle_connected(&mut self, has_missed_lock: bool) -> bool {
+        !std::mem::replace(&mut self.was_connected, true) && has_missed_lock
     }
 
     /// Takes the eligibility of a node that accepts calls. Returns whether to check all held leases now.
