@@ -70,7 +70,7 @@ impl Crontab {
     /// The schedule as a CronJob reads it, if that fires on more days.
     pub fn wider_in_kubernetes(&self) -> Option<Self> {
         (self.is_either_day_in_kubernetes && !self.is_either_day)
-            .then(|| Self { is_either_day: true, ..*self })
+            .then_some(Self { is_either_day: true, ..*self })
     }
 
     pub fn fires_on(&self, date: Date) -> bool {
