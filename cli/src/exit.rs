@@ -4,13 +4,12 @@ use std::io;
 
 use redquorum::Report;
 
-/// All is well.
 pub const OK: u8 = 0;
-/// Called in a way that cannot work.
+/// Invalid command-line arguments.
 pub const USAGE: u8 = 64;
-/// Too few nodes.
+/// Too few nodes reply or can vote.
 pub const NO_QUORUM: u8 = 69;
-/// A flaw of the tool itself.
+/// A bug in redquorum.
 pub const INTERNAL: u8 = 70;
 /// The operating system refused something.
 pub const SYSTEM: u8 = 71;
@@ -18,24 +17,24 @@ pub const SYSTEM: u8 = 71;
 pub const HELD: u8 = 75;
 /// The lock was lost while the command ran.
 pub const LOST: u8 = 76;
-/// The configuration file cannot be used.
+/// The configuration is invalid or has no nodes.
 pub const CONFIG: u8 = 78;
-/// A job has not succeeded in its period, and may not be started again.
+/// A job has used up its attempts for the period without succeeding.
 pub const EXHAUSTED: u8 = 79;
 /// A job's latest period has not succeeded recently enough.
 pub const OVERDUE: u8 = 80;
-/// The command ran for as long as it may, as `timeout` tells it.
+/// The command was stopped by `--max-hold`. `timeout(1)` uses the same code.
 pub const TIMED_OUT: u8 = 124;
-/// The command cannot be run.
+/// The command exists but cannot be executed.
 pub const NOT_RUN: u8 = 126;
-/// There is no such command.
+/// The command was not found.
 pub const NOT_FOUND: u8 = 127;
-/// As a shell counts a process that a signal ended: this and the signal's number.
+/// Added to the number of a terminating signal, as shells do.
 pub const SIGNALLED: u8 = 128;
-/// The reader of the output has gone.
+/// Standard output was closed by its reader. The same code as for SIGPIPE.
 pub const BROKEN_PIPE: u8 = SIGNALLED + 13;
 
-/// All codes of the tool's own, for `--help`, the manual and the documents.
+/// The table of exit codes for `--help`, the man pages and the documentation.
 pub const CODES: [(&str, &str); 16] = [
     ("0", "success; with `run`, the command ended with 0"),
     ("1", "`doctor` found a warning"),
@@ -55,16 +54,16 @@ pub const CODES: [(&str, &str); 16] = [
     ("128+n", "signal n ended the command, or redquorum"),
 ];
 
-/// Why the tool ends without having done what it was asked to.
+/// An error that ends the CLI, with its exit code and message.
 #[derive(Debug)]
 pub struct Failure {
     pub code: u8,
-    /// One word for machines.
+    /// The `error` field of the JSON event.
     pub kind: &'static str,
     pub what: String,
-    /// What to do about it.
+    /// Advice on how to fix the error.
     pub next: Option<String>,
-    /// What each node answered.
+    /// Each node's reply, shown with `--verbose` and in JSON.
     pub nodes: Option<Box<Report>>,
 }
 
@@ -85,7 +84,7 @@ impl Failure {
         Self::new(SYSTEM, "system", what)
     }
 
-    /// With the next step.
+    /// Sets the advice.
     pub fn next(mut self, next: impl Into<String>) -> Self {
         self.next = Some(next.into());
         self

@@ -24,13 +24,14 @@ use crate::commands::{Command, dispatch};
 use crate::exit::Failure;
 use crate::output::{Output, Verbosity, stderr};
 
-/// How long the end waits for standard error to be read. No lock is held then.
+/// How long to wait at exit for queued messages to reach stderr. No lock is held by then.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     #[cfg(unix)]
     signals::startup::block();
-    // The addresses of nodes contain passwords, so this process leaves no core dump. Its children may.
+    // Node addresses contain passwords, so disable core dumps. The setting does not survive `exec`, so
+    // commands are unaffected.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
     if usage::has_argument("--json") {
@@ -51,7 +52,7 @@ fn main() -> ExitCode {
 }
 
 fn parse_and_run() -> u8 {
-    // Not one of the commands: `run` starts itself so.
+    // `run` starts this executable as its watchdog and launcher, which are not subcommands.
     #[cfg(unix)]
     if let Some(code) = std::env::args_os().nth(1).and_then(|name| commands::run::run_helper(&name)) {
         return code;

@@ -1,20 +1,20 @@
-//! Who connects to a proxy of this process. A proxy leads to servers that other users of the machine may not reach, so it
-//! serves this user alone.
+//! Restricts the local proxies to the current user, because they lead to servers that other users of the
+//! machine may not be allowed to reach.
 //!
-//! Linux tells whose a connection is. Elsewhere everybody on the machine is served.
+//! Only Linux exposes the owner of a TCP connection. On other systems every local user is admitted.
 
 use std::io;
 
 use tokio::net::TcpStream;
 
-/// Returns the connection if it is this user's. The check reads the kernel's whole socket table, which can take seconds, so
-/// call this in the connection's own task.
+/// Returns the connection if its peer belongs to the current user. The check reads the kernel's whole socket
+/// table, which can take seconds, so call this in the connection's own task.
 pub async fn admit(accepted: TcpStream) -> io::Result<TcpStream> {
     let check = move || is_this_user(&accepted).then_some(accepted);
     tokio::task::spawn_blocking(check).await?.ok_or_else(|| io::ErrorKind::PermissionDenied.into())
 }
 
-/// Whether the process at the other end of a connection over the loopback belongs to this user.
+/// Whether the peer of a loopback connection has this process's effective user ID.
 #[cfg(target_os = "linux")]
 fn is_this_user(accepted: &TcpStream) -> bool {
     let (Ok(peer), Ok(here)) = (accepted.peer_addr(), accepted.local_addr()) else { return false };
@@ -27,8 +27,8 @@ fn is_this_user(_: &TcpStream) -> bool {
     true
 }
 
-/// The user of the connection from one address to another, by the kernel's table of connections. Only an established
-/// one has a user: a closed one is listed as root's, although its data can still be read.
+/// Looks up the UID of the socket from `from` to `to` in the contents of `/proc/net/tcp`. Only established
+/// connections count: a closed one is listed as root's, although its data can still be read.
 #[cfg(target_os = "linux")]
 fn owner(connections: &str, from: std::net::SocketAddr, to: std::net::SocketAddr) -> Option<u32> {
     const ESTABLISHED: &str = "01";
@@ -40,8 +40,8 @@ fn owner(connections: &str, from: std::net::SocketAddr, to: std::net::SocketAddr
     });
     connections.lines().find_map(|line| {
         let mut words = line.split_whitespace().skip(1);
-        let is_it = words.next()? == from && words.next()? == to && words.next()? == ESTABLISHED;
-        is_it.then(|| words.nth(3)?.parse().ok()).flatten()
+        let is_match = words.next()? == from && words.next()? == to && words.next()? == ESTABLISHED;
+        is_match.then(|| words.nth(3)?.parse().ok()).flatten()
     })
 }
 
@@ -53,9 +53,9 @@ mod tests {
 
     use super::*;
 
-    /// Invariant: a connection of this user is served, and one of another user is not.
+    /// Invariant: only an established connection of the current user is admitted.
     #[test]
-    fn only_this_user_is_served() {
+    fn only_the_current_user_is_admitted() {
         const TABLE: &str = "\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 101 1 0 100 0 0 10 0

@@ -12,16 +12,16 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::peer_credentials::admit;
 
-/// The most delayed reads per connection. Beyond that, reading pauses.
+/// The most delayed chunks buffered per connection. At the limit, reading from the server pauses.
 const MAX_DELAYED: usize = 1024;
 
-/// What a proxy does with what passes through it.
+/// The fault that a proxy injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Pass,
     /// Adds latency to replies, without limiting the bandwidth.
     DelayReplies(Duration),
-    /// Keeps everything back, in both directions, until the mode changes.
+    /// Stops forwarding in both directions until the mode changes.
     Hold,
     /// Passes requests on and drops their replies.
     DropReplies,
@@ -29,14 +29,14 @@ pub enum Mode {
     Refuse,
 }
 
-/// One proxy. It ends with the runtime.
+/// A handle to a proxy, whose tasks run until the runtime shuts down.
 pub struct Proxy {
     port: u16,
     mode: watch::Sender<Mode>,
 }
 
 impl Proxy {
-    /// A proxy on a free port of the loopback, in front of `target` (host and port).
+    /// Starts a proxy to `target` (`host:port`) on a free loopback port.
     pub async fn start(target: String, mode: Mode) -> io::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let port = listener.local_addr()?.port();
@@ -62,19 +62,20 @@ async fn listen(
     let address = listener.local_addr()?;
     loop {
         tokio::select! {
-            accepted = listener.accept() => {
-                let (client, _) = accepted?;
-                let (target, mode) = (target.clone(), mode.clone());
-                tokio::spawn(async move { carry(admit(client).await?, TcpStream::connect(target).await?, mode).await });
-            }
-            Ok(()) = mode.changed() => if *mode.borrow_and_update() == Mode::Refuse {
-                // Bound but not listening, the port is kept, and connections are refused.
-                drop(listener);
-                let socket = bind(address)?;
-                let _ = mode.wait_for(|mode| *mode != Mode::Refuse).await;
-                listener = socket.listen(64)?;
-            },
-        }
+                    accepted = listener.accept() => {
+                        let (client, _) = accepted?;
+        let target = target.clone();
+        let mode = mode.clone();
+                        tokio::spawn(async move { forward(admit(client).await?, TcpStream::connect(target).await?, mode).await });
+                    }
+                    Ok(()) = mode.changed() => if *mode.borrow_and_update() == Mode::Refuse {
+                        // A socket that is bound but not listening reserves the port and refuses connections.
+                        drop(listener);
+                        let socket = bind(address)?;
+                        let _ = mode.wait_for(|mode| *mode != Mode::Refuse).await;
+                        listener = socket.listen(64)?;
+                    },
+                }
     }
 }
 
@@ -86,18 +87,21 @@ fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
 }
 
 /// Forwards bytes both ways until one side or a fault closes the connection.
-async fn carry(
+async fn forward(
     mut client: TcpStream,
     mut server: TcpStream,
     mut mode: watch::Receiver<Mode>,
 ) -> io::Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let (mut request, mut reply) = (vec![0; 16 * 1024], vec![0; 16 * 1024]);
-    let (mut dropped, mut delayed) = (false, VecDeque::<(Instant, Vec<u8>)>::new());
+    let mut request = vec![0; 16 * 1024];
+    let mut reply = vec![0; 16 * 1024];
+    let mut dropped = false;
+    let mut delayed = VecDeque::<(Instant, Vec<u8>)>::new();
     loop {
         let now = *mode.borrow_and_update();
-        // After a dropped reply, the next one would be taken for it.
+        // After a dropped reply, later replies would be matched to the wrong requests, so close the
+        // connection.
         if now == Mode::Refuse || (now != Mode::DropReplies && dropped) {
             return Ok(());
         }

@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::exit::Failure;
 
-/// Runs a command on this thread: for what waits far more than it works.
+/// Runs a command on the current thread, which suits commands that mostly wait for I/O.
 pub fn single_threaded(command: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
     block_on(Builder::new_current_thread(), command)
 }
@@ -23,16 +23,16 @@ fn block_on(runtime: Builder, command: impl Future<Output = Result<u8, Failure>>
     #[cfg(unix)]
     let command = crate::signals::startup::until_terminated(command);
     let code = runtime.block_on(command);
-    // A name that is still being looked up would be waited for.
+    // A normal shutdown would block on a DNS lookup that is still in progress.
     runtime.shutdown_background();
     code
 }
 
-/// How many files a runtime and what it starts need at least, nodes not counted.
+/// The file descriptors needed by the runtime and its tasks, not counting node connections.
 #[cfg(unix)]
-const DESCRIPTORS: usize = 12;
+const MIN_DESCRIPTORS: usize = 12;
 
-/// Starts a runtime, if the system gives enough files and threads. Without them a runtime panics.
+/// Builds a runtime. Returns an error where tokio would panic for lack of file descriptors or threads.
 pub fn start_runtime(mut runtime: Builder) -> Result<Runtime, Failure> {
     let lacking = |what: &str, error: &str, limit: &str| {
         Failure::system(format!("the system allows too few {what}{error}"))
@@ -42,16 +42,17 @@ pub fn start_runtime(mut runtime: Builder) -> Result<Runtime, Failure> {
     {
         use std::os::fd::AsFd;
         let open = |_| io::stdin().as_fd().try_clone_to_owned();
-        let opened = (0..DESCRIPTORS).map(open).collect::<Result<Vec<_>, _>>();
+        let opened = (0..MIN_DESCRIPTORS).map(open).collect::<Result<Vec<_>, _>>();
         opened.map_err(|error| lacking("files", &format!(": {error}"), "ulimit -n 1024"))?;
     }
     let start = move || -> io::Result<Runtime> {
         let runtime = runtime.enable_all().thread_keep_alive(Duration::MAX).build()?;
-        // The first thread for names. If there is one, later ones may be refused.
+        // Start the first blocking thread, used for DNS lookups, now. Once it exists, tokio tolerates
+        // failures to spawn more.
         runtime.spawn_blocking(|| ());
         Ok(runtime)
     };
-    // This panic is an answer, and no flaw.
+    // A panic here means that no thread could be spawned, so keep the hook from reporting it as a bug.
     let hook = panic::take_hook();
     panic::set_hook(Box::new(|_| {}));
     let started = panic::catch_unwind(AssertUnwindSafe(start));

@@ -12,7 +12,7 @@ use crate::output::{Output, Verbosity, print_json_error, stderr};
 
 const NONBLOCK_HINT: &str = "-n is short for --nodes; for the -n of flock, use --nonblock";
 
-/// The parsed call. Otherwise the exit code, after help, the version or an error was printed.
+/// Parses the command line. If that prints help, the version or an error, returns the exit code instead.
 pub fn parse_args() -> Result<Cli, u8> {
     let parsed =
         Cli::command().try_get_matches().and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
@@ -50,18 +50,18 @@ fn arguments() -> impl Iterator<Item = String> {
     std::env::args_os().skip(1).take_while(|arg| arg != "--").map(|arg| arg.to_string_lossy().into_owned())
 }
 
-/// Works before the call is parsed, too.
+/// Whether `wanted` appears before `--`. Usable before clap has parsed the arguments.
 pub fn has_argument(wanted: &str) -> bool {
     arguments().any(|arg| arg == wanted)
 }
 
-/// The command line, where errors show a command's usage as its help does. Else whatever was given beside what is missing, in a
-/// flag or in the environment, would look as if it were required.
+/// Builds the clap command so that errors show the same usage line as `--help`. By default clap adds the
+/// arguments that were given, as flags or variables, which makes them look required.
 fn with_usage_of_help() -> clap::Command {
     let mut command = Cli::command();
     command.build();
     for sub in command.get_subcommands_mut() {
-        // The title is one word.
+        // Strip the "Usage:" title.
         let usage = sub.render_usage().ansi().to_string();
         if let Some((_, usage)) = usage.split_once(' ') {
             *sub = std::mem::take(sub).override_usage(usage.to_owned());
@@ -70,7 +70,7 @@ fn with_usage_of_help() -> clap::Command {
     command.mut_subcommand("run", |run| run.mut_args(shorten_help))
 }
 
-/// Keeps the whole text of a flag of `run` for `--help`.
+/// Restricts `run -h` to [`run::Args::SHORT_HELP`], and keeps the full text for `--help`.
 fn shorten_help(flag: clap::Arg) -> clap::Arg {
     let long = flag.get_long_help().or(flag.get_help()).cloned().unwrap_or_default();
     match run::Args::SHORT_HELP.iter().find(|(id, _)| flag.get_id() == id) {
@@ -111,7 +111,8 @@ fn mask_input(error: &mut clap::Error) {
         _ => ContextKind::InvalidValue,
     };
     let Some(ContextValue::String(input)) = error.get(kind) else { return };
-    // A shell splits an unquoted password at spaces, so any stray word of such a call may belong to it.
+    // A shell splits an unquoted password at spaces, so if any argument looks like credentials, a stray word
+    // may be part of them.
     let is_stray = !input.is_empty() && !input.starts_with("--");
     let is_secret =
         may_be_secret(input) || (is_stray && arguments().any(|arg| may_be_secret(&arg.replace("://", ""))));

@@ -34,7 +34,8 @@ impl From<BuildError> for Failure {
     }
 }
 
-/// Why a lock was not acquired, with its holder's metadata. The caller began to wait before the client did.
+/// Converts an acquire error to a [`Failure`] that includes the holder's metadata. The reported wait counts
+/// from `began`, so it includes connecting.
 pub async fn refusal(redlock: &Redlock, prefix: &str, mut error: AcquireError, began: Instant) -> Failure {
     let cause = match &mut error {
         AcquireError::TimedOut { waited, last } => {
@@ -58,7 +59,7 @@ pub async fn refusal(redlock: &Redlock, prefix: &str, mut error: AcquireError, b
     failure
 }
 
-/// The metadata of a lock's holder, as the end of a sentence. Empty if it has none.
+/// The holder's metadata in parentheses, to append to a message. Empty if there is none.
 pub async fn describe_holder(redlock: &Redlock, name: &[u8]) -> String {
     metadata(inspect(redlock, name).await)
 }
@@ -75,7 +76,7 @@ impl From<AcquireError> for Failure {
     fn from(error: AcquireError) -> Self {
         let (code, kind, next) = classify(&error);
         let next = match remaining_delay(&error) {
-            // A second more, since the end of a delay is an estimate.
+            // Round up and add a second, since the remaining delay is an estimate.
             Some(left) => next.replace("with --wait", &format!("with --wait {}s", left.as_secs() + 2)),
             None => next.to_owned(),
         };
@@ -93,7 +94,7 @@ fn remaining_delay(error: &AcquireError) -> Option<Duration> {
     }
 }
 
-/// What stood in the way, in one line: who has the lock, or which nodes are in trouble.
+/// Describes the cause in one line: the holder of the lock, or the nodes that failed.
 fn summarize(error: &AcquireError) -> String {
     match error {
         AcquireError::TimedOut { waited, last } => {
@@ -117,18 +118,18 @@ fn summarize(error: &AcquireError) -> String {
     }
 }
 
-/// The nodes that did not do what they should. The restart delay of a node is no trouble if it is told anyway.
-fn node_errors(report: &Report, is_delay_told: bool) -> Vec<String> {
-    let is_well = |outcome: &Outcome| match outcome {
+/// Describes each node that failed. If `is_delay_reported`, nodes in their restart delay are left out.
+fn node_errors(report: &Report, is_delay_reported: bool) -> Vec<String> {
+    let is_expected = |outcome: &Outcome| match outcome {
         Outcome::Granted | Outcome::Held { .. } | Outcome::Pending => true,
-        Outcome::TooYoung { .. } => is_delay_told,
+        Outcome::TooYoung { .. } => is_delay_reported,
         _ => false,
     };
-    let node_errors = (1..).zip(report.nodes()).filter(|(_, node)| !is_well(&node.outcome));
+    let node_errors = (1..).zip(report.nodes()).filter(|(_, node)| !is_expected(&node.outcome));
     node_errors.map(|(number, node)| format!("n{number} {} {}", node.address, node.outcome)).collect()
 }
 
-/// What stood in the way at last, and what to do about it.
+/// Returns the exit code, JSON error kind and advice for an error. A timeout is classified by its last cause.
 fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
     match error {
         AcquireError::TimedOut { last, .. } => classify(last),
@@ -148,7 +149,7 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
             "attempts_exhausted",
             "check what that attempt did; --again runs the job once more (name a past period with --once)",
         ),
-        // The message has the cause, and `--no-restart-delay` would be no cure for it.
+        // The message already names the cause, which `--no-restart-delay` would not fix.
         AcquireError::NodesTooYoung { report, .. } if report.hint().is_some() => (
             NO_QUORUM,
             "too_young",

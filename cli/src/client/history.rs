@@ -1,4 +1,4 @@
-//! The runs of a job, for people and for machines.
+//! Formats the history of a scheduled job as a table or as JSON.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +12,7 @@ use crate::output::json;
 use crate::output::style::Tone;
 use crate::output::table::{Table, cell, plain};
 
-/// In UTC, to the second.
+/// Formats a time in UTC, to the second.
 pub fn moment(at: SystemTime) -> String {
     format!("{:.0}", timestamp(at))
 }
@@ -45,7 +45,8 @@ pub fn value(run: &JobRun) -> json::JobRun {
     }
 }
 
-/// Whether the lock may be this run's. A runner is the start of its request's metadata, on one line.
+/// Whether `run` may be the current holder of `lock`. The recorded runner is a prefix of the holder's
+/// metadata, with tabs and newlines replaced.
 fn may_hold(run: &JobRun, lock: &LockView) -> bool {
     let holder = lock.details();
     let is_runner = |metadata: String| metadata.replace(['\t', '\n'], " ").starts_with(&run.runner);
@@ -67,7 +68,7 @@ pub struct LatestPeriod {
 
 impl LatestPeriod {
     pub async fn fetch(redlock: &Redlock, key: &str, runs: &[JobRun], lock: &LockView) -> Option<Self> {
-        // The last attempt may have repeated a period that had succeeded. Reading needs no particular retention.
+        // The last attempt may be a rerun of a period that had succeeded. Reading ignores the retention.
         let success = async |run: &JobRun| match run.result {
             JobResult::Succeeded => Some(run.clone()),
             _ => redlock.lock(key).once_per(&run.period, Duration::from_secs(1)).success().await,
@@ -126,7 +127,7 @@ fn of_latest_period(runs: &[JobRun], now: Timestamp) -> Option<&JobRun> {
     Some(later.max_by_key(|(start, _)| *start).map_or(newest, |(_, run)| run))
 }
 
-/// One row for each period. The newest may still get its result, if it holds the job's `lock`.
+/// One row per period. The newest is shown as running if it has no result and may still hold `lock`.
 pub fn table(runs: &[JobRun], lock: &LockView) -> Table {
     let mut table = Table::new(&["period", "started", "took", "attempts", "result", "runner"]);
     for (index, run) in runs.iter().enumerate() {

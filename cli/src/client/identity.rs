@@ -10,7 +10,8 @@ pub fn parse_reason(text: &str) -> Result<String, String> {
     }
 }
 
-/// The command line may be secret, and is left out.
+/// The metadata stored with a lock: PID, host and reason. The command line is omitted because it may contain
+/// secrets.
 pub fn identity(reason: Option<&str>) -> String {
     #[cfg(unix)]
     let host = nix::unistd::gethostname().unwrap_or_default();

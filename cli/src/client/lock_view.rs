@@ -9,14 +9,13 @@ use crate::exit::Failure;
 use crate::output::format::{count, millis, time};
 use crate::output::json::HolderDetails;
 
-/// Whether a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// A majority of the nodes carries one holder.
+    /// A majority of the nodes stores the same holder.
     Held,
-    /// A majority of the nodes carries no holder, and has forgotten nothing.
+    /// A majority of the nodes stores no holder and is eligible to vote.
     Free,
-    /// Neither.
+    /// No majority supports either conclusion.
     Unknown,
 }
 
@@ -30,11 +29,11 @@ impl State {
     }
 }
 
-/// What is left of a key.
+/// The remaining TTL of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Expiry {
     In(Duration),
-    /// It has no expiry: only its holder or a person can delete it.
+    /// The key has no TTL, so it stays until it is deleted.
     Never,
 }
 
@@ -58,12 +57,12 @@ impl Expiry {
     }
 }
 
-/// What the nodes say of a lock, and what each one's word is worth.
+/// An inspection of a lock, combined with each node's vote eligibility.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockView {
     inspection: Inspection,
     votes: Vec<NodeVote>,
-    /// The numbers of the nodes in each list: there are two in a change of nodes.
+    /// The node indices of each list. There are two lists during a reconfiguration.
     lists: Vec<Vec<usize>>,
 }
 
@@ -100,26 +99,29 @@ impl LockView {
         self.inspection.is_writer_waiting()
     }
 
-    /// What each node that stands for itself knows of a holder.
-    fn carriers<'a>(&'a self, list: &'a [usize]) -> impl Iterator<Item = &'a NodeState> {
-        let stands = |vote: &NodeVote| matches!(vote, NodeVote::Counts | NodeVote::TooYoung { .. });
+    /// The states of the nodes in `list` that store a holder. Nodes in their restart delay count, but
+    /// replicas, duplicates and unconfirmed primaries do not.
+    fn holding_nodes<'a>(&'a self, list: &'a [usize]) -> impl Iterator<Item = &'a NodeState> {
+        let is_independent = |vote: &NodeVote| matches!(vote, NodeVote::Counts | NodeVote::TooYoung { .. });
         let nodes = list.iter().filter_map(|number| self.nodes().get(*number).zip(self.votes.get(*number)));
-        let nodes = nodes.filter(move |(_, vote)| stands(vote));
+        let nodes = nodes.filter(move |(_, vote)| is_independent(vote));
         nodes.filter_map(|(node, _)| node.state.as_ref().ok().filter(|state| state.value.is_some()))
     }
 
-    /// What a node knows of the holder that a majority of a list carries, and that list: the holder may know no other.
-    fn of_holder(&self) -> Option<(&NodeState, &[usize])> {
+    /// Finds a holder stored on a majority of some list, and returns one node's state and that list. One list
+    /// is enough, because the holder may not know the other.
+    fn majority_holder(&self) -> Option<(&NodeState, &[usize])> {
         self.lists.iter().find_map(|list| {
-            let same =
-                |state: &NodeState| self.carriers(list).filter(|other| other.value == state.value).count();
-            Some((self.carriers(list).find(|state| 2 * same(state) > list.len())?, list.as_slice()))
+            let same = |state: &NodeState| {
+                self.holding_nodes(list).filter(|other| other.value == state.value).count()
+            };
+            Some((self.holding_nodes(list).find(|state| 2 * same(state) > list.len())?, list.as_slice()))
         })
     }
 
-    /// The holder that a majority carries, for people.
+    /// The majority's holder in short form, for display.
     pub fn holder(&self) -> Option<String> {
-        let holder = self.of_holder()?.0.holder.clone();
+        let holder = self.majority_holder()?.0.holder.clone();
         match self.inspection.readers() {
             Some(readers) => Some(count(readers as usize, "reader")),
             None if self.inspection.is_revoked() => Some("a revoked holder".to_owned()),
@@ -127,12 +129,12 @@ impl LockView {
         }
     }
 
-    /// The same for machines, whole.
+    /// The complete value that the majority stores.
     pub fn value(&self) -> Option<&str> {
-        self.of_holder()?.0.value.as_deref()
+        self.majority_holder()?.0.value.as_deref()
     }
 
-    /// The holder by its metadata if it has any, and else as [`Self::holder`].
+    /// The holder's metadata for display, falling back to [`Self::holder`].
     pub fn who(&self) -> Option<String> {
         let holder = self.holder()?;
         let mark = if self.inspection.is_revoked() { "(revoked) " } else { "" };
@@ -163,11 +165,11 @@ impl LockView {
         values().map(|value| values().filter(|other| *other == value).count()).max().unwrap_or_default()
     }
 
-    /// For how long a majority keeps the holder's key.
+    /// How long a majority of the nodes will still have the holder's key.
     pub fn remaining(&self) -> Option<Expiry> {
-        let (holder, list) = self.of_holder()?;
-        let carriers = self.carriers(list).filter(|state| state.value == holder.value);
-        let mut left: Vec<_> = carriers.map(Expiry::of).collect();
+        let (holder, list) = self.majority_holder()?;
+        let holding_nodes = self.holding_nodes(list).filter(|state| state.value == holder.value);
+        let mut left: Vec<_> = holding_nodes.map(Expiry::of).collect();
         left.sort_by(|a, b| b.cmp(a));
         left.get(list.len() / 2).copied()
     }
@@ -186,14 +188,16 @@ impl LockView {
         }
     }
 
-    /// Who has it, in words.
+    /// Describes the lock's state in one line.
     pub fn summary(&self) -> String {
         let waiting = match self.waiting() {
             0 => "none waiting".to_owned(),
             many if self.is_writer_waiting() => format!("{many} waiting; a writer holds back new readers"),
             many => format!("{many} waiting"),
         };
-        let (answered, needed, nodes) = (self.answered(), self.needed(), self.nodes().len());
+        let answered = self.answered();
+        let needed = self.needed();
+        let nodes = self.nodes().len();
         let young = self.votes.iter().filter(|vote| matches!(vote, NodeVote::TooYoung { .. })).count();
         let unconfirmed = (1..).zip(&self.votes).filter(|(_, vote)| **vote == NodeVote::Unconfirmed);
         let unconfirmed: Vec<_> = unconfirmed.map(|(number, _)| format!("n{number}")).collect();

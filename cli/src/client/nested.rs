@@ -10,10 +10,11 @@ use crate::config::RUN_MARKER;
 use crate::exit::{self, Failure};
 use crate::output::format::sanitize;
 
-/// Names the read locks that a command runs under. Unlike an owner, a reader does not show in the lock's value.
+/// The environment variable that lists the enclosing read locks. It is needed because, unlike an exclusive
+/// owner, a reader does not appear in the lock's value.
 pub const READERS_MARKER: &str = "REDQUORUM_READERS";
 
-/// How a call wants its key.
+/// The kind of access requested for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     Exclusive,
@@ -27,26 +28,27 @@ fn marks(variable: &str) -> Vec<String> {
     marks.split(',').filter(|mark| !mark.is_empty()).map(str::to_owned).collect()
 }
 
-/// The values of the locks that this process runs under: `run` hands them to its command.
+/// The values of the locks that enclosing `run` processes hold.
 pub fn enclosing_locks() -> impl Iterator<Item = String> {
     marks(RUN_MARKER).into_iter()
 }
 
-/// [`READERS_MARKER`] for the command of a process that reads `key`.
+/// The value of [`READERS_MARKER`] for a command that runs under a read lock on `key`.
 pub fn readers_marker(redlock: &Redlock, key: &str) -> String {
     [marks(READERS_MARKER), vec![format!("{}:{}", std::process::id(), digest(redlock, key))]]
         .concat()
         .join(",")
 }
 
-/// The client's name ends with digests of its nodes and prefix, so the same name elsewhere is another lock.
+/// Identifies a lock by its key and by the fingerprints of nodes and prefix that end the client's name, so
+/// that the same key on other nodes does not match.
 fn digest(redlock: &Redlock, key: &str) -> String {
     let mut hasher = DefaultHasher::new();
     (redlock.client_name().rsplit('@').next(), key).hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 
-fn is_read_around(redlock: &Redlock, key: &str) -> bool {
+fn has_enclosing_reader(redlock: &Redlock, key: &str) -> bool {
     // A daemon keeps the variable after the `run` that started it has ended.
     let is_alive = |pid: i32| {
         #[cfg(unix)]
@@ -55,29 +57,31 @@ fn is_read_around(redlock: &Redlock, key: &str) -> bool {
         #[cfg(not(unix))]
         return pid > 0;
     };
-    let (marks, wanted) = (marks(READERS_MARKER), digest(redlock, key));
+    let marks = marks(READERS_MARKER);
+    let wanted = digest(redlock, key);
     let mut readers = marks.iter().filter_map(|mark| mark.split_once(':'));
     readers.any(|(pid, lock)| lock == wanted && pid.parse().is_ok_and(is_alive))
 }
 
-/// Refuses to wait for a `run` around this process, since that waits for this process.
+/// Fails if the request could only be granted after an enclosing `run` has ended, which would deadlock.
 pub async fn refuse_nested(redlock: &Redlock, key: &str, access: Access) -> Result<(), Failure> {
-    let around = marks(RUN_MARKER);
-    if around.is_empty() {
+    let enclosing_values = marks(RUN_MARKER);
+    if enclosing_values.is_empty() {
         return Ok(());
     }
-    let is_around =
-        |lock: &LockView| lock.value().is_some_and(|holder| around.iter().any(|value| value == holder));
+    let is_enclosing = |lock: &LockView| {
+        lock.value().is_some_and(|holder| enclosing_values.iter().any(|value| value == holder))
+    };
     let obstacle = if let Access::Permit(permits) = access {
         let used = Permits::fetch(redlock, key).await?.held;
-        let enclosing = used.iter().filter(|permit| permit.slot < permits && is_around(&permit.lock));
+        let enclosing = used.iter().filter(|permit| permit.slot < permits && is_enclosing(&permit.lock));
         (enclosing.count() == permits).then_some("has all its permits held by")
     } else {
         let lock = LockView::fetch(redlock, key).await?;
-        match lock.details().readers.is_some() && is_read_around(redlock, key) {
+        match lock.details().readers.is_some() && has_enclosing_reader(redlock, key) {
             true if access == Access::Exclusive => Some("is read by"),
             true => lock.is_writer_waiting().then_some("has a writer that waits for"),
-            false => is_around(&lock).then_some("is held by"),
+            false => is_enclosing(&lock).then_some("is held by"),
         }
     };
     let Some(obstacle) = obstacle else { return Ok(()) };

@@ -12,7 +12,7 @@ use crate::output::json;
 use crate::output::log::SAFETY;
 use crate::output::style::Tone;
 
-/// How long a client that has been used may take to end.
+/// How long a probing client may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Lets a healthy node catch up with the quorum on a busy machine.
@@ -20,13 +20,14 @@ const MIN_GRACE: Duration = Duration::from_millis(150);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The name of clients that only look at the nodes.
+/// The client name used by read-only commands and probes.
 pub const OBSERVER_NAME: &str = "redquorum-look";
 
-/// How often to ask, so that a round trip is known.
+/// The number of requests used to measure a round trip, or to retry a probe.
 pub const SAMPLES: usize = 3;
 
-/// The lists of nodes, each with what it is called. There are two in a change of nodes, and a majority of each decides.
+/// Splits `nodes` into labelled lists: one, or the present and the next during a reconfiguration. A quorum
+/// needs a majority of each.
 pub fn lists<T: Copy>(
     nodes: impl Iterator<Item = T>,
     list: impl Fn(T) -> NodeList,
@@ -39,16 +40,16 @@ pub fn lists<T: Copy>(
     }
 }
 
-/// A node as a client sees it, and whether it takes a lock.
+/// A node's status, and the result of a trial lock on it.
 #[derive(Clone, Debug)]
 pub struct NodeProbe {
     pub status: NodeStatus,
-    /// Why it refused one that was tried.
+    /// Why the trial lock failed.
     pub refused: Option<String>,
 }
 
 impl NodeProbe {
-    /// One that was not asked for a lock.
+    /// A probe result without a trial lock.
     pub fn of(node: &NodeStatus) -> Self {
         Self { status: node.clone(), refused: None }
     }
@@ -58,7 +59,7 @@ impl NodeProbe {
         votes(&self.status) && self.refused.is_none()
     }
 
-    /// A node for machines.
+    /// The JSON form. `number` counts from 1.
     pub fn value(&self, number: usize) -> json::Node {
         let Self { status: node, refused } = self;
         let (health, trouble) = match &node.health {
@@ -115,7 +116,8 @@ impl NodeProbe {
     }
 }
 
-/// Every node of a client, each asked for a lock by a client of its own: with the others, one might not be waited for.
+/// Tries a lock on each connected node. Each gets its own single-node client, because a normal client stops
+/// waiting once it has a quorum.
 pub async fn probe_nodes(config: &Config, redlock: &Redlock) -> Vec<NodeProbe> {
     let probes = current(redlock).into_iter().zip(config.all_nodes()).map(async |(status, node)| {
         let refused = if status.health == Health::Up { refusal(config, node).await } else { None };
@@ -124,7 +126,8 @@ pub async fn probe_nodes(config: &Config, redlock: &Redlock) -> Vec<NodeProbe> {
     join_all(probes).await
 }
 
-/// How the nodes are now. What one told before it went away says nothing of what is there when it comes back.
+/// The current status of each node. Server details are cleared for nodes that are down, since they may be
+/// different after a restart.
 pub fn current(redlock: &Redlock) -> Vec<NodeStatus> {
     let mut nodes = redlock.nodes();
     for node in nodes.iter_mut().filter(|node| matches!(node.health, Health::Down(_))) {
@@ -148,13 +151,14 @@ pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<Stri
     }
 }
 
-/// Why a node takes no lock; nothing if it does, or if that is known already: it is away, or does not vote.
+/// Tries a lock on one node, and returns why it failed. Returns `None` on success, and also if the node is
+/// down or cannot vote, which its status already shows.
 async fn refusal(config: &Config, node: &NodeAddress) -> Option<String> {
-    // Clients that are here have more nodes than this one.
+    // This single-node list necessarily differs from that of the other clients.
     let one = config.settings().client_name(OBSERVER_NAME).node(node).allow_other_lists();
     let redlock = one.build().await.ok()?;
     let mut refusal = None;
-    // A busy machine may miss an answer, but not all of them.
+    // Retry timeouts, since a busy machine may miss a single reply.
     for _ in 0..SAMPLES {
         let key = format!("redquorum-nodes:{:016x}", rand::random::<u64>());
         let outcome = match redlock.try_acquire(key).await {
@@ -195,11 +199,12 @@ pub async fn try_all_nodes(redlock: &Redlock) {
     }
 }
 
-/// Warns about each node that rejects the first login. Unlike an outage, that lasts, and a quorum of the others hides it.
+/// Warns about each node that rejects the first login. Unlike an outage this does not go away, and it goes
+/// unnoticed while the other nodes form a quorum.
 pub fn warn_about_rejected_logins(redlock: &Redlock) {
     for index in 0..redlock.nodes().len() {
         let redlock = redlock.clone();
-        // The lock must not wait for a slow node.
+        // Spawned, so that acquiring does not wait for a slow node.
         tokio::spawn(async move {
             while let Some(NodeStatus { health, address, .. }) = redlock.nodes().get(index) {
                 match health {
@@ -224,12 +229,12 @@ pub fn straggler_grace(began: Instant) -> Duration {
     began.elapsed().max(MIN_GRACE)
 }
 
-/// Whether a node's grants count now, as far as a client knows that has not asked for any.
+/// Whether the node can vote according to its status, without trying a lock.
 pub fn votes(node: &NodeStatus) -> bool {
     node.health == Health::Up && node.vote == NodeVote::Counts
 }
 
-/// A node's state in a word, and how good that is.
+/// The label and style for a node's health.
 pub fn state(node: &NodeStatus) -> (String, Tone) {
     match &node.health {
         Health::Up => ("up".to_owned(), Tone::Good),
@@ -240,7 +245,7 @@ pub fn state(node: &NodeStatus) -> (String, Tone) {
     }
 }
 
-/// What a node's vote is worth, in a word.
+/// The label and style for a node's vote eligibility.
 pub fn vote(node: &NodeStatus) -> (String, Tone) {
     match &node.vote {
         _ if matches!(node.health, Health::Down(_) | Health::Connecting) => ("-".to_owned(), Tone::Faint),
@@ -257,7 +262,6 @@ pub fn vote(node: &NodeStatus) -> (String, Tone) {
     }
 }
 
-/// A list in a word.
 pub fn list_name(list: NodeList) -> &'static str {
     match list {
         NodeList::Next => "next",

@@ -16,20 +16,21 @@ use crate::output::file::AtomicFile;
 use crate::output::format::{millis, sanitize, shell_quote, timestamp};
 use crate::output::json::{self, Event};
 
-/// How long the tool waits at its end for what is still to be released; the TTL frees the rest.
+/// How long to wait at exit for pending releases. Whatever remains expires with its TTL.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is in a file.
+/// The JSON contents of a parts file.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct PartsFile {
-    /// As the command line has it, without the prefix.
+    /// The lock's name, without the prefix.
     pub key: String,
     pub ttl_ms: u64,
     pub parts: LockParts,
 }
 
-/// Writes a held lock down. Returns how long it is valid for, or the parts that could not be written.
+/// Saves a held lock to the file, and returns its remaining validity. If writing fails, the error includes
+/// the parts so that the caller can release the lock.
 pub async fn save_parts(
     guard: LockGuard,
     draft: AtomicFile,
@@ -37,7 +38,8 @@ pub async fn save_parts(
     ttl: Duration,
 ) -> Result<Duration, (Failure, Option<LockParts>)> {
     let parts = guard.into_parts().await.map_err(|why| (lost_error(key, &why.to_string()), None))?;
-    // The file tells who has the lock. A call that ends by a signal should not leave one.
+    // Once the file is written the caller owns the lock, so a signal must no longer turn this call into a
+    // failure.
     #[cfg(unix)]
     crate::signals::startup::ignore_termination();
     let valid = parts.remaining();
@@ -122,7 +124,8 @@ pub fn read_parts(path: &Path) -> Result<PartsFile, Failure> {
     })
 }
 
-/// The file of the same lock may be written over: once the lock is had again, the old one is over. Any other file stays.
+/// Allows overwriting only an empty file or the parts of the same key, which are obsolete once that lock has
+/// been acquired again.
 pub fn check_overwrite(path: &Path, key: &str) -> Result<(), Failure> {
     match fs::metadata(path) {
         Ok(found) if found.len() > 0 => {}

@@ -17,11 +17,11 @@ pub struct Permit {
     pub lock: LockView,
 }
 
-/// Empty for a name that is no semaphore's.
+/// The slots of a semaphore that are not free. Empty if the name is not used as a semaphore.
 #[derive(Clone, Debug)]
 pub struct Permits {
     pub held: Vec<Permit>,
-    /// The slots that some node has, and that no majority shows as held or free.
+    /// Slots that exist on some node, but that no majority shows as held or free.
     pub unknown: Vec<Permit>,
     /// Why the permits could not be read, if so.
     pub error: Option<QueryError>,
@@ -46,7 +46,7 @@ impl Permits {
         Ok(Self { held, unknown, error })
     }
 
-    /// The state of the name that these permits share with `lock`.
+    /// The combined state of these permits and the plain lock of the same name.
     pub fn state_with(&self, lock: &LockView) -> State {
         match lock.state() {
             _ if !self.is_empty() => State::Held,

@@ -13,7 +13,7 @@ use crate::config::duration::{WaitArgs, parse_duration};
 use crate::config::{Config, TTL};
 use crate::exit::{self, Failure};
 use crate::output::Output;
-use crate::output::file::{AtomicFile, OWNER};
+use crate::output::file::{AtomicFile, MODE_PRIVATE};
 
 /// Takes a lock for several processes, which find it in a file.
 ///
@@ -59,8 +59,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let config = Config::find(global)?;
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
     let wait = config.wait(args.wait);
-    // A lock that cannot be written down would be nobody's.
-    let draft = AtomicFile::new(&args.parts, OWNER)?;
+    // Check that the file can be written before acquiring, since nobody could release the lock without it.
+    let draft = AtomicFile::new(&args.parts, MODE_PRIVATE)?;
     check_overwrite(&args.parts, &args.key)?;
     let redlock = config.client(ttl, wait).await?;
     warn_about_rejected_logins(&redlock);

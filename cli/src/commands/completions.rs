@@ -2,7 +2,7 @@
 
 use clap_complete::Shell;
 
-/// What bash completes after the `--` of `run`: a command, as if nothing stood before it.
+/// Makes bash complete the words after `run … --` as a command line of their own.
 const AFTER_DASHES: &str = r#"
 _redquorum_or_command() {
     local at
@@ -22,7 +22,7 @@ _redquorum_or_command() {
 complete -F _redquorum_or_command -o bashdefault -o default redquorum
 "#;
 
-/// The same for zsh, at the beginning of the function.
+/// The same for zsh. It replaces the first line of the generated function.
 const AFTER_DASHES_IN_ZSH: &str = r#"_redquorum() {
     local at=${words[(i)--]}
     if (( at < CURRENT )) && [[ " ${words[1,at]} " == *" run "* ]]; then
@@ -33,7 +33,7 @@ const AFTER_DASHES_IN_ZSH: &str = r#"_redquorum() {
     fi
 "#;
 
-/// And for fish.
+/// The same for fish.
 const AFTER_DASHES_IN_FISH: &str = r#"
 function __redquorum_command
     set -l words (commandline -opc)

@@ -9,7 +9,7 @@ use crate::config::args::GlobalArgs;
 use crate::config::duration::{Wait, parse_duration};
 use crate::exit::{self, Failure};
 use crate::output::Output;
-use crate::output::file::{AtomicFile, OWNER};
+use crate::output::file::{AtomicFile, MODE_PRIVATE};
 
 /// Extends a lock taken with `acquire`.
 ///
@@ -31,10 +31,10 @@ pub struct Args {
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let saved = read_parts(&args.parts)?;
     let ttl = args.ttl.unwrap_or(Duration::from_millis(saved.ttl_ms));
-    let draft = AtomicFile::new(&args.parts, OWNER)?;
+    let draft = AtomicFile::new(&args.parts, MODE_PRIVATE)?;
     let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
     let extended = match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().keep_metadata().await {
-        // If it cannot be written, the file is as before, and as good.
+        // If writing fails, the old file is unchanged and still usable.
         Ok(guard) => save_parts(guard, draft, &saved.key, ttl).await.map_err(|(failure, _)| failure),
         Err(error) => Err(resume_error(&saved.key, error)),
     };

@@ -16,7 +16,7 @@ use crate::output::json::{self, Event};
 use crate::output::style::Tone;
 use crate::output::table::{Table, cell, plain};
 
-/// A shorter scan shows no progress.
+/// The spinner appears only if the scan takes longer than this.
 const PROGRESS_AFTER: Duration = Duration::from_millis(300);
 
 /// Lists the held locks.
@@ -39,7 +39,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;
     let bar = if output.json { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
-    let (spinner, began) = (bar.clone(), Instant::now());
+    let spinner = bar.clone();
+    let began = Instant::now();
     let progress = move |keys| {
         if began.elapsed() > PROGRESS_AFTER {
             spinner.set_message(format!("about {keys} keys scanned"));
@@ -48,7 +49,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     };
     let listing = redlock.list(&args.pattern).limit(args.limit as usize).on_progress(progress).await;
     bar.finish_and_clear();
-    let (listing, nodes) = (listing?, redlock.nodes());
+    let listing = listing?;
+    let nodes = redlock.nodes();
     // A pattern without wildcards may be the name of a semaphore.
     let is_name = !args.pattern.contains(['*', '?']);
     let permits = if is_name { Permits::fetch(&redlock, &args.pattern).await.ok() } else { None };

@@ -6,9 +6,9 @@ use std::path::Path;
 use clap_mangen::Man;
 
 use crate::exit::{CODES, Failure};
-use crate::output::file::{ANYONE, AtomicFile};
+use crate::output::file::{AtomicFile, MODE_PUBLIC};
 
-/// The page of a command, or of the tool.
+/// Renders the man page of the subcommand `name`, or the top-level page.
 pub fn page(mut cli: clap::Command, name: Option<&str>) -> Result<Vec<u8>, Failure> {
     cli.build();
     let Some(name) = name else { return Ok(render(&cli)?) };
@@ -22,13 +22,14 @@ pub fn page(mut cli: clap::Command, name: Option<&str>) -> Result<Vec<u8>, Failu
     }
 }
 
-/// Writes all pages into a folder, as `man` looks for them.
+/// Writes all pages into `folder`, under the file names that `man` expects.
 pub fn write_all(mut cli: clap::Command, folder: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(folder)?;
     cli.build();
     let commands = cli.get_subcommands().filter(|command| command.get_name() != "help");
     for command in std::iter::once(&cli).chain(commands) {
-        AtomicFile::new(&folder.join(format!("{}.1", title(command))), ANYONE)?.finish(&render(command)?)?;
+        AtomicFile::new(&folder.join(format!("{}.1", title(command))), MODE_PUBLIC)?
+            .finish(&render(command)?)?;
     }
     Ok(())
 }
@@ -54,7 +55,8 @@ fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
         man.render_subcommands_section(&mut text)?;
     }
     let mut rest = String::new();
-    // The help ends with blocks, each with a title of its own. The codes stand here in full.
+    // Each block of the help's trailer becomes a section, except for the exit codes, which are listed in full
+    // below.
     let help = command.get_after_long_help().or_else(|| command.get_after_help());
     let help = help.map(ToString::to_string).unwrap_or_default();
     for block in help.split("\n\n").filter(|block| !block.starts_with("Exit codes")) {
@@ -72,12 +74,12 @@ fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// A section whose lines stay as they are.
+/// Appends a section of preformatted lines.
 fn section(text: &mut String, title: &str, lines: &str) {
     let _ = write!(text, ".SH \"{}\"\n.nf\n", title.to_uppercase());
     for line in lines.lines() {
         let line = line.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq").replace('`', "\\(ga");
-        // A line that begins with a dot would be an order.
+        // roff would interpret a leading dot as a request.
         let guard = if line.starts_with('.') { "\\&" } else { "" };
         let _ = writeln!(text, "{guard}{line}");
     }

@@ -32,7 +32,7 @@ use crate::runtime::{multi_threaded, single_threaded};
 /// A client holds a lock if it has it on a majority of the nodes. `run` runs a command under a lock, `doctor` finds what is
 /// wrong with your nodes, `bench` measures them, and `watch` shows them live.
 #[derive(Debug, Parser)]
-#[command(name = "redquorum", version, max_term_width = 100, after_help = EXAMPLES, after_long_help = long())]
+#[command(name = "redquorum", version, max_term_width = 100, after_help = EXAMPLES, after_long_help = long_help_trailer())]
 pub struct Cli {
     #[command(flatten)]
     pub global: GlobalArgs,
@@ -63,8 +63,8 @@ Examples:
 Exit codes:
 ";
 
-/// The long help's end: examples, and the exit codes.
-fn long() -> String {
+/// The trailer of `--help`: examples and exit codes.
+fn long_help_trailer() -> String {
     let codes = crate::exit::CODES.iter().map(|(code, meaning)| format!("  {code:<6} {meaning}"));
     format!("{MORE_EXAMPLES}{}", codes.collect::<Vec<_>>().join("\n"))
 }
@@ -109,18 +109,19 @@ pub enum Command {
         #[arg(long, value_name = "FOLDER")]
         all: Option<PathBuf>,
 
-        /// The command that the page is about [default: the tool]
+        /// The command that the page is about [default: redquorum itself]
         command: Option<String>,
     },
 }
 
 impl Command {
-    /// The library's warnings that are shown without `--verbose`, by their marking fields.
+    /// The tracing fields that mark the library warnings to show even without `--verbose`.
     pub fn shown_warnings(&self) -> &'static [&'static str] {
         match self {
             Self::Run(run) if run.quiet => &[],
             Self::Nodes(nodes) if nodes.check => &[],
-            // These open many clients of their own, or own the screen.
+            // These commands would repeat the warnings for each of their clients, or have them corrupt the
+            // screen.
             Self::Nodes(_) | Self::Doctor(_) | Self::Bench(_) | Self::Watch(_) | Self::Demo { .. } => {
                 &[IGNORED_OPTIONS]
             }
@@ -132,7 +133,7 @@ impl Command {
         !matches!(self, Self::Status(_) | Self::List(_) | Self::Revoke(_))
     }
 
-    /// The lock that the command is about, if it is one.
+    /// The key of a command that operates on one lock.
     pub fn key(&self) -> Option<&str> {
         match self {
             Self::Run(run) => Some(&run.key),
@@ -189,9 +190,8 @@ mod tests {
 
     use super::*;
 
-    /// The command line contradicts itself nowhere.
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 }

@@ -1,4 +1,4 @@
-//! `redquorum nodes`: how each node is, as a client of them sees it.
+//! `redquorum nodes`: the state of each node as a client sees it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::config::args::GlobalArgs;
 use crate::config::endpoint::shown_address;
 use crate::exit::{self, Failure};
 use crate::output::Output;
-use crate::output::file::{ANYONE, AtomicFile};
+use crate::output::file::{AtomicFile, MODE_PUBLIC};
 use crate::output::format::{strip_errno, time, wrap};
 use crate::output::json::{self, Event};
 use crate::output::metrics::Metrics;
@@ -86,7 +86,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let needed = nodes.len() / 2 + 1;
 
     if let Some(path) = &args.metrics {
-        AtomicFile::new(path, ANYONE)?.finish(metrics(&nodes).as_bytes())?;
+        AtomicFile::new(path, MODE_PUBLIC)?.finish(metrics(&nodes).as_bytes())?;
     }
     if output.json {
         let voting = nodes.iter().filter(|node| node.votes()).count();
@@ -117,7 +117,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
 
 fn require_quorum(nodes: &[NodeProbe]) -> Result<(), Failure> {
     for (label, list) in lists(nodes.iter(), |node| node.status.list) {
-        let (voting, needed) = (list.iter().filter(|node| node.votes()).count(), list.len() / 2 + 1);
+        let voting = list.iter().filter(|node| node.votes()).count();
+        let needed = list.len() / 2 + 1;
         if voting < needed {
             let what = format!("{voting} of {}{label} nodes can vote, need {needed}", list.len());
             return Err(Failure::new(exit::NO_QUORUM, "no_quorum", what)
@@ -132,9 +133,9 @@ fn metrics(nodes: &[NodeProbe]) -> String {
     let mut text = Metrics::default();
     let needed: Vec<_> = lists(nodes.iter(), |node| node.status.list)
         .into_iter()
-        .map(|(called, list)| {
-            let called = if called.is_empty() { "present" } else { called.trim() };
-            ([("list", called.to_owned())], (list.len() / 2 + 1) as f64)
+        .map(|(label, list)| {
+            let label = if label.is_empty() { "present" } else { label.trim() };
+            ([("list", label.to_owned())], (list.len() / 2 + 1) as f64)
         })
         .collect();
     let needed = needed.iter().map(|(labels, needed)| (&labels[..], *needed));
@@ -182,7 +183,7 @@ fn show(output: &Output, config: &Config, nodes: &[NodeProbe]) -> Result<(), Fai
         table.row(cells.into_iter().chain(is_changing.then(|| plain(list_name(node.list)))));
     }
     output.show(&table)?;
-    // Neither a group's address nor what a server says fits into a column.
+    // Group addresses and server errors are too long for a column, so they follow the table.
     for (number, NodeProbe { status: node, refused }) in (1..).zip(nodes) {
         let mut label = format!("n{number}");
         let address = addresses.get(number - 1).map(|address| shown_address(address));
@@ -204,7 +205,7 @@ fn show(output: &Output, config: &Config, nodes: &[NodeProbe]) -> Result<(), Fai
     Ok(())
 }
 
-/// How long a server has been up. It tells whole seconds, so that no parts of one are known.
+/// Formats an uptime without fractions of a second, which servers do not report.
 fn seconds(uptime: Duration) -> String {
     match uptime.as_secs() {
         seconds @ ..120 => format!("{seconds} s"),
@@ -216,7 +217,6 @@ fn seconds(uptime: Duration) -> String {
 mod tests {
     use super::*;
 
-    /// No parts of a second are shown of how long a server has been up.
     #[test]
     fn uptimes_are_whole_seconds() {
         let shown = |millis| seconds(Duration::from_millis(millis));

@@ -37,7 +37,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             Err(error @ (ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })) => {
                 Err(lost_error(&saved.key, &error.to_string()))
             }
-            // The client goes on to release it on the nodes that did not answer.
+            // The client keeps retrying the release on the nodes that did not reply.
             Err(_) => Ok(false),
         },
         Err(ResumeError::Lost { .. }) if redlock.release_revoked(&saved.parts).await => {
@@ -53,7 +53,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         true => Ok(()),
         false => Err(unconfirmed_error(&saved.key)),
     });
-    // A file of a lost lock is of no use. What could not be confirmed may be tried again.
+    // Remove the file if the lock was released or lost. After an unconfirmed release, keep it for a retry.
     if released.as_ref().err().is_none_or(|failure| failure.code == exit::LOST) {
         fs::remove_file(&args.parts)?;
     }

@@ -34,7 +34,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;
     let (key, found) = choose(&redlock, args, output).await?;
-    // No holder has the empty value, so the library tells why there is none.
+    // The empty value matches no holder, so the library's error explains why there is none.
     let holder = args.holder.as_deref().or(found.value()).unwrap_or_default();
     let revoked = redlock.revoke(&key, holder).await;
     redlock.close(Duration::ZERO).await;
@@ -71,7 +71,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     Ok(exit::OK)
 }
 
-/// The lock to revoke: the named one, or the permit of that name which --holder has.
+/// Selects the lock to revoke: the named one, or the semaphore's permit whose value is `--holder`.
 async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(String, LockView), Failure> {
     let (lock, permits) =
         tokio::try_join!(LockView::fetch(redlock, &args.key), Permits::fetch(redlock, &args.key))?;
@@ -108,10 +108,11 @@ async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(Stri
     Err(failure.next(format!("revoke one permit, such as: redquorum revoke {}", shell_quote(&first.name))))
 }
 
-/// How to free a lock at once. Only a person can know that its holder has stopped, so this is never done for them.
+/// Commands that free a lock immediately. They are only printed, because only an operator can know that the
+/// holder has stopped.
 struct Deletion {
     risk: &'static str,
-    /// One for each node. They leave a later exclusive holder alone.
+    /// One command per node. None of them deletes the key of a later exclusive holder.
     commands: Vec<String>,
 }
 
@@ -129,8 +130,8 @@ impl Deletion {
                 format!("revoked:{}", if is_owner { owner } else { "" }),
             ),
         };
-        let (key, nodes) =
-            (format!("{}{name}", config.prefix), config.all_nodes().filter_map(|node| config.endpoint(node)));
+        let key = format!("{}{name}", config.prefix);
+        let nodes = config.all_nodes().filter_map(|node| config.endpoint(node));
         Self { risk, commands: nodes.map(|node| node.delete_if(key.as_bytes(), &value)).collect() }
     }
 

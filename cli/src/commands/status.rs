@@ -186,7 +186,7 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
             .line("\nA key without an expiry stays until it is deleted. If its holder is gone, delete it:")?;
         let key = format!("{}{key}", config.prefix);
         let commands: Vec<_> =
-            endless.iter().map(|endpoint| endpoint.delete_endless(key.as_bytes())).collect();
+            endless.iter().map(|endpoint| endpoint.delete_if_no_ttl(key.as_bytes())).collect();
         pasteable(&commands).iter().try_for_each(|command| output.line(format!("  {command}")))?;
     }
     Ok(())

@@ -15,7 +15,7 @@ pub enum Wait {
 }
 
 impl Wait {
-    /// A request that waits so long, counted from when it all began.
+    /// Applies this wait limit to `request`. An explicit limit is counted from `began`.
     pub fn of<G>(self, request: LockRequest<G>, began: Instant) -> LockRequest<G> {
         match self {
             Self::No => request.without_waiting(),

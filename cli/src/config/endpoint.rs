@@ -1,6 +1,4 @@
-//! One server as people reach it: its name, and the command lines that speak to it.
-//!
-//! Shows no password.
+//! A server's display name, and the `redis-cli` commands suggested for it. Neither ever includes a password.
 
 use redis::{ConnectionAddr, ConnectionInfo, RedisError};
 use redquorum::{IntoNode, NodeAddress};
@@ -8,13 +6,13 @@ use redquorum::{IntoNode, NodeAddress};
 use super::tls::Tls;
 use crate::output::format::{needs_escape, sanitize, shell_quote};
 
-/// The address of a node, for people.
+/// The connection details of one server.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     /// The node to which this server belongs.
     pub node: NodeAddress,
     pub info: ConnectionInfo,
-    /// Without credentials, as the library names it.
+    /// The address without credentials, formatted as the library does.
     pub name: String,
     pub host: Option<String>,
     /// The certificate flags for `redis-cli`.
@@ -27,7 +25,7 @@ impl Endpoint {
         let info = node.connection_info()?;
         let (name, host) = match info.addr() {
             ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
-                (named(host, *port), Some(host.clone()))
+                (host_and_port(host, *port), Some(host.clone()))
             }
             ConnectionAddr::Unix(path) => (format!("unix:{}", sanitize(&path.to_string_lossy())), None),
             _ => ("?".to_owned(), None),
@@ -39,7 +37,7 @@ impl Endpoint {
         Self { tls_flags: tls.cli_flags(), ..self }
     }
 
-    /// Another server, to which the same users lead.
+    /// An endpoint at another host and port, with the same credentials and TLS settings.
     pub fn at(&self, host: &str, port: u16) -> Self {
         let addr = match self.info.addr() {
             ConnectionAddr::TcpTls { insecure, tls_params, .. } => ConnectionAddr::TcpTls {
@@ -53,19 +51,19 @@ impl Endpoint {
         Self {
             node: self.node.clone(),
             info: self.info.clone().set_addr(addr),
-            name: named(host, port),
+            name: host_and_port(host, port),
             host: Some(host.to_owned()),
             tls_flags: self.tls_flags.clone(),
         }
     }
 
-    /// The beginning of a command line that speaks to this node as the client does.
+    /// The `redis-cli` invocation that connects to this server as the configured user.
     pub fn cli(&self) -> String {
         let settings = self.info.redis_settings();
         self.cli_as(settings.password().and(settings.username()), settings.password().is_some())
     }
 
-    /// The same as another user; `None` is the default one.
+    /// Like [`Self::cli`], for another user. `None` is the default user.
     pub fn cli_as(&self, user: Option<&str>, has_password: bool) -> String {
         let user = user.map(|user| format!(" --user {}", shell_quote(user))).unwrap_or_default();
         let password = if has_password { " --askpass" } else { "" };
@@ -81,14 +79,15 @@ impl Endpoint {
         format!("redis-cli {address}{user}{password}")
     }
 
-    /// Who the client is on this node.
+    /// The ACL user as which the client is logged in.
     pub fn user(&self) -> &str {
-        // Without a password no user logs in, and the name in `redis://word@host` may be meant as the password.
+        // Without a password there is no login, and `word` in `redis://word@host` may be a misplaced
+        // password.
         let settings = self.info.redis_settings();
         settings.password().and(settings.username()).unwrap_or("default")
     }
 
-    /// The command line that deletes a key, whatever bytes it has.
+    /// A command that deletes `key`, which may contain arbitrary bytes.
     pub fn delete(&self, key: &[u8]) -> String {
         let cli = self.cli() + &self.database();
         match readable(key) {
@@ -97,14 +96,15 @@ impl Endpoint {
         }
     }
 
-    /// The command line that deletes a key if it still never expires. A lock that another client took meanwhile stays, so it may
-    /// be pasted late, or twice.
-    pub fn delete_endless(&self, key: &[u8]) -> String {
+    /// A command that deletes `key` only if it still has no TTL. It is safe to run late or twice, because it
+    /// spares a lock acquired meanwhile.
+    pub fn delete_if_no_ttl(&self, key: &[u8]) -> String {
         const SCRIPT: &str = "return redis.call([[PTTL]],KEYS[1])==-1 and redis.call([[DEL]],KEYS[1])";
         self.eval(SCRIPT, key)
     }
 
-    /// The command line that deletes a key if its value still begins with `value`, which has only letters, digits and colons.
+    /// A command that deletes `key` only if its value still begins with `value`, which must contain only
+    /// letters, digits and colons.
     pub fn delete_if(&self, key: &[u8], value: &str) -> String {
         let found = format!("redis.call([[GETRANGE]],KEYS[1],0,{})", value.len().saturating_sub(1));
         self.eval(&format!("return {found}==[[{value}]] and redis.call([[DEL]],KEYS[1])"), key)
@@ -129,7 +129,7 @@ impl Endpoint {
         self.sanitize(&error.to_string())
     }
 
-    /// What the node said, without its password and fit to be shown.
+    /// Masks the password in text from the server and makes it safe to print.
     pub fn sanitize(&self, text: &str) -> String {
         match self.info.redis_settings().password() {
             Some(password) if !password.is_empty() => sanitize(&text.replace(password, "***")),
@@ -144,24 +144,24 @@ pub fn shown_address(node: &NodeAddress) -> String {
     if node.is_group() || url.contains("confirm=") { url } else { node.to_string() }
 }
 
-/// A key that a shell and a terminal can take as it is.
+/// Returns the key as text if it is UTF-8 without characters that need escaping.
 fn readable(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key).ok().filter(|key| !key.chars().any(needs_escape))
 }
 
-/// Any bytes for `--quoted-input`, as one word of a shell.
+/// Hex-escapes bytes as a single shell word for `redis-cli --quoted-input`.
 fn escaped(bytes: &[u8]) -> String {
     let escaped: String = bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect();
     format!("'\"{escaped}\"'")
 }
 
-/// An address as the library names it.
-fn named(host: &str, port: u16) -> String {
+/// Formats `host:port`, with brackets around an IPv6 address.
+fn host_and_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Commands as a person pastes them. One that asks for a password would read the next line as the password, so these stand in
-/// one line.
+/// Joins commands into one line if any prompts for a password, because the prompt would consume the next
+/// pasted line.
 pub fn pasteable(commands: &[String]) -> Vec<String> {
     match commands.iter().any(|command| command.contains(" --askpass")) {
         true => vec![commands.join("; ")],
@@ -173,15 +173,14 @@ pub fn pasteable(commands: &[String]) -> Vec<String> {
 pub fn is_auth_error(error: &str) -> bool {
     ["WRONGPASS", "NOAUTH", "AUTH ", "uthentication", "invalid username"]
         .iter()
-        .any(|sign| error.contains(sign))
+        .any(|pattern| error.contains(pattern))
 }
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Addresses are named as the library names them, and quoted as a shell wants it.
     #[test]
-    fn a_server_is_reached_by_hand() {
+    fn suggested_commands_are_quoted_for_the_shell() {
         let cli = |url: &str| Endpoint::of(url).expect("an address").cli();
         assert_eq!(Endpoint::of("redis://[::1]:7421").expect("an address").name, "[::1]:7421");
         assert_eq!(cli("redis://[::1]:7421"), "redis-cli -h ::1 -p 7421");

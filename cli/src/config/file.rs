@@ -29,7 +29,7 @@ pub const KEYS: &[&str] = &[
     "password-file",
 ];
 
-/// Each key with its line and its value.
+/// The line number and value of each key.
 type Entries = BTreeMap<&'static str, (usize, Value)>;
 
 pub struct ConfigFile {
@@ -38,14 +38,15 @@ pub struct ConfigFile {
 }
 
 impl ConfigFile {
-    /// Reads the named file, or else the first of the usual ones that exists.
+    /// Reads the named file, or else the first of the [`candidates`] that exists.
     pub fn find(named: Option<PathBuf>) -> Result<Option<Self>, Failure> {
         let path = named.or_else(|| candidates().into_iter().find(|path| exists(path)));
         path.map(|path| Ok(Self { entries: read(&path)?, path })).transpose()
     }
 }
 
-/// The places of the file: the user's, then the system's. Not the current directory, in which a file could lead to other nodes.
+/// The default locations: the user's, then the system's. The current directory is excluded, because a stray
+/// file there could redirect locks to other nodes.
 pub fn candidates() -> Vec<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let user = set("XDG_CONFIG_HOME").or_else(|| set("HOME").map(|home| home.join(".config")));
@@ -54,7 +55,8 @@ pub fn candidates() -> Vec<PathBuf> {
     paths
 }
 
-/// Whether there is anything at a path. A file that cannot be read counts: without it, the next one could lead to other nodes.
+/// Whether anything exists at `path`. An unreadable file counts, because falling back to the next candidate
+/// could select other nodes.
 fn exists(path: &Path) -> bool {
     use std::io::ErrorKind::{NotADirectory, NotFound};
 
@@ -88,7 +90,8 @@ fn parse(text: &str) -> Result<Entries, String> {
     })?;
     let mut entries = Entries::new();
     for (key, value) in table {
-        let (line, written) = (line_at(key.span().start), key.get_ref());
+        let line = line_at(key.span().start);
+        let written = key.get_ref();
         let name = written.to_lowercase().replace('_', "-").replace("restart-guard", "restart-delay");
         let Some(key) = KEYS.iter().find(|key| **key == name) else {
             let is_word =
@@ -103,7 +106,6 @@ fn parse(text: &str) -> Result<Entries, String> {
     Ok(entries)
 }
 
-/// Whether every user of the machine may write a file.
 #[cfg(unix)]
 fn is_world_writable(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|file| {
@@ -115,10 +117,10 @@ fn is_world_writable(path: &Path) -> bool {
 mod tests {
     use super::*;
 
-    /// Invariant: a file that every user may write names no nodes.
+    /// Invariant: a world-writable file cannot redirect locks.
     #[cfg(unix)]
     #[test]
-    fn a_file_that_everybody_may_write_is_refused() {
+    fn world_writable_file_is_rejected() {
         use std::os::unix::fs::PermissionsExt;
 
         let file = tempfile::NamedTempFile::new().expect("a file");
@@ -129,14 +131,14 @@ mod tests {
         }
     }
 
-    /// Invariant: whatever stands in a file, it is read or refused in words that show no password. Twenty thousand files, or
-    /// `REDQUORUM_FUZZ`, each bent from one that is right.
+    /// Invariant: parsing never panics, and no error shows a password. Tries 20,000 mutations of a valid
+    /// file, or as many as `REDQUORUM_FUZZ` says.
     #[test]
     fn any_file_is_read_or_refused_without_showing_a_password() {
         use rand::rngs::StdRng;
         use rand::{RngExt, SeedableRng};
 
-        const WHOLE: &str = "nodes = [\"redis://user:S3ntinel@a:1/3\", \"rediss://:S3ntinel@b\"]\nprefix = \"app:\"\n\
+        const VALID: &str = "nodes = [\"redis://user:S3ntinel@a:1/3\", \"rediss://:S3ntinel@b\"]\nprefix = \"app:\"\n\
                              ttl = \"5s\"\nwait = \"1.5m\"\nrestart-delay = \"1h\"\nno-restart-delay = false\n\
                              connect-timeout = \"300ms\"\nreply-timeout = \"50 us\"\n\
                              retry-delay = [\"5ms\", \"1s\"]\ntls-roots = \"/etc/roots.pem\"\n";
@@ -168,9 +170,10 @@ mod tests {
         ];
         let count = std::env::var("REDQUORUM_FUZZ").map_or(20_000, |count| count.parse().expect("a number"));
         let mut random = StdRng::seed_from_u64(1);
-        let (mut good, mut bad) = (0, 0);
+        let mut good = 0;
+        let mut bad = 0;
         for number in 0..count {
-            let mut text: Vec<char> = WHOLE.chars().collect();
+            let mut text: Vec<char> = VALID.chars().collect();
             for _ in 0..random.random_range(0..5) {
                 let at = random.random_range(0..=text.len());
                 let end = (at + random.random_range(0..4)).min(text.len());
@@ -181,7 +184,7 @@ mod tests {
             match parse(&text) {
                 Ok(_) => good += 1,
                 Err(why) => {
-                    // Half a password is no longer one.
+                    // Only the complete password counts as a leak.
                     assert!(!why.contains("S3ntinel") && why.len() < 500, "{number}: {text:?}: {why:?}");
                     bad += 1;
                 }

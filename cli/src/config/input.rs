@@ -7,7 +7,8 @@ use std::path::Path;
 
 use crate::exit::Failure;
 
-/// The limit for every file: configuration, parts, certificates, password. A large bundle of roots has a tenth of it.
+/// The size limit for configuration, parts, certificate and password files. A large CA bundle is about a
+/// tenth of it.
 const MAX_MIB: u64 = 4;
 
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {

@@ -1,4 +1,4 @@
-//! The settings of a call, and the clients that are built from them.
+//! The resolved configuration, and building clients from it.
 
 pub mod args;
 pub mod duration;
@@ -27,11 +27,11 @@ use tls::Tls;
 pub const TTL: Duration = Duration::from_secs(10);
 pub const WAIT: Duration = Duration::from_secs(30);
 
-/// The nodes, and what was said about a client of them.
+/// The node addresses and client settings, merged from flags, environment and file.
 #[derive(Clone)]
 pub struct Config {
     pub nodes: Vec<NodeAddress>,
-    /// Those of the nodes that are to replace them; mostly none.
+    /// The new node list during a reconfiguration. Otherwise empty.
     pub next: Vec<NodeAddress>,
     pub prefix: String,
     pub ttl: Option<Duration>,
@@ -39,17 +39,16 @@ pub struct Config {
     pub delay: RestartDelay,
     pub connect_timeout: Option<Duration>,
     pub reply_timeout: Option<Duration>,
-    /// The shortest and the longest pause of a waiter without a queue.
+    /// The minimum and maximum delay between attempts of a waiter that polls.
     pub retry_delay: Option<[Duration; 2]>,
     pub probe_interval: Option<Duration>,
     pub tls: Tls,
     pub password_file: Option<PasswordFile>,
-    /// Whether to start in spite of clients with other nodes.
+    /// Whether to start even if other clients use a different node list.
     pub allow_other_lists: bool,
     pub origins: Origins,
 }
 
-/// What was said of the restart delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestartDelay {
     Default,
@@ -58,7 +57,7 @@ pub enum RestartDelay {
 }
 
 impl Config {
-    /// What flags, environment and file say together; without a node it is an error that says where to name one.
+    /// Resolves the configuration, and fails with setup advice if it has no nodes.
     pub fn find(global: &GlobalArgs) -> Result<Self, Failure> {
         let config = Self::resolve(global)?;
         if config.nodes.is_empty() {
@@ -82,11 +81,11 @@ impl Config {
         Ok(config)
     }
 
-    /// The same, but there may be no nodes.
+    /// Like [`Self::find`], but accepts an empty node list.
     pub fn resolve(global: &GlobalArgs) -> Result<Self, Failure> {
         let mut resolver = Resolver::new(global.config.clone())?;
         let nodes = resolver.nodes("nodes", &global.nodes)?;
-        // The file's next nodes belong to the file's nodes.
+        // If a flag or variable overrides `nodes`, the file's `next-nodes` no longer applies.
         if resolver.origins.of("nodes") < Source::File {
             resolver.ignore_in_file("next-nodes");
         }
@@ -124,8 +123,9 @@ impl Config {
         Ok(config)
     }
 
-    /// Refuses what an env file or a CRLF script adds to a prefix. Removing it would separate this client's locks from those of
-    /// clients that already run with it.
+    /// Rejects a prefix with stray quotes, spaces or control characters, as env files and CRLF scripts add
+    /// them. Trimming them would separate this client's locks from those of clients that already run with
+    /// that prefix.
     fn check_prefix(&self) -> Result<(), Failure> {
         let (prefix, source) = (&self.prefix, self.origins.of("prefix"));
         let is_padded = prefix.trim().trim_matches(['"', '\'']) != prefix;
@@ -140,23 +140,26 @@ impl Config {
         Err(Failure::config(what).next("check for Windows line endings and quoting; if it is intended, set `prefix` in the configuration file"))
     }
 
-    /// How long to wait for a lock. A flag is stronger than the file.
+    /// How long to wait for a lock. The flag overrides the configured value.
     pub fn wait(&self, given: duration::WaitArgs) -> Wait {
         given.wait.or(self.wait).unwrap_or(Wait::Default)
     }
 
-    /// A client for locks with this TTL. If there is time to wait for the lock, there is time to wait for the nodes.
+    /// Builds a client for locks with this TTL. If the nodes are down but `wait` has time left, returns a
+    /// lazy client that keeps connecting.
     pub async fn client(&self, ttl: Duration, wait: Wait) -> Result<Redlock, BuildError> {
-        let (builder, began) = (self.builder().ttl(ttl), Instant::now());
-        let is_over = || match wait {
+        let builder = self.builder().ttl(ttl);
+        let began = Instant::now();
+        let wait_is_over = || match wait {
             Wait::No => true,
             Wait::AtMost(limit) => began.elapsed() >= limit,
             Wait::Default => began.elapsed() >= WAIT,
             Wait::Forever => false,
         };
         match builder.clone().build().await {
-            // The error says why. A client that begins now would only say that it is connecting.
-            Err(error @ BuildError::NotConnected { .. }) if !is_over() && !is_login_refused(&error) => {
+            // With no time left, keep the error: it has the cause, while a new lazy client would only report
+            // that it is connecting.
+            Err(error @ BuildError::NotConnected { .. }) if !wait_is_over() && !is_login_refused(&error) => {
                 builder.lazy().build().await
             }
             built => built,
@@ -174,7 +177,7 @@ impl Config {
         self.nodes.iter().chain(self.next.iter().filter(move |node| is_new(*node)))
     }
 
-    /// The server at an address, with what is needed to reach it.
+    /// The endpoint for `node`, with the TLS settings and the password file applied.
     pub fn endpoint(&self, node: &NodeAddress) -> Option<Endpoint> {
         let mut endpoint = Endpoint::of(node)?.with_tls(&self.tls);
         if let Some(file) = &self.password_file {
@@ -183,12 +186,12 @@ impl Config {
         Some(endpoint)
     }
 
-    /// A builder of a client of these nodes.
+    /// A client builder with the nodes and all settings.
     pub fn builder(&self) -> RedlockBuilder {
         self.settings().nodes(&self.nodes).next_nodes(&self.next)
     }
 
-    /// The same, without its nodes.
+    /// A client builder with all settings but no nodes.
     pub fn settings(&self) -> RedlockBuilder {
         let mut builder = Redlock::builder().prefix(&self.prefix);
         builder = self.tls.configure(builder);
@@ -209,7 +212,8 @@ impl Config {
         if let Some(timeout) = self.reply_timeout {
             builder = builder.reply_timeout(timeout);
         }
-        // What only looks takes no lock that would need a longer delay.
+        // The restart delay must cover the TTL. Read-only commands acquire no locks, so lower the default TTL
+        // to fit a short delay.
         let shorter = match self.delay {
             RestartDelay::Of(delay) => Some(delay).filter(|delay| *delay < TTL),
             RestartDelay::Default | RestartDelay::Off => None,
@@ -220,15 +224,15 @@ impl Config {
         if self.allow_other_lists {
             builder = builder.allow_other_lists();
         }
-        if let Some([least, most]) = self.retry_delay {
-            builder = builder.retry_delay(least, most);
+        if let Some([min, max]) = self.retry_delay {
+            builder = builder.retry_delay(min, max);
         }
         builder
     }
 }
 
-/// In the environment of the command's processes: the values of all locks that they run under, with commas between them. Each
-/// lock has a value of its own, which marks its processes.
+/// The environment variable that lists the values of all enclosing locks, separated by commas. Each value is
+/// unique, so it also identifies the processes of one `run`.
 pub const RUN_MARKER: &str = "REDQUORUM_RUN";
 
 /// Whether so many nodes reject the credentials that waiting cannot bring a quorum.

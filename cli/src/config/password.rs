@@ -15,7 +15,7 @@ pub struct PasswordFile {
 }
 
 impl PasswordFile {
-    /// Fails unless the file has a password now.
+    /// Fails unless the file currently contains a password.
     pub fn open(path: PathBuf) -> Result<Self, Failure> {
         let file = Self { path };
         // The path is not shown: it may be the password itself, given by mistake.
@@ -23,7 +23,7 @@ impl PasswordFile {
         Ok(file)
     }
 
-    /// Has the client read the file for each connection.
+    /// Makes the client read the file for each new connection.
     pub fn configure(&self, builder: RedlockBuilder) -> RedlockBuilder {
         let file = self.clone();
         builder.credentials_provider(move |_node| {
@@ -33,8 +33,8 @@ impl PasswordFile {
         })
     }
 
-    /// The address with the present password, for connections that bypass the library. If the file has become unreadable,
-    /// the server refuses the login.
+    /// Adds the current password to `info`, for connections that bypass the library. If the file has become
+    /// unreadable, the password is empty and the login fails.
     pub fn attach(&self, info: ConnectionInfo) -> ConnectionInfo {
         let settings = info.redis_settings().clone().set_password(self.read().unwrap_or_default());
         info.set_redis_settings(settings)

@@ -13,7 +13,7 @@ use super::duration::{Wait, parse_duration, parse_wait};
 use super::file::ConfigFile;
 use crate::exit::Failure;
 
-/// Where a setting comes from, the strongest source first.
+/// Where a setting comes from, in order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     Flag,
@@ -34,7 +34,7 @@ impl Origins {
         self.sources.get(key).copied().unwrap_or(Source::Default)
     }
 
-    /// The flag, the variable or the path.
+    /// Names the flag, variable or file that set `key`.
     pub fn describe(&self, key: &str) -> String {
         match (self.of(key), &self.file) {
             (Source::Flag, _) => format!("--{key}"),
@@ -63,9 +63,9 @@ impl Resolver {
         }
     }
 
-    /// The value from the strongest source that has one.
+    /// Returns the value from the source with the highest precedence, and records that source.
     pub fn get<T: Setting>(&mut self, key: &'static str, flag: Option<T>) -> Result<Option<T>, Failure> {
-        // Blank text is no value, except as a prefix.
+        // A blank variable counts as unset, except for the prefix.
         let variable =
             variable(key).filter(|value| key == "prefix" || !value.to_string_lossy().trim().is_empty());
         let (source, value) = if let Some(value) = flag {
@@ -88,7 +88,8 @@ impl Resolver {
         Ok(Some(value))
     }
 
-    /// A list of nodes, whose flag may be repeated. clap does not parse these flags, because it would quote them.
+    /// Resolves a node list whose flag may be repeated. It is parsed here because clap's errors would quote
+    /// the addresses, including passwords.
     pub fn nodes(&mut self, key: &'static str, flags: &[String]) -> Result<Vec<NodeAddress>, Failure> {
         let flag =
             NodeAddress::parse_list(&flags.join(",")).map_err(|why| invalid(format!("--{key}"), why))?;
@@ -104,7 +105,8 @@ fn variable_name(key: &str) -> String {
     format!("REDQUORUM_{}", key.to_uppercase().replace('-', "_"))
 }
 
-/// An empty variable is not set: scripts and service units pass on variables that may have no value.
+/// Treats an empty variable as unset, because scripts and service units often pass on variables without a
+/// value.
 fn variable(key: &str) -> Option<OsString> {
     std::env::var_os(variable_name(key)).filter(|value| !value.is_empty())
 }

@@ -1,4 +1,4 @@
-//! Files that the tool writes: whole or not at all.
+//! Atomic file replacement.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
@@ -6,26 +6,27 @@ use std::path::{Path, PathBuf};
 
 use crate::exit::Failure;
 
-/// Only its owner reads a file.
-pub const OWNER: u32 = 0o600;
-/// Everybody reads it.
-pub const ANYONE: u32 = 0o644;
+/// File mode: readable by the owner only.
+pub const MODE_PRIVATE: u32 = 0o600;
+/// File mode: readable by everyone.
+pub const MODE_PUBLIC: u32 = 0o644;
 
-/// A file that is being written. It takes its place when it is whole.
+/// A temporary file that is renamed to its destination by [`Self::finish`], or removed on drop.
 pub struct AtomicFile {
     file: File,
-    /// Its path until then. Devices and pipes have none: they must not be replaced.
+    /// The temporary path. `None` for a device or pipe, which is written directly because it must not be
+    /// replaced.
     path: Option<PathBuf>,
     destination: PathBuf,
 }
 
 impl AtomicFile {
-    /// Fails if nothing can be written there.
+    /// Creates the temporary file, so that an unwritable destination is detected before any work is done.
     pub fn new(destination: &Path, mode: u32) -> Result<Self, Failure> {
-        // The file that a link leads to is replaced, and not the link.
+        // Resolve symlinks, so that the target is replaced and not the link.
         let destination = fs::canonicalize(destination).unwrap_or_else(|_| destination.to_owned());
         let is_special = fs::metadata(&destination).is_ok_and(|found| !found.is_file());
-        if is_special && mode == OWNER {
+        if is_special && mode == MODE_PRIVATE {
             let what = format!(
                 "{} is not a regular file, so the lock could not be read back",
                 destination.display()
@@ -60,7 +61,7 @@ impl AtomicFile {
 impl Drop for AtomicFile {
     fn drop(&mut self) {
         if let Some(path) = &self.path {
-            // Gone already if it was finished.
+            // After `finish`, the file no longer exists under this name.
             let _ = fs::remove_file(path);
         }
     }
@@ -70,21 +71,20 @@ impl Drop for AtomicFile {
 mod tests {
     use super::*;
 
-    /// A draft leaves nothing behind unless it is finished.
     #[test]
-    fn a_draft_is_removed() {
+    fn unfinished_file_is_removed() {
         let dir = tempfile::tempdir().expect("a directory");
         let files = || fs::read_dir(dir.path()).expect("a directory").count();
-        let draft = AtomicFile::new(&dir.path().join("lock"), OWNER).expect("a draft");
+        let draft = AtomicFile::new(&dir.path().join("lock"), MODE_PRIVATE).expect("a draft");
         assert_eq!(files(), 1);
         drop(draft);
         assert_eq!(files(), 0);
     }
 
-    /// Invariant: what is no file is written to, and never replaced; nor is a link.
+    /// Invariant: a pipe is written in place, and a symlink keeps pointing to the new file.
     #[cfg(unix)]
     #[test]
-    fn only_files_are_replaced() {
+    fn pipes_and_symlinks_are_not_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
         let [pipe, file, link] = ["pipe", "file", "link"].map(|name| dir.path().join(name));
         let made = std::process::Command::new("mkfifo").arg(&pipe).status().expect("mkfifo");
@@ -93,14 +93,17 @@ mod tests {
             let pipe = pipe.clone();
             move || fs::read_to_string(pipe).expect("a text")
         });
-        AtomicFile::new(&pipe, ANYONE).and_then(|draft| draft.finish(b"text")).expect("written");
+        AtomicFile::new(&pipe, MODE_PUBLIC).and_then(|draft| draft.finish(b"text")).expect("written");
         assert_eq!(reader.join().expect("read"), "text");
         assert!(!fs::metadata(&pipe).expect("a pipe").is_file());
-        assert!(AtomicFile::new(&pipe, OWNER).is_err() && AtomicFile::new(dir.path(), ANYONE).is_err());
+        assert!(
+            AtomicFile::new(&pipe, MODE_PRIVATE).is_err()
+                && AtomicFile::new(dir.path(), MODE_PUBLIC).is_err()
+        );
 
         fs::write(&file, "old").expect("a file");
         std::os::unix::fs::symlink(&file, &link).expect("a link");
-        AtomicFile::new(&link, OWNER).and_then(|draft| draft.finish(b"new")).expect("written");
+        AtomicFile::new(&link, MODE_PRIVATE).and_then(|draft| draft.finish(b"new")).expect("written");
         assert!(fs::symlink_metadata(&link).expect("a link").is_symlink());
         assert_eq!(fs::read_to_string(&file).expect("a file"), "new");
     }

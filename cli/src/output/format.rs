@@ -1,8 +1,8 @@
-//! Words and numbers for people.
+//! Formatting and escaping of text for terminals, shells and JSON.
 
 use std::time::Duration;
 
-/// A time with the digits that matter.
+/// Formats a duration with a suitable unit and precision.
 pub fn time(time: Duration) -> String {
     match time.as_secs_f64() * 1_000.0 {
         millis if millis < 0.0995 => format!("{:.0} µs", millis * 1_000.0),
@@ -15,23 +15,24 @@ pub fn time(time: Duration) -> String {
     }
 }
 
-/// Now, as logs have it: in UTC, with milliseconds.
+/// The current time in RFC 3339 form, in UTC with milliseconds.
 pub fn timestamp() -> String {
     format!("{:.3}", jiff::Timestamp::now())
 }
 
-/// The most characters of a text that a server said.
-const LONGEST: usize = 240;
+/// Text from a server is truncated to this many characters.
+const MAX_SERVER_TEXT_CHARS: usize = 240;
 
-/// What a server said, fit to be shown: in one line of bounded length, without what a terminal or a log would obey.
+/// Makes text from a server safe to print: truncated, on one line, and with control characters escaped.
 pub fn sanitize(text: &str) -> String {
-    match text.char_indices().nth(LONGEST) {
+    match text.char_indices().nth(MAX_SERVER_TEXT_CHARS) {
         Some((end, _)) => escape_controls(&text[..end]) + "…",
         None => escape_controls(text),
     }
 }
 
-/// A text in one line, without what a terminal or a log would obey: names and paths may contain anything.
+/// Escapes line breaks, terminal control codes and invisible characters, which lock names and paths may
+/// contain.
 pub fn escape_controls(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for character in text.chars() {
@@ -44,9 +45,10 @@ pub fn escape_controls(text: &str) -> String {
     line
 }
 
-/// What the system said, without the number that it gives its errors: a table has no room for it.
+/// Removes "(os error N)" from a message, to save space in tables.
 pub fn strip_errno(text: &str) -> String {
-    let (mut rest, mut kept) = (text, String::new());
+    let mut rest = text;
+    let mut kept = String::new();
     while let Some((before, after)) = rest.split_once(" (os error ") {
         kept += before;
         rest = after.split_once(')').map_or("", |(_, after)| after);
@@ -54,13 +56,13 @@ pub fn strip_errno(text: &str) -> String {
     kept + rest
 }
 
-/// A text as one word of `sh`, `bash` and `zsh`, which the program gets as it is.
+/// Quotes `word` so that `sh`, `bash` and `zsh` pass it on unchanged as one argument.
 pub fn shell_quote(word: &str) -> String {
     if word.contains(needs_escape) {
         let octal: String = word.bytes().map(|byte| format!("\\{byte:03o}")).collect();
         return format!("\"$(printf '{octal}')\"");
     }
-    // `=` begins a path in zsh, and `~` one in all.
+    // `=` and `~` are not on the list: zsh expands a leading `=`, and all shells a leading `~`.
     let harmless = |byte: u8| byte.is_ascii_alphanumeric() || b":_.-/@+,%".contains(&byte);
     match !word.is_empty() && word.bytes().all(harmless) {
         true => word.to_owned(),
@@ -68,7 +70,7 @@ pub fn shell_quote(word: &str) -> String {
     }
 }
 
-/// Whether a terminal or a log would obey a character, or hide it.
+/// Whether `character` is a control code, or is invisible or changes the direction of text.
 pub fn needs_escape(character: char) -> bool {
     let hidden = matches!(character, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}');
     character.is_control() || hidden
@@ -84,7 +86,7 @@ pub fn wrap(text: &str, width: usize) -> Vec<String> {
 /// Whether an argument looks like an address with credentials, or like a piece of one.
 pub fn may_be_secret(text: &str) -> bool {
     let text = text.to_lowercase();
-    ["@", "://", "pass=", "password="].iter().any(|sign| text.contains(sign))
+    ["@", "://", "pass=", "password="].iter().any(|pattern| text.contains(pattern))
 }
 
 /// "1 node", "2 nodes".
@@ -92,12 +94,12 @@ pub fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("{number} {noun}") } else { format!("{number} {noun}s") }
 }
 
-/// A time for machines.
+/// Converts to milliseconds for JSON, rounded to microseconds.
 pub fn millis(time: Duration) -> f64 {
     (time.as_secs_f64() * 1_000_000.0).round() / 1_000.0
 }
 
-/// A message of the library, with flags in place of the builder methods that it recommends.
+/// Replaces the builder methods that a library message recommends with the corresponding CLI flags.
 pub fn with_flag_names(message: &str) -> String {
     let mut message = message.replace("`without_restart_delay`", "--no-restart-delay");
     for name in ["restart_delay", "reply_timeout", "connect_timeout"] {
@@ -112,9 +114,8 @@ pub fn with_flag_names(message: &str) -> String {
 mod tests {
     use super::*;
 
-    /// A time is shown with the digits that matter.
     #[test]
-    fn times_are_readable() {
+    fn durations_use_a_suitable_unit() {
         let shown = |micros| time(Duration::from_micros(micros));
         assert_eq!(shown(42), "42 µs");
         assert_eq!(shown(1_234), "1.23 ms");
@@ -124,25 +125,23 @@ mod tests {
         assert_eq!(shown(7 * 86_400_000_000), "7 d");
     }
 
-    /// What a server said cannot end a line, and no terminal obeys it.
+    /// Text from a server cannot forge log lines or send commands to the terminal.
     #[test]
-    fn words_of_servers_are_plain() {
+    fn server_text_is_escaped_and_truncated() {
         assert_eq!(
             sanitize("ERR \x1b]52;c;aGk=\x07\r\nforged\u{202e}"),
             "ERR \\u{1b}]52;c;aGk=\\u{7}\\r\\nforged\\u{202e}"
         );
-        assert_eq!(sanitize(&"x".repeat(1_000)).chars().count(), LONGEST + 1);
+        assert_eq!(sanitize(&"x".repeat(1_000)).chars().count(), MAX_SERVER_TEXT_CHARS + 1);
         assert_eq!(sanitize("ünïcode"), "ünïcode");
     }
 
-    /// Numbers of errors are left out, wherever they stand.
     #[test]
-    fn errors_lose_their_numbers() {
+    fn os_error_numbers_are_stripped() {
         assert_eq!(strip_errno("n1 refused (os error 111); n2 gone (os error 32)"), "n1 refused; n2 gone");
         assert_eq!(strip_errno("all is well"), "all is well");
     }
 
-    /// One word for every shell, whatever is in it.
     #[test]
     fn words_are_quoted_for_shells() {
         for (word, shown) in [

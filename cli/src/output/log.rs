@@ -22,7 +22,8 @@ pub const IGNORED_OPTIONS: &str = "ignored_options";
 /// The field of the warning that this client's restart delay is too short, which matters only if it takes locks.
 const RESTART_DELAY: &str = "delay";
 
-/// Installs the log. Events with one of the `shown` fields become warnings, whatever `verbose` and RUST_LOG say.
+/// Installs the tracing subscriber. Events with one of the `shown` fields are printed as warnings regardless
+/// of `verbose` and RUST_LOG.
 pub fn init(json: bool, verbose: u8, shown: &'static [&'static str], takes_locks: bool) {
     let is_warning = move |event: &Metadata<'_>| {
         let has = |name: &&str| event.fields().field(name).is_some();
@@ -34,13 +35,13 @@ pub fn init(json: bool, verbose: u8, shown: &'static [&'static str], takes_locks
         2 => "redquorum=debug".to_owned(),
         _ => "trace".to_owned(),
     };
-    // The lenient parser prints its complaints itself, and panics if it cannot.
+    // `parse_lossy` would print errors to stderr itself, and panic if stderr is closed.
     let filter = EnvFilter::builder().parse(directives).unwrap_or_else(|error| {
         warn(json, &Event::NotLogged, &format!("RUST_LOG is not valid: {error}"));
         EnvFilter::default()
     });
     let lines = tracing_subscriber::fmt::layer().with_writer(move || Log { json }).with_ansi(false);
-    // A JSON event has its own time.
+    // The JSON envelope already has a timestamp.
     let lines = if json { lines.without_time().boxed() } else { lines.boxed() };
     let _ = tracing_subscriber::registry()
         .with(lines.with_filter(filter).with_filter(filter_fn(move |event| !is_warning(event))))
@@ -61,7 +62,8 @@ struct Warnings {
 
 impl<S: Subscriber> Layer<S> for Warnings {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        let (mut text, mut details) = (String::new(), Vec::new());
+        let mut text = String::new();
+        let mut details = Vec::new();
         event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {
             "message" => text = with_flag_names(&format!("{value:?}")),
             SAFETY => {}
@@ -74,7 +76,7 @@ impl<S: Subscriber> Layer<S> for Warnings {
     }
 }
 
-/// Each write is one whole entry of the log.
+/// Writes log entries to the stderr queue. The subscriber passes each entry in a single `write`.
 struct Log {
     json: bool,
 }

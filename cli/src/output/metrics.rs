@@ -4,14 +4,14 @@ use std::fmt::Write as _;
 
 use super::format::escape_controls;
 
-/// Numbers in the Prometheus text format, for a file that its node exporter collects.
+/// Gauges in the Prometheus text format, for the node exporter's textfile collector.
 #[derive(Debug, Default)]
 pub struct Metrics {
     pub text: String,
 }
 
 impl Metrics {
-    /// One metric, with a value for each set of labels.
+    /// Appends a gauge with one sample for each set of labels.
     pub fn add<'a>(
         &mut self,
         name: &str,
@@ -39,7 +39,6 @@ impl Metrics {
 mod tests {
     use super::*;
 
-    /// A label may hold any text.
     #[test]
     fn labels_are_escaped() {
         let mut metrics = Metrics::default();

@@ -1,6 +1,6 @@
-//! What goes to standard output and standard error, and how: for people or for machines, with colours or without.
+//! Writes results to stdout and diagnostics to stderr, as text or as JSON.
 //!
-//! Knows the terminal. A reader that has gone is a [`Failure`] of its own, and never a panic.
+//! A closed stdout results in a [`Failure`], never in a panic.
 
 pub mod file;
 pub mod format;
@@ -22,20 +22,20 @@ use json::Event;
 use style::{Colours, Tone, painted, width};
 use table::Table;
 
-/// How much a caller wants to read on standard error.
+/// How much is written to stderr.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verbosity {
-    /// Faults only. The exit code tells that another client has the lock.
+    /// Errors only. A lock held by another client is reported by the exit code alone.
     Quiet,
     Normal,
-    /// Also what each node answered, and how a run began and ended.
+    /// Also shows each node's reply and the progress of `run`.
     Verbose,
 }
 
-/// The way to the caller of the tool.
+/// The output settings, and methods that print according to them.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
-    /// For machines: one JSON value on standard output, errors as JSON on standard error.
+    /// Whether to write one JSON value to stdout and JSON events to stderr.
     pub json: bool,
     pub verbosity: Verbosity,
     colours: Colours,
@@ -46,7 +46,7 @@ impl Output {
         Self { json, verbosity, colours }
     }
 
-    /// Writes a text and a line's end to standard output.
+    /// Writes `text` and a newline to stdout.
     pub fn line(&self, text: impl AsRef<str>) -> Result<(), Failure> {
         self.raw(format!("{}\n", text.as_ref()).as_bytes())
     }
@@ -63,7 +63,7 @@ impl Output {
         self.line(format!("{:#}", json!(value)))
     }
 
-    /// Says something beside the output: on standard error, which `run` shares with its command. Never waits.
+    /// Queues a diagnostic for stderr, which `run` shares with its command. Never blocks.
     pub fn remark(&self, event: &Event, key: Option<&str>, text: &str) {
         match self.json {
             true => stderr::event(event, key, text),
@@ -71,7 +71,7 @@ impl Output {
         }
     }
 
-    /// Says why the tool ends.
+    /// Reports the error that ends the CLI.
     pub fn failure(&self, failure: &Failure, key: Option<&str>) {
         if failure.what.is_empty() {
             return;
@@ -79,7 +79,7 @@ impl Output {
         if self.json {
             return print_json_error(failure, key);
         }
-        // A held lock is no fault: one line says it, and with --quiet the exit code alone.
+        // Contention is not a fault, so it gets one line without advice, or nothing with --quiet.
         let is_fault = failure.kind != "held";
         if !is_fault && self.verbosity == Verbosity::Quiet {
             return;
@@ -99,7 +99,7 @@ impl Output {
         stderr::enqueue(format!("{} {text}\n", self.paint_error(tone, "redquorum:")).as_bytes());
     }
 
-    /// A text for standard output, in colour if colours are wanted.
+    /// Styles `text` for stdout if colours are enabled.
     pub fn paint(&self, tone: Tone, text: &str) -> String {
         painted(self.colours.on(io::stdout().is_terminal()), tone, text)
     }
@@ -108,12 +108,12 @@ impl Output {
         painted(self.colours.on(io::stderr().is_terminal()), tone, text)
     }
 
-    /// Shows a table, as wide as the terminal at most.
+    /// Prints a table, wrapped to the terminal's width.
     pub fn show(&self, table: &Table) -> Result<(), Failure> {
         self.show_within(table, width())
     }
 
-    /// The same for rows that scripts search: outside a terminal, each stays on one line.
+    /// Like [`Self::show`], but does not wrap rows if stdout is redirected, so that scripts can grep them.
     pub fn show_records(&self, table: &Table) -> Result<(), Failure> {
         self.show_within(table, if io::stdout().is_terminal() { width() } else { u16::MAX })
     }
@@ -124,7 +124,7 @@ impl Output {
     }
 }
 
-/// Tells machines why the tool ends.
+/// Reports the error that ends the CLI as a JSON event.
 pub fn print_json_error(failure: &Failure, key: Option<&str>) {
     stderr::event(&Event::error(failure), key, &failure.what);
 }

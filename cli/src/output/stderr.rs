@@ -1,7 +1,8 @@
-//! Standard error, written by a thread of its own.
+//! Non-blocking output to stderr.
 //!
-//! A lock must not wait for a reader. So all others queue their lines here, and go on. If standard error
-//! is closed, full, slow, or a terminal that stops who writes to it, lines are lost and nothing else happens.
+//! Lock handling must never wait for a reader, so lines are queued and written by a dedicated thread. If
+//! stderr is closed, full or slow, or is a terminal that suspends background writers, the worst outcome is
+//! that lines are dropped.
 
 use crate::output::json::Event;
 use std::collections::VecDeque;
@@ -9,19 +10,19 @@ use std::io;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// What may wait for a slow reader. Later lines are lost, and counted.
-const MOST_BYTES: usize = 1024 * 1024;
+/// The queue's capacity. Lines that do not fit are dropped and counted.
+const MAX_QUEUED_BYTES: usize = 1024 * 1024;
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue::new());
 static CHANGED: Condvar = Condvar::new();
 
-/// What has not been written yet.
+/// The lines waiting to be written.
 struct Queue {
     lines: VecDeque<Vec<u8>>,
     bytes: usize,
-    /// Lines that found no room, since the last one that did.
+    /// Lines dropped since the last one that was queued.
     lost: usize,
-    /// Whether the lost ones are told as JSON.
+    /// Whether to report dropped lines as a JSON event.
     json: bool,
     thread: Thread,
 }
@@ -31,8 +32,8 @@ enum Thread {
     NotStarted,
     Waiting,
     Writing,
-    /// The system gave none.
-    Refused,
+    /// The thread could not be spawned.
+    Unavailable,
 }
 
 impl Queue {
@@ -41,17 +42,17 @@ impl Queue {
     }
 
     fn push(&mut self, line: &[u8]) {
-        if self.bytes + line.len() > MOST_BYTES {
+        if self.bytes + line.len() > MAX_QUEUED_BYTES {
             self.lost += 1;
             return;
         }
         if let lost @ 1.. = std::mem::take(&mut self.lost) {
-            let told = match self.json {
+            let notice = match self.json {
                 true => Event::LinesLost { lines: lost }.line(None, "standard error was not read"),
                 false => format!("redquorum: {lost} lines are missing here: standard error was not read\n"),
             };
-            self.bytes += told.len();
-            self.lines.push_back(told.into_bytes());
+            self.bytes += notice.len();
+            self.lines.push_back(notice.into_bytes());
         }
         self.bytes += line.len();
         self.lines.push_back(line.to_vec());
@@ -62,12 +63,12 @@ impl Queue {
     }
 }
 
-/// A thread that panicked has left the queue whole.
+/// Locks the queue. Poisoning is ignored, because a panic cannot leave the queue inconsistent.
 fn queue() -> MutexGuard<'static, Queue> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Has lost lines told as JSON.
+/// Makes the notice about dropped lines a JSON event.
 pub fn in_json() {
     queue().json = true;
 }
@@ -77,25 +78,25 @@ pub fn event(event: &Event, key: Option<&str>, message: &str) {
     enqueue(event.line(key, message).as_bytes());
 }
 
-/// Queues whole lines. Never waits, and never fails.
+/// Queues one or more complete lines. Never blocks or fails.
 pub fn enqueue(lines: &[u8]) {
     let mut queue = queue();
     queue.push(lines);
     if queue.thread == Thread::NotStarted {
         let started =
             std::thread::Builder::new().name("stderr".to_owned()).stack_size(64 * 1024).spawn(write);
-        queue.thread = if started.is_ok() { Thread::Waiting } else { Thread::Refused };
+        queue.thread = if started.is_ok() { Thread::Waiting } else { Thread::Unavailable };
     }
-    if queue.thread == Thread::Refused {
+    if queue.thread == Thread::Unavailable {
         while let Some(line) = queue.lines.pop_front() {
             queue.bytes -= line.len();
-            write_if_there_is_room(&line);
+            write_if_ready(&line);
         }
     }
     CHANGED.notify_all();
 }
 
-/// Waits until all has been written, so long at most.
+/// Waits up to `limit` for the queue to drain.
 pub fn flush(limit: Duration) {
     let deadline = Instant::now() + limit;
     let mut queue = queue();
@@ -108,10 +109,10 @@ pub fn flush(limit: Duration) {
     }
 }
 
-/// The thread.
+/// The writer thread's main loop.
 fn write() {
-    // A terminal stops a process of the background that writes to it, and a file that may not grow ends one, unless the signal
-    // for that is blocked.
+    // Block signals, so that a write neither suspends the process (SIGTTOU, in the background) nor kills it
+    // (SIGXFSZ).
     #[cfg(unix)]
     let _ = nix::sys::signal::SigSet::all().thread_block();
     let mut queue = queue();
@@ -130,7 +131,7 @@ fn write() {
     }
 }
 
-/// Writes a line. One that cannot be written is lost.
+/// Writes the whole line, or drops the rest of it on an error.
 #[cfg(unix)]
 fn write_whole(mut line: &[u8]) {
     use rustix::event::{PollFd, PollFlags, poll};
@@ -142,7 +143,7 @@ fn write_whole(mut line: &[u8]) {
             Ok(0) => return,
             Ok(written) => line = line.get(written..).unwrap_or_default(),
             Err(Errno::INTR) => {}
-            // Another process has made it one that does not wait.
+            // Another process sharing the descriptor has made it non-blocking.
             Err(Errno::AGAIN) => drop(poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], None)),
             Err(_) => return,
         }
@@ -154,9 +155,9 @@ fn write_whole(line: &[u8]) {
     let _ = io::Write::write_all(&mut io::stderr(), line);
 }
 
-/// For a system that has no thread left: a pipe with room takes a short line at once.
+/// The fallback without a writer thread. A pipe that polls as writable accepts 512 bytes without blocking.
 #[cfg(unix)]
-fn write_if_there_is_room(line: &[u8]) {
+fn write_if_ready(line: &[u8]) {
     use rustix::event::{PollFd, PollFlags, poll};
 
     let stderr = io::stderr();
@@ -167,7 +168,7 @@ fn write_if_there_is_room(line: &[u8]) {
 }
 
 #[cfg(not(unix))]
-fn write_if_there_is_room(line: &[u8]) {
+fn write_if_ready(line: &[u8]) {
     write_whole(line);
 }
 
@@ -175,17 +176,17 @@ fn write_if_there_is_room(line: &[u8]) {
 mod tests {
     use super::*;
 
-    /// What finds no room is lost, and that is told once there is room again.
+    /// Lines that do not fit are dropped, and their number is reported once there is room again.
     #[test]
     fn lost_lines_are_counted() {
         let mut queue = Queue::new();
-        let line = vec![b'x'; MOST_BYTES / 2];
+        let line = vec![b'x'; MAX_QUEUED_BYTES / 2];
         (0..4).for_each(|_| queue.push(&line));
         assert_eq!((queue.lines.len(), queue.lost), (2, 2));
         queue.lines.clear();
         queue.bytes = 0;
         queue.push(b"again\n");
-        let told: Vec<_> = queue.lines.iter().map(|line| String::from_utf8_lossy(line)).collect();
-        assert!(told[0].contains("2 lines are missing") && told[1] == "again\n", "{told:?}");
+        let notice: Vec<_> = queue.lines.iter().map(|line| String::from_utf8_lossy(line)).collect();
+        assert!(notice[0].contains("2 lines are missing") && notice[1] == "again\n", "{notice:?}");
     }
 }

@@ -3,8 +3,7 @@
 use anstyle::{AnsiColor, Style};
 use clap::ValueEnum;
 
-/// The width if no terminal tells one.
-const WIDTH: u16 = 80;
+const DEFAULT_WIDTH: u16 = 80;
 
 /// When to use colours.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -31,7 +30,7 @@ impl Colours {
     }
 }
 
-/// What a piece of text means.
+/// The semantic style of a piece of text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
     Plain,
@@ -61,7 +60,7 @@ pub fn painted(on: bool, tone: Tone, text: &str) -> String {
     if on && tone != Tone::Plain { format!("{style}{text}{style:#}") } else { text.to_owned() }
 }
 
-/// How wide a line may be: what the terminal says, or else `COLUMNS`, or else 80.
+/// The terminal's width, falling back to `COLUMNS` and then to 80.
 pub fn width() -> u16 {
     #[cfg(unix)]
     if let Ok(size) = rustix::termios::tcgetwinsize(std::io::stdout())
@@ -70,5 +69,5 @@ pub fn width() -> u16 {
         return size.ws_col;
     }
     let columns = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
-    columns.filter(|columns| *columns > 0).unwrap_or(WIDTH)
+    columns.filter(|columns| *columns > 0).unwrap_or(DEFAULT_WIDTH)
 }

@@ -60,8 +60,10 @@ impl Table {
                 .iter()
                 .flat_map(|text| text.splitn(if is_quantity(text) { 1 } else { usize::MAX }, ' '));
             let longest = words.map(textwrap::core::display_width).max().unwrap_or(0);
-            let least = u16::try_from(longest).unwrap_or(u16::MAX).min(width / 3 * 2) + GAP;
-            column.set_padding((0, GAP)).set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(least)));
+            let min_width = u16::try_from(longest).unwrap_or(u16::MAX).min(width / 3 * 2) + GAP;
+            column
+                .set_padding((0, GAP))
+                .set_constraint(ColumnConstraint::LowerBoundary(Width::Fixed(min_width)));
         }
         if coloured {
             // `--color always` overrides NO_COLOR.
@@ -82,16 +84,16 @@ mod tests {
         table.lines(width, colours)
     }
 
-    /// What fits stands in one line; what does not is filled, and nothing is lost.
+    /// Cells are wrapped, not truncated, and only if they do not fit.
     #[test]
-    fn cells_are_filled_into_the_width() {
+    fn cells_wrap_to_fit_the_width() {
         assert_eq!(lines(80, false).len(), 2);
         let narrow = lines(30, false);
         assert!(narrow.iter().all(|line| line.chars().count() <= 30), "{narrow:?}");
         assert!(narrow.len() > 3 && narrow.concat().contains("refused"), "{narrow:?}");
     }
 
-    /// An address stays whole as long as another column has blanks to break at.
+    /// An address is not broken while another column can wrap at spaces.
     #[test]
     fn addresses_stay_whole() {
         let mut table = Table::new(&["node", "state"]);
@@ -107,9 +109,8 @@ mod tests {
         assert_eq!(table.lines(23, false)[1..], ["0.39 ms  1.54 ms  3.52 ms"]);
     }
 
-    /// Colours do not change the layout.
     #[test]
-    fn colours_take_no_room() {
+    fn colours_do_not_change_the_layout() {
         let coloured = lines(30, true);
         assert_eq!(coloured.len(), lines(30, false).len());
         assert!(coloured.concat().contains("\x1b["), "{coloured:?}");

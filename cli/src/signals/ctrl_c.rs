@@ -1,7 +1,7 @@
-//! Ctrl-C and Ctrl-\, as the shell around the tool should see them.
+//! Makes Ctrl-C and Ctrl-\ visible to the calling shell.
 //!
-//! If a program ends with an exit code after Ctrl-C, a shell takes the code for an answer, and goes on with its script. So the
-//! tool ends by the signal itself, once all else is done.
+//! If a program exits normally after Ctrl-C, a shell assumes that it handled the signal and continues its
+//! script. So after cleaning up, the CLI terminates itself with the same signal.
 
 use std::fs::File;
 use std::sync::OnceLock;
@@ -13,31 +13,34 @@ use rustix::termios::tcgetpgrp;
 
 use crate::exit::SIGNALLED;
 
-/// The signal that ended the work, and whether the tool's own group has yet to get it.
+/// The signal that interrupted the work, and whether it must still be sent to this process group.
 static ENDED_BY: OnceLock<(Signal, bool)> = OnceLock::new();
 
-/// The tool's work was ended by this signal. From a terminal, the whole group has got it.
-pub fn ended_work(signal: Signal) {
+/// Records a signal that interrupted the CLI itself. It counts only in the foreground, where the terminal has
+/// sent it to the whole group.
+pub fn record_interruption(signal: Signal) {
     let foreground = File::open("/dev/tty").and_then(|tty| Ok(tcgetpgrp(&tty)?));
     if foreground.is_ok_and(|group| group == getpgrp()) {
         let _ = ENDED_BY.set((signal, false));
     }
 }
 
-/// A command that had the terminal for itself was ended by this signal. Without the tool, the tool's group would have got it.
-pub fn ended_command(signal: Signal) {
+/// Records a signal that killed the command while it was in the foreground. The CLI's own group missed that
+/// signal, but would have received it had the command been run directly.
+pub fn record_command_signal(signal: Signal) {
     let _ = ENDED_BY.set((signal, true));
 }
 
-/// Ends this process by the signal, if its exit code would tell of that signal. Call it last.
+/// Terminates this process with the recorded SIGINT or SIGQUIT if `code` stands for that signal. Call it
+/// last.
 pub fn reraise(code: u8) {
-    let Some((signal, is_news)) = ENDED_BY.get() else { return };
-    let is_typed = matches!(signal, Signal::SIGINT | Signal::SIGQUIT);
-    // No signal ends the first process of a container.
-    if !is_typed || code != SIGNALLED + *signal as u8 || Pid::this().as_raw() == 1 {
+    let Some((signal, must_forward)) = ENDED_BY.get() else { return };
+    let is_from_keyboard = matches!(signal, Signal::SIGINT | Signal::SIGQUIT);
+    // PID 1 of a container cannot be terminated by a signal's default action.
+    if !is_from_keyboard || code != SIGNALLED + *signal as u8 || Pid::this().as_raw() == 1 {
         return;
     }
-    if *is_news {
+    if *must_forward {
         let _ = kill(Pid::from_raw(0), *signal);
     }
     let _ = signal_hook::low_level::emulate_default_handler(*signal as i32);

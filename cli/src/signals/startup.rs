@@ -1,7 +1,7 @@
-//! Signals that come before the tool listens.
+//! Handling of termination signals, from the first moment of the process.
 //!
-//! The first process of a container gets no signal that it does not listen to: the system drops it. A blocked one is kept. So
-//! those that ask to end are blocked before anything else, and let through once they are listened to.
+//! The kernel discards a signal for PID 1 of a container if it has no handler, but keeps a blocked one
+//! pending. So termination signals are blocked first of all, and unblocked once their handlers are installed.
 
 use std::future::Future;
 use std::io;
@@ -15,44 +15,43 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::exit::{Failure, SIGNALLED};
 use crate::signals::ctrl_c;
 
-/// What asks a process to end.
-pub const ENDING: [Signal; 4] = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
+pub const TERMINATION_SIGNALS: [Signal; 4] =
+    [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
 
-/// How long locks of a command that was ended may take to be released.
-const TAKEN_BACK_WITHIN: Duration = Duration::from_millis(100);
+/// How long background releases get to finish after a signal has interrupted a subcommand.
+const CLEANUP_DELAY: Duration = Duration::from_millis(100);
 
-/// What was blocked when the tool was started. What it starts should find the same.
-static BEFORE: OnceLock<SigSet> = OnceLock::new();
+/// The signal mask at startup, which child processes must inherit.
+static ORIGINAL_MASK: OnceLock<SigSet> = OnceLock::new();
 
-/// Keeps them back. To be called first, while there is one thread.
+/// Blocks the termination signals. Call it first, before any thread is spawned.
 pub fn block() {
-    let set: SigSet = ENDING.into_iter().collect();
+    let set: SigSet = TERMINATION_SIGNALS.into_iter().collect();
     if let Ok(before) = set.thread_swap_mask(SigmaskHow::SIG_BLOCK) {
-        let _ = BEFORE.set(before);
+        let _ = ORIGINAL_MASK.set(before);
     }
 }
 
-/// Lets them through: what came meanwhile comes now.
+/// Restores the original signal mask, which delivers any pending signals.
 pub fn unblock() {
-    if let Some(before) = BEFORE.get() {
+    if let Some(before) = ORIGINAL_MASK.get() {
         let _ = before.thread_set_mask();
     }
 }
 
-/// Lets a write fail that goes past `ulimit -f`. The system would end the process. What the process starts finds the signal as
-/// it was.
+/// Makes a write beyond `ulimit -f` return an error instead of killing the process. A handler is used
+/// because, unlike an ignored signal, it is not inherited by the command.
 pub fn catch_sigxfsz(ignored: &SigSet) -> io::Result<()> {
-    let excess = Signal::SIGXFSZ;
-    if !ignored.contains(excess) {
-        let _ = signal(SignalKind::from_raw(excess as i32))?;
+    let sigxfsz = Signal::SIGXFSZ;
+    if !ignored.contains(sigxfsz) {
+        let _ = signal(SignalKind::from_raw(sigxfsz as i32))?;
     }
     Ok(())
 }
 
-/// Whether the work is to be carried to its end.
 static IGNORES_TERMINATION: AtomicBool = AtomicBool::new(false);
 
-/// From now on no signal ends the work: what it does could not be taken back.
+/// Lets the work run to completion despite termination signals. Call it before a step that cannot be undone.
 pub fn ignore_termination() {
     IGNORES_TERMINATION.store(true, Ordering::Relaxed);
 }
@@ -65,13 +64,13 @@ pub fn wind_down_on_termination(flag: &'static AtomicBool) {
     let _ = WIND_DOWN.set(flag);
 }
 
-/// Does a command's work unless a signal asks to end before it is done: then its code is that of the signal, as a shell counts
-/// it. Signals that were ignored when the tool was started stay ignored.
+/// Runs `work` until it completes or a termination signal arrives. After signal n the exit code is 128 + n.
+/// Signals that were ignored at startup stay ignored.
 pub async fn until_terminated(work: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {
     let ignored = ignored();
     catch_sigxfsz(&ignored)?;
     let mut listening = Vec::new();
-    for kind in ENDING.into_iter().filter(|kind| !ignored.contains(*kind)) {
+    for kind in TERMINATION_SIGNALS.into_iter().filter(|kind| !ignored.contains(*kind)) {
         let mut stream = signal(SignalKind::from_raw(kind as i32))?;
         listening.push(Box::pin(async move {
             match stream.recv().await {
@@ -81,7 +80,7 @@ pub async fn until_terminated(work: impl Future<Output = Result<u8, Failure>>) -
         }));
     }
     unblock();
-    // A list of none cannot be waited for.
+    // `select_all` panics on an empty list.
     let ended = async {
         match listening.is_empty() {
             true => std::future::pending().await,
@@ -102,13 +101,13 @@ pub async fn until_terminated(work: impl Future<Output = Result<u8, Failure>>) -
         (&mut work).await?;
     }
     drop(work);
-    ctrl_c::ended_work(signal);
-    // What it held or had asked for is taken back in the background.
-    tokio::time::sleep(TAKEN_BACK_WITHIN).await;
+    ctrl_c::record_interruption(signal);
+    // Dropping the work has started background releases of the locks that it held or was acquiring.
+    tokio::time::sleep(CLEANUP_DELAY).await;
     Ok(SIGNALLED.saturating_add(signal as u8))
 }
 
-/// The ignored signals; none if the system does not tell.
+/// The signals that this process ignores. Empty on systems without `/proc`.
 pub fn ignored() -> SigSet {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -122,13 +121,13 @@ mod tests {
 
     use super::*;
 
-    /// Invariant: a signal ends a command's work, but not once the work has to be carried to its end.
+    /// Invariant: a termination signal interrupts the work, except after `ignore_termination`.
     #[test]
-    fn a_signal_may_come_too_late() {
+    fn irreversible_work_ignores_termination_signals() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let code = |is_late: bool| {
+        let code = |is_irreversible: bool| {
             let work = async move {
-                if is_late {
+                if is_irreversible {
                     ignore_termination();
                 }
                 raise(Signal::SIGTERM).expect("a signal");

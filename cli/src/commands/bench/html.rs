@@ -1,5 +1,4 @@
-//! The page that `bench --html` writes: one file that needs nothing else, light or dark as its reader has it, and readable on
-//! a phone.
+//! The report of `bench --html`: a self-contained, responsive page that follows the reader's colour scheme.
 
 use std::fmt::Write as _;
 
@@ -9,7 +8,7 @@ use super::load::Load;
 use super::measure::{HOLD, Uncontended};
 use super::plot::{CURVES, against_load, both, escaped, ridges, shares, timeline};
 use super::results::{Measured, shortfalls};
-use super::series::{PERCENTILES, Series, tail};
+use super::series::{PERCENTILES, Series, format_percentile};
 use super::step::Step;
 use super::what_if::{ONE_NODE, WhatIf};
 use crate::output::format::{self, time, timestamp};
@@ -65,7 +64,7 @@ footer { color: var(--faint); font-size: 14px; margin-top: 24px; }
   table { font-size: 12px; } th, td { padding: 5px 0 5px 10px; } td:first-child, th { white-space: normal; } }
 ";
 
-/// The whole page.
+/// The report of a closed-loop run.
 pub fn page(measured: &Measured) -> String {
     let Measured {
         nodes,
@@ -160,7 +159,7 @@ pub fn page(measured: &Measured) -> String {
     document(body, nodes)
 }
 
-/// The page of an open-loop run.
+/// The report of an open-loop run.
 pub fn load_page(load: &Load) -> String {
     let Load { nodes, duration, steps, .. } = load;
     let mut body = format!(
@@ -174,8 +173,9 @@ pub fn load_page(load: &Load) -> String {
     let highest = load.highest().map_or("none".to_owned(), |step| format!("{}/s", step.rate()));
     let mut cards = vec![(highest, "highest sustained rate".to_owned())];
     if let Some(step) = load.highest().or(steps.first()) {
-        let card =
-            |name, percentile| (tail(&step.latency, percentile), format!("{name} at {}/s", step.rate()));
+        let card = |name, percentile| {
+            (format_percentile(&step.latency, percentile), format!("{name} at {}/s", step.rate()))
+        };
         let slow =
             if step.latency.has(99.0) { card("99th percentile", 99.0) } else { card("slowest", 100.0) };
         cards.extend([card("median", 50.0), slow]);
@@ -244,7 +244,7 @@ fn legend_entry(class: &str, name: &str) -> String {
     format!("<span class=\"entry\"><span class=\"key {class}\"></span>{name}</span> ")
 }
 
-/// A row whose first cell is "quorum" stands out.
+/// Renders a table, highlighting the row named "quorum".
 fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let mut table = "<div class=\"scroll\"><table><tr>".to_owned();
     table.extend(head.iter().map(|name| format!("<th>{name}</th>")));
@@ -259,14 +259,15 @@ fn table(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     table + "</tr></table></div>"
 }
 
-/// The body with its footer, in a whole document.
+/// Adds the footer to `body` and wraps it in an HTML document.
 fn document(mut body: String, nodes: &[NodeStatus]) -> String {
     if nodes.len() == 1 {
         section(&mut body, "TTL", ONE_NODE, "");
     }
     let count = format::count(nodes.len(), "node");
     let servers = nodes.iter().enumerate().map(|(index, node)| {
-        let (server, persistence) = (node.version.as_deref().unwrap_or("unknown"), node.persistence.as_ref());
+        let server = node.version.as_deref().unwrap_or("unknown");
+        let persistence = node.persistence.as_ref();
         let persistence = persistence.map(|persistence| format!(", {persistence}")).unwrap_or_default();
         format!("n{} {}: {}{}", index + 1, escaped(&node.address), escaped(server), escaped(&persistence))
     });
@@ -301,7 +302,10 @@ fn numbers(measured: &Measured) -> String {
         .chain([("wait, contended", &contended.wait), ("hand-over", &contended.gaps)]);
     let row = |(name, series): (&str, &Series)| {
         let percentiles = PERCENTILES.iter().map(|(_, percentile)| *percentile).chain([100.0]);
-        [name.to_owned()].into_iter().chain(percentiles.map(|percentile| tail(series, percentile))).collect()
+        [name.to_owned()]
+            .into_iter()
+            .chain(percentiles.map(|percentile| format_percentile(series, percentile)))
+            .collect()
     };
     table(&[&[""][..], &PERCENTILES.map(|(name, _)| name), &["max"]].concat(), named.map(row))
 }

@@ -23,7 +23,7 @@ const MAX_RATES: usize = 20;
 const DURATIONS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(86_400);
 
-/// Each request's sample is kept, in some 500 bytes.
+/// Bounds memory use: every request keeps a sample of about 500 bytes.
 const MAX_REQUESTS: u64 = 2_000_000;
 
 /// How often progress is printed if standard error is no terminal.
@@ -85,7 +85,7 @@ impl LoadArgs {
     }
 }
 
-/// All rates of a run.
+/// The results of an open-loop run, with one step per rate.
 pub struct Load {
     pub nodes: Vec<NodeStatus>,
     pub duration: Duration,
@@ -107,10 +107,13 @@ pub async fn measure(
     #[cfg(unix)]
     crate::signals::startup::wind_down_on_termination(&MUST_END);
     let duration = schedules.first().map_or(Duration::ZERO, |schedule| schedule.duration);
-    let (total, mut next_line) = (duration * schedules.len() as u32, PROGRESS_INTERVAL);
-    let (bar, mut runs) = (bar(output, total.as_millis() as u64), Vec::new());
+    let total = duration * schedules.len() as u32;
+    let mut next_line = PROGRESS_INTERVAL;
+    let bar = bar(output, total.as_millis() as u64);
+    let mut runs = Vec::new();
     for schedule in schedules.iter().take_while(|_| !MUST_END.load(Ordering::Relaxed)) {
-        let (rate, before) = (schedule.rate, duration * runs.len() as u32);
+        let rate = schedule.rate;
+        let before = duration * runs.len() as u32;
         bar.set_message(format!("{rate} a second"));
         let progress = |elapsed: Duration| {
             let done = before + elapsed.min(duration);
@@ -137,7 +140,8 @@ impl Load {
         self.steps.iter().rfind(|step| step.is_sustained())
     }
 
-    /// The what-if to show, and its rate: the highest sustained one, or else the lowest.
+    /// The what-if analysis to show, with its rate: that of the highest sustained rate, or else of the lowest
+    /// rate.
     pub fn what_if(&self) -> Option<(u32, &WhatIf)> {
         self.highest()
             .into_iter()
@@ -152,7 +156,8 @@ impl Load {
     }
 
     pub fn show(&self, output: &Output) -> Result<(), Failure> {
-        let (nodes, needed) = (count(self.nodes.len(), "node"), self.nodes.len() / 2 + 1);
+        let nodes = count(self.nodes.len(), "node");
+        let needed = self.nodes.len() / 2 + 1;
         output.line(format!(
             "{nodes}, quorum {needed}; {} at each rate, latency from the scheduled start\n",
             time(self.duration)

@@ -1,4 +1,4 @@
-//! The measuring itself: one client alone, one client with a slow node, several clients that contend.
+//! Closed-loop measurements: a single client, with or without a slow node, and several contending clients.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -11,46 +11,45 @@ use super::series::Series;
 use crate::client::nodes::try_all_nodes;
 use crate::exit::Failure;
 
-/// How long answers that were not needed are waited for, to be measured, too; and as much longer as a node was slowed by.
-const STRAGGLERS: Duration = Duration::from_millis(500);
+/// How long to wait for the replies that the quorum did not need, in addition to any injected delay.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// So many locks at most are still held for the sake of such answers when the next one is acquired.
-const OUTSTANDING: usize = 64;
+/// The most locks that are held at once while waiting for such replies.
+const MAX_OPEN_LOCKS: usize = 64;
 
 /// How long a contender holds the lock.
 pub const HOLD: Duration = Duration::from_millis(1);
 
-/// One client that acquires and releases, again and again, without others in its way.
+/// The results of one client that acquires and releases without contention.
 pub struct Uncontended {
     pub nodes: Vec<Series>,
     pub quorum: Series,
     pub release: Series,
     pub samples: Vec<Sample>,
-    /// Acquires that failed.
     pub failed: u64,
     pub last_error: Option<String>,
     pub took: Duration,
 }
 
-/// Several clients that want the same lock.
+/// The results of several clients that contend for one lock.
 pub struct Contended {
-    /// From the call to the lock.
+    /// The time from calling `acquire` to holding the lock.
     pub wait: Series,
-    /// From the call that releases to the next holder's lock.
+    /// Hand-over latency: from one holder's call to `release` until the next holds the lock.
     pub gaps: Series,
-    /// How often each contender had the lock.
+    /// The number of acquisitions by each contender.
     pub shares: Vec<u64>,
     pub took: Duration,
     pub failed: u64,
 }
 
 impl Contended {
-    /// Acquisitions in a second.
+    /// Acquisitions per second.
     pub fn rate(&self) -> f64 {
         self.wait.len() as f64 / self.took.as_secs_f64().max(1e-9)
     }
 
-    /// Jain's index: 1 if all had the lock equally often, 1/n if one had it always.
+    /// Jain's fairness index: 1 if all contenders acquired equally often, 1/n if only one did.
     pub fn fairness(&self) -> f64 {
         let sum: f64 = self.shares.iter().map(|share| *share as f64).sum();
         let squares: f64 = self.shares.iter().map(|share| (*share as f64).powi(2)).sum();
@@ -58,27 +57,29 @@ impl Contended {
     }
 }
 
-/// How one client alone is measured.
+/// The parameters of an uncontended measurement.
 #[derive(Clone, Copy)]
 pub struct Pace {
-    /// How many locks.
+    /// The number of locks to acquire.
     pub count: u32,
-    /// After so long there are no more of them.
+    /// The measurement ends early after this time.
     pub limit: Option<Duration>,
-    /// By how much a node was slowed.
+    /// The delay injected into one node's replies.
     pub slowed_by: Duration,
 }
 
-/// A lock that is held until all nodes have answered, or the time for that is over.
-struct Open {
+/// A lock that stays held until all nodes have replied or `until` has passed.
+struct OpenLock {
     guard: LockGuard,
     sample: Sample,
     until: Instant,
 }
 
-/// Measures one client alone, which does one thing after the other. Answers that were not needed are measured, too: a guard
-/// tells of them for as long as it lives. To wait for them with each lock would take too long with a slow node. So some locks
-/// stay open, each under a key of its own, while the next are acquired.
+/// Measures sequential acquires by one client.
+///
+/// Replies that arrive after the quorum are measured too, which needs the guard to stay alive. Waiting for
+/// them before each next acquire would take too long with a slow node, so several locks with different keys
+/// are held at once.
 pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &ProgressBar) -> Uncontended {
     let names = redlock.nodes().into_iter().enumerate();
     let nodes = names.map(|(index, node)| Series::new(format!("n{} {}", index + 1, node.address))).collect();
@@ -93,7 +94,7 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
     };
     try_all_nodes(redlock).await;
     let began = Instant::now();
-    let mut open = VecDeque::with_capacity(OUTSTANDING + 1);
+    let mut open = VecDeque::with_capacity(MAX_OPEN_LOCKS + 1);
     for number in 0..pace.count {
         if pace.limit.is_some_and(|limit| began.elapsed() >= limit) {
             break;
@@ -104,7 +105,11 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
             Ok(guard) => {
                 let sample = Sample::new(at, began.elapsed(), GRANTED);
                 measured.quorum.add(at, sample.latency());
-                open.push_back(Open { guard, sample, until: Instant::now() + STRAGGLERS + pace.slowed_by });
+                open.push_back(OpenLock {
+                    guard,
+                    sample,
+                    until: Instant::now() + STRAGGLER_TIMEOUT + pace.slowed_by,
+                });
             }
             Err(error) => {
                 measured.failed += 1;
@@ -113,7 +118,7 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         }
-        while open.len() > OUTSTANDING || open.front().is_some_and(Open::is_answered) {
+        while open.len() > MAX_OPEN_LOCKS || open.front().is_some_and(OpenLock::has_all_replies) {
             let Some(first) = open.pop_front() else { break };
             measured.end(first, began).await;
         }
@@ -127,21 +132,21 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
     measured
 }
 
-impl Open {
-    fn is_answered(&self) -> bool {
+impl OpenLock {
+    fn has_all_replies(&self) -> bool {
         is_complete(&self.guard.report())
     }
 }
 
 impl Uncontended {
-    /// How many locks were asked for.
+    /// The number of attempted acquires.
     pub fn locks(&self) -> u64 {
         self.quorum.len() as u64 + self.failed
     }
 
-    /// Takes down when each node answered, those included that were not needed, and releases the lock.
-    async fn end(&mut self, open: Open, began: Instant) {
-        while !open.is_answered() && Instant::now() < open.until {
+    /// Waits for the remaining replies, records each node's latency, and releases the lock.
+    async fn end(&mut self, open: OpenLock, began: Instant) {
+        while !open.has_all_replies() && Instant::now() < open.until {
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
         let sample = Sample { votes: votes(&open.guard.report()), ..open.sample };
@@ -152,22 +157,22 @@ impl Uncontended {
             }
         }
         self.samples.push(sample);
-        let asked = began.elapsed();
+        let requested = began.elapsed();
         if open.guard.release().await.is_ok() {
-            self.release.add(asked, began.elapsed() - asked);
+            self.release.add(requested, began.elapsed() - requested);
         }
     }
 }
 
-/// What one contender did: when it asked, had the lock, and began to release it.
+/// The timeline of one acquisition: when it was requested, when it was granted, and when its release began.
 #[derive(Clone, Copy)]
 struct Hold {
-    asked: Duration,
+    requested: Duration,
     held: Duration,
     released: Duration,
 }
 
-/// Measures clients that contend, each with connections of its own.
+/// Measures contention between clients that each have their own connections.
 pub async fn contended(
     builder: &RedlockBuilder,
     key: &str,
@@ -182,19 +187,21 @@ pub async fn contended(
     let began = Instant::now();
     let rounds = (count / contenders).max(1);
     let contending = clients.iter().map(|client| {
-        let (client, key, bar) = (client.clone(), key.to_owned(), bar.clone());
+        let client = client.clone();
+        let key = key.to_owned();
+        let bar = bar.clone();
         tokio::spawn(async move {
             let mut holds = Vec::new();
             let mut failed = 0;
             for _ in 0..rounds {
-                let asked = began.elapsed();
+                let requested = began.elapsed();
                 match client.acquire(&key).await {
                     Ok(guard) => {
                         let held = began.elapsed();
                         tokio::time::sleep(HOLD).await;
                         let released = began.elapsed();
                         let _ = guard.release().await;
-                        holds.push(Hold { asked, held, released });
+                        holds.push(Hold { requested, held, released });
                     }
                     Err(_) => failed += 1,
                 }
@@ -211,9 +218,10 @@ pub async fn contended(
     let ended: Vec<_> = ended.into_iter().flatten().collect();
     let mut all: Vec<_> = ended.iter().flat_map(|(holds, _)| holds.iter().copied()).collect();
     all.sort_by_key(|hold| hold.held);
-    let (mut wait, mut gaps) = (Series::new("wait"), Series::new("hand-over"));
+    let mut wait = Series::new("wait");
+    let mut gaps = Series::new("hand-over");
     for hold in &all {
-        wait.add(hold.held, hold.held - hold.asked);
+        wait.add(hold.held, hold.held - hold.requested);
     }
     for (before, next) in all.iter().zip(all.iter().skip(1)) {
         gaps.add(next.held, next.held.saturating_sub(before.released));

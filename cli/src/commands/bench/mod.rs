@@ -1,4 +1,4 @@
-//! `redquorum bench`: how fast locks are on these nodes.
+//! `redquorum bench`: measures lock latency and throughput on the configured nodes.
 
 mod html;
 mod load;
@@ -24,7 +24,7 @@ use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
 use crate::exit::{self, Failure};
-use crate::output::file::{ANYONE, AtomicFile};
+use crate::output::file::{AtomicFile, MODE_PUBLIC};
 use crate::output::format::{count, millis, time, wrap};
 use crate::output::style::{Tone, width};
 use crate::output::table::{Table, cell};
@@ -33,7 +33,7 @@ use crate::proxy::{Mode, Proxy};
 use load::LoadArgs;
 use measure::{Pace, Uncontended};
 use results::{Measured, shortfalls};
-use series::{PERCENTILES, Series, tail};
+use series::{PERCENTILES, Series, format_percentile};
 use what_if::{ONE_NODE, WhatIf};
 
 /// Measures locks on these nodes.
@@ -74,27 +74,29 @@ pub struct Args {
     pub load: LoadArgs,
 }
 
-/// The part with one slow node takes no longer than this, or than twice the first part. If every lock needs that node, all of
-/// them would take minutes.
-const SLOW_PART: Duration = Duration::from_secs(5);
+/// The slow-node phase ends after this time, or after twice the duration of the first phase if that is
+/// longer. Otherwise it would take minutes when every quorum needs that node.
+const SLOW_PHASE_LIMIT: Duration = Duration::from_secs(5);
 
-/// The most that a slow node may take longer to connect.
-const CONNECTING: Duration = Duration::from_secs(5);
+/// The most that is added to the connect timeout for the slowed node.
+const MAX_EXTRA_CONNECT_TIME: Duration = Duration::from_secs(5);
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     if args.html.is_some() && args.html == args.csv {
         return Err(Failure::usage("--html and --csv name the same file".to_owned()));
     }
-    let (schedules, config) = (args.load.schedules()?, Config::find(global)?);
+    let schedules = args.load.schedules()?;
+    let config = Config::find(global)?;
     let create =
-        |path: &Option<PathBuf>| path.as_deref().map(|path| AtomicFile::new(path, ANYONE)).transpose();
-    let (page, samples) = (create(&args.html)?, create(&args.csv)?);
+        |path: &Option<PathBuf>| path.as_deref().map(|path| AtomicFile::new(path, MODE_PUBLIC)).transpose();
+    let page = create(&args.html)?;
+    let samples = create(&args.csv)?;
     let write = |file: Option<AtomicFile>, text: &dyn Fn() -> String| {
         file.map_or(Ok(()), |file| file.finish(text().as_bytes()))
     };
     let key = format!("redquorum-bench:{:016x}", rand::random::<u64>());
     let redlock = config.builder().build().await?;
-    // One lock before the first that is measured: scripts are loaded, and what cannot work is told.
+    // Warm up with one lock, which loads the scripts and surfaces configuration errors.
     redlock.lock(&key).await?.release().await.map_err(Failure::from)?;
 
     if schedules.is_empty() {
@@ -129,7 +131,7 @@ async fn closed_loop(
     bar.set_message("one client");
     let pace = Pace { count: args.count, limit: None, slowed_by: Duration::ZERO };
     let uncontended = measure::uncontended(redlock, key, pace, &bar).await;
-    let limit = SLOW_PART.max(uncontended.took * 2);
+    let limit = SLOW_PHASE_LIMIT.max(uncontended.took * 2);
     bar.set_message(format!("{} contenders", args.contenders));
     let contended = measure::contended(&config.builder(), key, args.count, args.contenders, &bar).await?;
     bar.set_message("one node slowed");
@@ -144,7 +146,7 @@ async fn closed_loop(
             let pace = Pace { limit: Some(limit), slowed_by: args.slow, ..pace };
             let mut measured = measure::uncontended(&slow, key, pace, &bar).await;
             slow.close(Duration::from_secs(1)).await;
-            // The proxy's address would not tell which node it is.
+            // Show the node's real address instead of the proxy's.
             for (series, named) in measured.nodes.iter_mut().zip(&uncontended.nodes) {
                 series.name.clone_from(&named.name);
             }
@@ -176,7 +178,8 @@ fn bar(output: &Output, length: u64) -> ProgressBar {
     ProgressBar::new(length).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
-/// The first of `candidates` that a proxy can slow down, and a builder of a client that reaches it through one.
+/// Starts a delaying proxy for the first of `candidates` that uses plain TCP. Returns that node's index and a
+/// builder whose client connects through the proxy.
 async fn slowed(
     config: &Config,
     args: &Args,
@@ -196,7 +199,7 @@ async fn slowed(
     let mut settings = config.settings();
     if let Some(timeout) = config.connect_timeout {
         // The proxy delays the handshake, too.
-        settings = settings.connect_timeout(timeout + (args.slow * 10).min(CONNECTING));
+        settings = settings.connect_timeout(timeout + (args.slow * 10).min(MAX_EXTRA_CONNECT_TIME));
     }
     Ok(Some((node, settings.nodes(&config.nodes[..node]).node(slow).nodes(&config.nodes[node + 1..]))))
 }
@@ -217,7 +220,7 @@ fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
             let tone = if series.name == highlight { Tone::Good } else { Tone::Plain };
             let mut row = vec![cell(tone, &series.name)];
             let all = PERCENTILES.iter().map(|(_, percentile)| *percentile).chain([100.0]);
-            row.extend(all.map(|percentile| cell(tone, tail(series, percentile))));
+            row.extend(all.map(|percentile| cell(tone, format_percentile(series, percentile))));
             table.row(row);
         }
         output.show(&table)?;
@@ -262,7 +265,6 @@ fn show_wrapped(output: &Output, tone: Tone, text: &str) -> Result<(), Failure> 
     wrap(text, usize::from(width())).iter().try_for_each(|line| output.line(output.paint(tone, line)))
 }
 
-/// All of it for machines.
 pub fn value(measured: &Measured) -> json::Bench {
     let uncontended = |uncontended: &Uncontended| json::Uncontended {
         quorum: uncontended.quorum.value(),

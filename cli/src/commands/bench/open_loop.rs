@@ -15,16 +15,16 @@ use crate::config::duration::Wait;
 /// How long after the end of the schedule a late request may still start.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
-/// How long a lock is held for the replies that its quorum did not need.
-const STRAGGLERS: Duration = Duration::from_millis(500);
+/// How long a lock is held to wait for the replies that its quorum did not need.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How often waits check for a signal.
+/// The interval at which waits check for an interruption.
 const TICK: Duration = Duration::from_millis(50);
 
-/// One rate, for a time.
+/// A constant request rate and how long to sustain it.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
-    /// Requests a second.
+    /// Requests per second.
     pub rate: u32,
     pub duration: Duration,
     pub max_in_flight: u32,
@@ -44,17 +44,17 @@ impl Schedule {
     }
 }
 
-/// What happened at one rate.
+/// The raw results of one schedule.
 pub struct Run {
     pub schedule: Schedule,
     /// In the order of the schedule.
     pub samples: Vec<Sample>,
-    /// How late each request started, apart from waits for the limit on requests in flight.
+    /// How late each request started, excluding time spent waiting for the in-flight limit.
     pub lag: Series,
-    /// Requests that the limit delayed.
+    /// The number of requests delayed by the in-flight limit.
     pub held_back: u64,
     pub failed_releases: u64,
-    /// When a signal ended it.
+    /// The time at which a signal interrupted the run.
     pub interrupted: Option<Duration>,
 }
 
@@ -64,14 +64,14 @@ struct Shared {
     key: String,
     schedule: Schedule,
     began: Instant,
-    room: Arc<Semaphore>,
+    in_flight: Arc<Semaphore>,
     stop: watch::Sender<bool>,
     samples: Mutex<Vec<Sample>>,
     failed_releases: AtomicU64,
 }
 
-/// Runs a schedule to its end, or until `must_end` is set. Each request has a key of its own, which begins with `key`.
-/// `progress` gets the time so far.
+/// Runs a schedule to its end, or until `must_end` is set. Each request uses its own key, prefixed with
+/// `key`. `progress` is called with the elapsed time.
 pub async fn run(
     redlock: &Redlock,
     key: String,
@@ -84,16 +84,18 @@ pub async fn run(
         key,
         schedule,
         began: Instant::now(),
-        room: Arc::new(Semaphore::new(schedule.max_in_flight as usize)),
+        in_flight: Arc::new(Semaphore::new(schedule.max_in_flight as usize)),
         stop: watch::Sender::new(false),
         samples: Mutex::default(),
         failed_releases: AtomicU64::new(0),
     });
-    let (pacer, runtime) = (shared.clone(), Handle::current());
+    let pacer = shared.clone();
+    let runtime = Handle::current();
     let finished = async {
-        // On a thread, because the runtime's timers would add up to a millisecond to every latency.
+        // Pace on a blocking thread, because the runtime's timers would add up to a millisecond to every
+        // latency.
         let paced = tokio::task::spawn_blocking(move || pacer.pace(&runtime)).await;
-        drop(shared.room.acquire_many(schedule.max_in_flight).await);
+        drop(shared.in_flight.acquire_many(schedule.max_in_flight).await);
         paced
     };
     tokio::pin!(finished);
@@ -114,10 +116,13 @@ pub async fn run(
 }
 
 impl Shared {
-    /// Starts each request when it is due. Returns how late it was, and how many requests had to wait for room.
+    /// Starts each request when it is due. Returns the start lags, and the number of requests delayed by the
+    /// in-flight limit.
     fn pace(self: &Arc<Self>, runtime: &Handle) -> (Series, u64) {
-        let (mut lag, mut held_back) = (Series::new("start lag"), 0);
-        // When the last wait for room ended. Requests that were due before it are late for that reason.
+        let mut lag = Series::new("start lag");
+        let mut held_back = 0;
+        // When the in-flight limit last stopped blocking. Requests that were due earlier are late because of
+        // it.
         let mut unblocked = Duration::ZERO;
         for number in 0..self.schedule.requests() {
             let due = self.schedule.due(number);
@@ -129,9 +134,9 @@ impl Shared {
                 && !self.is_stopped()
                 && self.began.elapsed() < self.schedule.duration + CATCH_UP
             {
-                permit = self.room.clone().try_acquire_owned().ok().or_else(|| {
+                permit = self.in_flight.clone().try_acquire_owned().ok().or_else(|| {
                     let waited = runtime.block_on(async {
-                        tokio::time::timeout(TICK, self.room.clone().acquire_owned()).await
+                        tokio::time::timeout(TICK, self.in_flight.clone().acquire_owned()).await
                     });
                     unblocked = self.began.elapsed();
                     waited.ok()?.ok()
@@ -139,7 +144,7 @@ impl Shared {
             }
             let now = self.began.elapsed();
             if self.is_stopped() {
-                // The requests that were due and found no room have waited too.
+                // Also record the requests that were due but not yet started, so that their wait counts.
                 let rest = (number..self.schedule.requests()).map(|number| self.schedule.due(number));
                 for scheduled in rest.take_while(|due| *due < now) {
                     self.record(Sample { scheduled, ..Sample::new(now, now, INTERRUPTED) });
@@ -158,7 +163,8 @@ impl Shared {
 
     /// One acquire and its release.
     async fn request(self: Arc<Self>, number: u64, _permit: OwnedSemaphorePermit) {
-        let (scheduled, started) = (self.schedule.due(number), self.began.elapsed());
+        let scheduled = self.schedule.due(number);
+        let started = self.began.elapsed();
         let request = self.redlock.lock(format!("{}:{number}", self.key));
         let mut stop = self.stop.subscribe();
         let acquired = tokio::select! {
@@ -169,18 +175,20 @@ impl Shared {
         let outcome = acquired.as_ref().map_or_else(|kind| *kind, |_| GRANTED);
         let mut sample = Sample { scheduled, ..Sample::new(started, self.began.elapsed(), outcome) };
         if let Ok(guard) = acquired {
-            // Waiting for slow nodes must not take the room of new requests.
+            // Stop waiting for slow nodes once half of the in-flight slots are in use, so that new requests
+            // are not delayed.
             let may_wait = || {
-                self.room.available_permits() >= self.schedule.max_in_flight as usize / 2
+                self.in_flight.available_permits() >= self.schedule.max_in_flight as usize / 2
                     && !self.is_stopped()
             };
-            let (mut pause, mut waited) = (Duration::from_millis(1), Duration::ZERO);
-            while !is_complete(&guard.report()) && waited < STRAGGLERS && may_wait() {
+            let mut pause = Duration::from_millis(1);
+            let mut waited = Duration::ZERO;
+            while !is_complete(&guard.report()) && waited < STRAGGLER_TIMEOUT && may_wait() {
                 tokio::time::sleep(pause).await;
                 (waited, pause) = (waited + pause, TICK.min(2 * pause));
             }
             let report = guard.report();
-            if is_complete(&report) || waited >= STRAGGLERS {
+            if is_complete(&report) || waited >= STRAGGLER_TIMEOUT {
                 sample.votes = votes(&report);
             }
             self.failed_releases.fetch_add(u64::from(guard.release().await.is_err()), Ordering::Relaxed);

@@ -1,7 +1,7 @@
-//! Drawings of measured times, as SVG whose colours are the page's.
+//! Latency plots as inline SVG.
 //!
-//! Written by hand, not by a plotting crate. The colours have to follow the page from light to dark. Each drawing is made
-//! twice, for a wide page and for a phone, on which shrunk letters could not be read.
+//! No plotting crate is used, because the colours must come from the page's CSS to follow its light or dark
+//! scheme. Each plot is rendered for a wide page and for a phone, where scaled-down text would be unreadable.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::series::Series;
 use crate::output::format::time;
 
-/// A drawing's width, and the room for names at its left.
+/// A plot's width, and the left margin reserved for series names.
 #[derive(Clone, Copy)]
 pub struct Size {
     pub width: f64,
@@ -19,41 +19,41 @@ pub struct Size {
 pub const WIDE: Size = Size { width: 920.0, names: 190.0 };
 pub const NARROW: Size = Size { width: 360.0, names: 14.0 };
 
-/// At the right of every drawing.
-const EDGE: f64 = 14.0;
+const RIGHT_MARGIN: f64 = 14.0;
 
-/// How many points a timeline has at most; more could not be told apart.
-const POINTS: usize = 1_500;
+/// The most points per series in a timeline. More would overlap.
+const MAX_POINTS: usize = 1_500;
 
-/// Both sizes of a drawing; the page shows the one that fits.
+/// Renders a plot in both sizes. A media query shows the one that fits.
 pub fn both(draw: impl Fn(Size) -> String) -> String {
     format!("<div class=\"wide\">{}</div><div class=\"narrow\">{}</div>", draw(WIDE), draw(NARROW))
 }
 
-/// A logarithmic axis of times.
+/// A logarithmic time axis that maps `min..max`, in log seconds, to the coordinates `from..to`.
 struct Axis {
-    least: f64,
-    most: f64,
+    min: f64,
+    max: f64,
     from: f64,
     to: f64,
 }
 
 impl Axis {
     fn new<'a>(series: impl Iterator<Item = &'a Series>, from: f64, to: f64) -> Self {
-        let (mut least, mut most) = (f64::MAX, f64::MIN);
+        let mut min = f64::MAX;
+        let mut max = f64::MIN;
         for series in series.filter(|series| series.len() > 0) {
-            least = least.min(series.least().as_secs_f64());
-            most = most.max(series.most().as_secs_f64());
+            min = min.min(series.min().as_secs_f64());
+            max = max.max(series.max().as_secs_f64());
         }
-        if least > most {
-            (least, most) = (1e-3, 1e-2);
+        if min > max {
+            (min, max) = (1e-3, 1e-2);
         }
-        let least = least.max(1e-6);
-        Self { least: (least * 0.85).ln(), most: (most.max(least * 2.0) * 1.15).ln(), from, to }
+        let min = min.max(1e-6);
+        Self { min: (min * 0.85).ln(), max: (max.max(min * 2.0) * 1.15).ln(), from, to }
     }
 
     fn at(&self, seconds: f64) -> f64 {
-        let part = (seconds.max(1e-9).ln() - self.least) / (self.most - self.least);
+        let part = (seconds.max(1e-9).ln() - self.min) / (self.max - self.min);
         self.from + part.clamp(0.0, 1.0) * (self.to - self.from)
     }
 
@@ -65,7 +65,7 @@ impl Axis {
             let _ = write!(
                 svg,
                 "<path class=\"grid\" d=\"M{left:.1} {y:.1}H{:.1}\"/><text class=\"tick side\" x=\"{:.1}\" y=\"{:.1}\">{}</text>",
-                size.width - EDGE,
+                size.width - RIGHT_MARGIN,
                 left - 8.0,
                 y + 4.0,
                 label(tick)
@@ -74,13 +74,14 @@ impl Axis {
         svg
     }
 
-    /// 1, 2 and 5 in each decade, or 1 alone if that would be too many.
-    fn ticks(&self, room_for: f64) -> Vec<f64> {
-        let decades = (self.most - self.least) / std::f64::consts::LN_10;
+    /// Ticks at 1, 2 and 5 in each decade, or only at 1 if they would be closer than `min_spacing` on
+    /// average.
+    fn ticks(&self, min_spacing: f64) -> Vec<f64> {
+        let decades = (self.max - self.min) / std::f64::consts::LN_10;
         let steps: &[f64] =
-            if decades * 3.0 * room_for < (self.to - self.from).abs() { &[1.0, 2.0, 5.0] } else { &[1.0] };
+            if decades * 3.0 * min_spacing < (self.to - self.from).abs() { &[1.0, 2.0, 5.0] } else { &[1.0] };
         let powers = (-7..4).flat_map(|power| steps.iter().map(move |step| step * 10f64.powi(power)));
-        powers.filter(|tick| (self.least..=self.most).contains(&tick.ln())).collect()
+        powers.filter(|tick| (self.min..=self.max).contains(&tick.ln())).collect()
     }
 }
 
@@ -104,12 +105,12 @@ fn open(size: Size, height: f64, title: &str) -> String {
     )
 }
 
-/// How times are spread, one ridge for each series, the marked one in the page's accent.
+/// A ridgeline plot of latency distributions, with the series named `marked` highlighted.
 pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
     let narrow = size.names < 100.0;
     let (row, rise) = if narrow { (64.0, 30.0) } else { (50.0, 38.0) };
     let height = row * series.len() as f64 + 40.0;
-    let axis = Axis::new(series.iter().copied(), size.names, size.width - EDGE);
+    let axis = Axis::new(series.iter().copied(), size.names, size.width - RIGHT_MARGIN);
     let mut svg = open(size, height, "how the times are spread");
     let bottom = height - 26.0;
     for tick in axis.ticks(52.0) {
@@ -132,11 +133,12 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
         );
         if series.len() > 0 {
             let (x, y, side) =
-                if narrow { (size.width - EDGE, y, " end") } else { (0.0, base - 1.0, " start") };
-            let (half, most) = (time(series.percentile(50.0)), time(series.percentile(99.0)));
+                if narrow { (size.width - RIGHT_MARGIN, y, " end") } else { (0.0, base - 1.0, " start") };
+            let median = time(series.percentile(50.0));
+            let p99 = time(series.percentile(99.0));
             let _ = write!(
                 svg,
-                "<text class=\"tick{side}\" x=\"{x:.1}\" y=\"{y:.1}\">p50 {half} · p99 {most}</text>"
+                "<text class=\"tick{side}\" x=\"{x:.1}\" y=\"{y:.1}\">p50 {median} · p99 {p99}</text>"
             );
         }
         if series.len() == 0 {
@@ -152,7 +154,7 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
             svg,
             "<path class=\"base\" d=\"M{:.1} {base:.1}H{:.1}\"/><path class=\"ridge {class}\" d=\"{}\"/>",
             size.names,
-            size.width - EDGE,
+            size.width - RIGHT_MARGIN,
             ridge(series, &axis, base, rise)
         );
         for (name, percentile) in [("p50", 50.0), ("p99", 99.0)] {
@@ -191,42 +193,44 @@ fn ridge(series: &Series, axis: &Axis, base: f64, rise: f64) -> String {
         near.sum()
     };
     let smoothed: Vec<_> = (0..BINS).map(smooth).collect();
-    // By the root, so that rare late answers are to be seen beside the bulk.
+    // A square-root scale keeps rare slow replies visible next to the peak.
     let highest = smoothed.iter().copied().fold(0.0, f64::max).sqrt().max(1e-9);
     let step = (axis.to - axis.from) / BINS as f64;
     let mut path = format!("M{:.1} {base:.1}", axis.from);
     for (index, value) in smoothed.iter().enumerate() {
-        let (x, y) = (axis.from + (index as f64 + 0.5) * step, base - value.sqrt() / highest * rise);
+        let x = axis.from + (index as f64 + 0.5) * step;
+        let y = base - value.sqrt() / highest * rise;
         let _ = write!(path, "L{x:.1} {y:.1}");
     }
     let _ = write!(path, "L{:.1} {base:.1}Z", axis.to);
     path
 }
 
-/// The least of 1, 2, 5, 10 and so on that divides a length into so many parts at most.
+/// The smallest step in the sequence 1, 2, 5, 10, … that divides `length` into at most `parts` parts.
 fn round_step(length: f64, parts: f64) -> f64 {
     let steps = (-2..9).flat_map(|power| [1.0, 2.0, 5.0].map(|step| step * 10f64.powi(power)));
     steps.into_iter().find(|step| length / step <= parts).unwrap_or(length)
 }
 
-/// Each time at its moment: later ones at the right, longer ones further up.
+/// A scatter plot of latency against time.
 pub fn timeline(series: &[(&Series, &str)], size: Size) -> String {
     let narrow = size.names < 100.0;
     let (left, height) = if narrow { (46.0, 220.0) } else { (64.0, 260.0) };
-    let (top, bottom) = (10.0, height - 28.0);
+    let top = 10.0;
+    let bottom = height - 28.0;
     let axis = Axis::new(series.iter().map(|(series, _)| *series), bottom, top);
     let end = series
         .iter()
         .flat_map(|(series, _)| series.points.last())
         .map(|(at, _)| at.as_secs_f64())
         .fold(0.1, f64::max);
-    let x = |at: Duration| left + at.as_secs_f64() / end * (size.width - EDGE - left);
+    let x = |at: Duration| left + at.as_secs_f64() / end * (size.width - RIGHT_MARGIN - left);
     let mut svg = open(size, height, "the times, one after the other");
     svg += &axis.grid(left, size);
     let step = round_step(end, if narrow { 3.0 } else { 6.0 });
     for tick in 0..=(end / step) as u32 {
         let seconds = step * f64::from(tick);
-        let at = left + (size.width - EDGE - left) * seconds / end;
+        let at = left + (size.width - RIGHT_MARGIN - left) * seconds / end;
         let digits = if step < 0.1 { 2 } else { usize::from(step < 1.0) };
         let _ = write!(
             svg,
@@ -235,15 +239,15 @@ pub fn timeline(series: &[(&Series, &str)], size: Size) -> String {
         );
     }
     for (series, class) in series {
-        let step = series.len().div_ceil(POINTS).max(1);
+        let step = series.len().div_ceil(MAX_POINTS).max(1);
         let mut path = String::new();
-        // Of each group the longest: a late answer must not get lost among the others.
+        // Downsample by keeping the maximum of each chunk, so that outliers stay visible.
         for group in series.points.chunks(step) {
             if let Some((at, took)) = group.iter().max_by_key(|(_, took)| *took) {
                 let _ = write!(path, "M{:.1} {:.1}h0", x(*at), axis.at(took.as_secs_f64()));
             }
         }
-        let few = if series.len() < POINTS / 3 { " few" } else { "" };
+        let few = if series.len() < MAX_POINTS / 3 { " few" } else { "" };
         let _ = write!(svg, "<path class=\"dots {class}{few}\" d=\"{path}\"/>");
     }
     svg + "</svg>"
@@ -253,13 +257,15 @@ pub fn timeline(series: &[(&Series, &str)], size: Size) -> String {
 pub const CURVES: [(&str, f64, &str); 3] =
     [("p50", 50.0, "good"), ("p99", 99.0, "accent"), ("max", 100.0, "")];
 
-/// Latency at each rate, both on log scales. `steps` has the rate, whether it was sustained, and its times, the lowest first.
+/// Plots latency against rate on log scales. Each step has a rate, whether it was sustained, and its
+/// latencies, in ascending order of rate.
 pub fn against_load(steps: &[(u32, bool, &Series)], size: Size) -> String {
     let (left, height) = if size.names < 100.0 { (46.0, 240.0) } else { (64.0, 280.0) };
     let axis = Axis::new(steps.iter().map(|(.., series)| *series), height - 28.0, 10.0);
     let [lowest, highest] =
         [steps.first(), steps.last()].map(|step| step.map_or(0.0, |step| f64::from(step.0).ln()));
-    let (from, to) = (left + 24.0, size.width - EDGE - 24.0);
+    let from = left + 24.0;
+    let to = size.width - RIGHT_MARGIN - 24.0;
     let x = |rate: u32| from + (f64::from(rate).ln() - lowest) / (highest - lowest).max(1e-9) * (to - from);
     let mut svg = open(size, height, "latency against load") + &axis.grid(left, size);
     let mut labelled = f64::MIN;
@@ -274,11 +280,13 @@ pub fn against_load(steps: &[(u32, bool, &Series)], size: Size) -> String {
         }
     }
     for (name, percentile, class) in CURVES.into_iter().rev() {
-        let (mut line, mut points) = (String::new(), String::new());
+        let mut line = String::new();
+        let mut points = String::new();
         for (rate, is_sustained, series) in steps.iter().filter(|(.., series)| series.has(percentile)) {
             let took = series.percentile(percentile);
-            let (x, y, hollow) =
-                (x(*rate), axis.at(took.as_secs_f64()), if *is_sustained { "" } else { " hollow" });
+            let x = x(*rate);
+            let y = axis.at(took.as_secs_f64());
+            let hollow = if *is_sustained { "" } else { " hollow" };
             let _ = write!(line, "{x:.1},{y:.1} ");
             let _ = write!(
                 points,
@@ -291,17 +299,18 @@ pub fn against_load(steps: &[(u32, bool, &Series)], size: Size) -> String {
     svg + "</svg>"
 }
 
-/// How often each contender had the lock.
+/// A bar chart of the acquisitions by each contender.
 pub fn shares(shares: &[u64], size: Size) -> String {
     let narrow = size.names < 100.0;
-    let (row, left) = (26.0, if narrow { 40.0 } else { 110.0 });
+    let row = 26.0;
+    let left = if narrow { 40.0 } else { 110.0 };
     let height = row * shares.len() as f64 + 6.0;
-    let most = shares.iter().copied().max().unwrap_or(1).max(1) as f64;
+    let max = shares.iter().copied().max().unwrap_or(1).max(1) as f64;
     let mut svg = open(size, height, "how often each contender had the lock");
     for (index, share) in shares.iter().enumerate() {
         let y = row * index as f64 + 4.0;
         let name = if narrow { format!("{}", index + 1) } else { format!("contender {}", index + 1) };
-        let width = *share as f64 / most * (size.width - left - 70.0);
+        let width = *share as f64 / max * (size.width - left - 70.0);
         let _ = write!(
             svg,
             "<text class=\"name\" x=\"0\" y=\"{:.1}\">{name}</text><rect class=\"bar\" x=\"{left:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" \

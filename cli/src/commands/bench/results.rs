@@ -9,16 +9,16 @@ use super::sample::{GRANTED, Sample, csv};
 use super::what_if::WhatIf;
 use crate::output::format::time;
 
-/// All that was measured.
+/// The results of all phases of a closed-loop run.
 pub struct Measured {
     pub nodes: Vec<NodeStatus>,
-    /// How many locks were asked for in each part.
+    /// The configured number of locks per phase.
     pub count: u32,
     pub uncontended: Uncontended,
     pub what_if: Option<WhatIf>,
-    /// With one node slowed down. `None` if there is only one, or none is reached by plain TCP.
+    /// The slow-node phase. `None` if there is only one node, or none that uses plain TCP.
     pub slowed: Option<Uncontended>,
-    /// Which node that is, counted from one.
+    /// The number of the slowed node, counted from 1.
     pub slowed_node: usize,
     pub slowed_by: Duration,
     pub contended: Contended,
@@ -26,7 +26,7 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// Every acquire as CSV. Of the contenders only the granted ones were timed.
+    /// All samples as CSV. The contended phase includes only successful acquires.
     pub fn csv(&self) -> String {
         let waits = self.contended.wait.points.iter();
         let contended: Vec<_> =
@@ -41,9 +41,9 @@ impl Measured {
     }
 }
 
-/// What of a part is not as it was asked for: fewer locks, locks that failed, votes that did not come.
+/// Describes where a phase fell short: fewer locks than requested, failed acquires, or missing votes.
 pub fn shortfalls(measured: &Measured) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut notes = Vec::new();
     let slowed_by = time(measured.slowed_by);
     let slow = format!("n{} slowed by {slowed_by}", measured.slowed_node);
     let parts = [("one client", Some(&measured.uncontended)), (&slow, measured.slowed.as_ref())];
@@ -51,16 +51,21 @@ pub fn shortfalls(measured: &Measured) -> Vec<String> {
     {
         let locks = uncontended.locks();
         if locks < u64::from(measured.count) {
-            told.push(format!("{part}: {locks} locks in {}, not {}", time(uncontended.took), measured.count));
+            notes.push(format!(
+                "{part}: {locks} locks in {}, not {}",
+                time(uncontended.took),
+                measured.count
+            ));
         }
         for (index, node) in uncontended.nodes.iter().enumerate().filter(|(_, node)| node.missing > 0) {
-            let (voted, held) = (node.len(), uncontended.quorum.len());
-            told.push(format!("{part}: n{} voted in time for {voted} of {held} locks", index + 1));
+            let voted = node.len();
+            let held = uncontended.quorum.len();
+            notes.push(format!("{part}: n{} voted in time for {voted} of {held} locks", index + 1));
         }
         if uncontended.failed > 0 {
             let why = uncontended.last_error.as_deref().unwrap_or_default();
-            told.push(format!("{part}: {} acquires failed, the last: {why}", uncontended.failed));
+            notes.push(format!("{part}: {} acquires failed, the last: {why}", uncontended.failed));
         }
     }
-    told
+    notes
 }

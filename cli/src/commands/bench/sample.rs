@@ -1,4 +1,4 @@
-//! One request as it was measured, and the CSV form of many.
+//! The measurement of one request, and its CSV export.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use redquorum::{AcquireError, Outcome, Report};
 
 /// The outcome of a request that got its lock.
 pub const GRANTED: &str = "granted";
-/// The outcome of a request that found no room among those in flight before its part ended.
+/// The outcome of a request that the in-flight limit held back until the schedule had ended.
 pub const NOT_STARTED: &str = "not_started";
 /// The outcome of a request that a signal ended.
 pub const INTERRUPTED: &str = "interrupted";
 
-/// One acquire. Moments count from the start of its part.
+/// One acquire. Times count from the start of its phase.
 #[derive(Clone, Debug)]
 pub struct Sample {
     pub scheduled: Duration,
@@ -25,7 +25,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// A request that began when it was due.
+    /// A request that started on schedule.
     pub fn new(started: Duration, ended: Duration, outcome: &'static str) -> Self {
         Self { scheduled: started, started, ended, outcome, votes: Box::default() }
     }
@@ -36,12 +36,12 @@ impl Sample {
     }
 }
 
-/// When each node granted, if it has.
+/// Each node's time to grant, or `None` if it did not grant.
 pub fn votes(report: &Report) -> Box<[Option<Duration>]> {
     report.nodes().iter().map(|node| (node.outcome == Outcome::Granted).then_some(node.elapsed)).collect()
 }
 
-/// Whether every node has replied, or will not.
+/// Whether no reply is pending.
 pub fn is_complete(report: &Report) -> bool {
     report.nodes().iter().all(|node| node.outcome != Outcome::Pending)
 }
@@ -58,7 +58,7 @@ pub fn failure_kind(error: &AcquireError) -> &'static str {
     }
 }
 
-/// A header, and one row for each sample of these named parts. Times are in milliseconds.
+/// Formats a header and one row per sample of each named phase. Times are in milliseconds.
 pub fn csv<'a>(nodes: usize, parts: impl IntoIterator<Item = (String, &'a [Sample])>) -> String {
     let millis = |time: Duration| format!("{:.3}", time.as_secs_f64() * 1e3);
     let mut text = "part,scheduled_ms,started_ms,latency_ms,outcome".to_owned();

@@ -1,20 +1,20 @@
-//! Measured times, and what is told of them.
+//! A series of latency samples, and its statistics.
 
 use std::time::Duration;
 
 use crate::output::format::{millis, time};
 use crate::output::json;
 
-/// The percentiles that are told.
+/// The percentiles shown in tables.
 pub const PERCENTILES: [(&str, f64); 4] = [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9)];
 
-/// The times of one thing, in the order in which they were measured.
+/// Latency samples in the order of measurement.
 #[derive(Clone, Debug)]
 pub struct Series {
     pub name: String,
-    /// When, from the start of the part, and how long.
+    /// Each sample's time since the start of the phase, and its latency.
     pub points: Vec<(Duration, Duration)>,
-    /// How often there was nothing to measure: no answer in time.
+    /// The number of requests that got no reply in time.
     pub missing: u64,
 }
 
@@ -31,28 +31,29 @@ impl Series {
         self.points.len()
     }
 
-    /// The time that so many of a hundred do not exceed.
+    /// The nearest-rank percentile, or zero for an empty series.
     pub fn percentile(&self, percentile: f64) -> Duration {
         let mut took: Vec<_> = self.points.iter().map(|(_, took)| *took).collect();
         let Some(last) = took.len().checked_sub(1) else { return Duration::ZERO };
         *took.select_nth_unstable(self.rank(percentile).min(last)).1
     }
 
-    /// Its place in order, counted from zero. Thousandths are whole numbers, which fractions of two are not.
+    /// The zero-based index of a percentile in the sorted samples. It is computed in integer thousandths to
+    /// avoid floating-point rounding.
     fn rank(&self, percentile: f64) -> usize {
         (self.len() * (percentile * 10.0).round() as usize).div_ceil(1_000).saturating_sub(1)
     }
 
-    /// Whether there are enough times for this percentile not to be the longest of them.
+    /// Whether there are enough samples to tell this percentile apart from the maximum.
     pub fn has(&self, percentile: f64) -> bool {
         self.len() > 0 && (percentile >= 100.0 || self.rank(percentile) + 1 < self.len())
     }
 
-    pub fn least(&self) -> Duration {
+    pub fn min(&self) -> Duration {
         self.points.iter().map(|(_, took)| *took).min().unwrap_or_default()
     }
 
-    pub fn most(&self) -> Duration {
+    pub fn max(&self) -> Duration {
         self.points.iter().map(|(_, took)| *took).max().unwrap_or_default()
     }
 
@@ -68,8 +69,8 @@ impl Series {
             name: self.name.clone(),
             count: self.len(),
             missing: self.missing,
-            min_ms: millis(self.least()),
-            max_ms: millis(self.most()),
+            min_ms: millis(self.min()),
+            max_ms: millis(self.max()),
             mean_ms: millis(self.mean()),
             p50_ms,
             p90_ms,
@@ -79,8 +80,8 @@ impl Series {
     }
 }
 
-/// A percentile for people; none if there are too few times for it.
-pub fn tail(series: &Series, percentile: f64) -> String {
+/// Formats a percentile, or "-" if there are too few samples for it.
+pub fn format_percentile(series: &Series, percentile: f64) -> String {
     if series.has(percentile) { time(series.percentile(percentile)) } else { "-".to_owned() }
 }
 
@@ -88,15 +89,18 @@ pub fn tail(series: &Series, percentile: f64) -> String {
 mod tests {
     use super::*;
 
-    /// Of a thousand times one is longer than the 99.9th percentile; of fewer there is none.
+    /// The 99.9th percentile needs at least 1,000 samples.
     #[test]
-    fn percentiles_are_not_the_longest() {
+    fn percentiles_need_enough_samples() {
         let mut series = Series::new("any");
         (1..=1_000).rev().for_each(|millis| series.add(Duration::ZERO, Duration::from_millis(millis)));
         for (percentile, millis) in [(50.0, 500), (99.0, 990), (99.9, 999), (100.0, 1_000)] {
             assert_eq!(series.percentile(percentile), Duration::from_millis(millis));
         }
         series.points.pop();
-        assert_eq!((tail(&series, 99.9), tail(&series, 90.0)), ("-".to_owned(), "901 ms".to_owned()));
+        assert_eq!(
+            (format_percentile(&series, 99.9), format_percentile(&series, 90.0)),
+            ("-".to_owned(), "901 ms".to_owned())
+        );
     }
 }

@@ -7,7 +7,7 @@ use redquorum::NodeStatus;
 
 use super::open_loop::Run;
 use super::sample::{GRANTED, INTERRUPTED, Sample};
-use super::series::{PERCENTILES, Series, tail};
+use super::series::{PERCENTILES, Series, format_percentile};
 use super::what_if::WhatIf;
 use crate::output::format::{millis, time};
 use crate::output::json;
@@ -15,28 +15,30 @@ use crate::output::json;
 /// A rate is sustained if nothing failed and this share of it was achieved.
 const MIN_ACHIEVED_SHARE: f64 = 0.95;
 
-/// The client fell behind if more than one request in a hundred started this late without waiting for room.
+/// The client is the bottleneck if over 1 % of the requests start this late, not counting waits for the
+/// in-flight limit.
 const MAX_LAG: Duration = Duration::from_millis(10);
 
 /// The most intervals of a timeline in JSON.
-const INTERVALS: usize = 100;
+const MAX_INTERVALS: usize = 100;
 
 pub struct Step {
     pub run: Run,
-    /// Of the granted requests, and of the interrupted ones until the signal.
+    /// The latency of granted requests, and the wait of interrupted ones up to the signal.
     pub latency: Series,
     /// How long the failed requests took to fail.
     pub failed: Series,
     pub failures: BTreeMap<&'static str, u64>,
-    /// Grants a second.
+    /// Grants per second.
     pub achieved: f64,
     pub what_if: Option<WhatIf>,
 }
 
 impl Step {
     pub fn of(run: Run, nodes: &[NodeStatus]) -> Self {
-        let (mut latency, mut failed, mut failures) =
-            (Series::new("latency"), Series::new("failed"), BTreeMap::new());
+        let mut latency = Series::new("latency");
+        let mut failed = Series::new("failed");
+        let mut failures = BTreeMap::new();
         for sample in &run.samples {
             if sample.outcome == GRANTED {
                 latency.add(sample.scheduled, sample.latency());
@@ -45,12 +47,13 @@ impl Step {
                 *failures.entry(sample.outcome).or_default() += 1;
             }
         }
-        // A backlog lengthens the run. The time that even the quickest request takes does not.
+        // A backlog extends the measured duration, but the minimum latency, which every request has, does
+        // not.
         let last = latency.points.iter().map(|(at, took)| *at + *took).max().unwrap_or_default();
         let planned = run.interrupted.map_or(run.schedule.duration, |at| at.min(run.schedule.duration));
-        // Each request has its whole interval, also if the run ends within it.
+        // Count a full interval for every request, even if the run ends partway through the last one.
         let planned = planned.max(Duration::from_secs(run.samples.len() as u64) / run.schedule.rate.max(1));
-        let achieved = latency.len() as f64 / planned.max(last.saturating_sub(latency.least())).as_secs_f64();
+        let achieved = latency.len() as f64 / planned.max(last.saturating_sub(latency.min())).as_secs_f64();
         for sample in run.samples.iter().filter(|sample| sample.outcome == INTERRUPTED) {
             latency.add(sample.scheduled, sample.latency());
         }
@@ -90,12 +93,12 @@ impl Step {
         };
         [format!("{}/s", self.rate()), format!("{:.0}/s", self.achieved)]
             .into_iter()
-            .chain(latencies.map(|percentile| tail(&self.latency, percentile)))
+            .chain(latencies.map(|percentile| format_percentile(&self.latency, percentile)))
             .chain([failed.to_string(), verdict.to_owned()])
             .collect()
     }
 
-    /// What the row does not show: kinds of failure, and what held the load back.
+    /// Notes that supplement the row: kinds of failure, and anything that limited the load.
     pub fn notes(&self) -> Vec<String> {
         let Run { schedule, held_back, failed_releases, interrupted, lag, .. } = &self.run;
         let kinds: Vec<_> = self.failures.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
@@ -146,7 +149,7 @@ impl Step {
             held_back: self.run.held_back,
             start_lag: self.run.lag.value(),
             client_behind: self.is_client_behind(),
-            timeline: samples.chunks(samples.len().div_ceil(INTERVALS).max(1)).map(interval).collect(),
+            timeline: samples.chunks(samples.len().div_ceil(MAX_INTERVALS).max(1)).map(interval).collect(),
             what_if: self.what_if.as_ref().map(WhatIf::value),
         }
     }
@@ -162,10 +165,12 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// A second at 100 requests a second, with the latency, start lag and outcome of each.
+    /// Simulates one second at 100 requests per second. `request` returns the latency, start lag and outcome
+    /// of each.
     fn step(request: impl Fn(u64) -> (u64, u64, &'static str)) -> Step {
         let schedule = Schedule { rate: 100, duration: ms(1_000), max_in_flight: 1_000, wait: Wait::No };
-        let (mut samples, mut lag) = (Vec::new(), Series::new(""));
+        let mut samples = Vec::new();
+        let mut lag = Series::new("");
         for number in 0..schedule.requests() {
             let (scheduled, (latency, late, outcome)) = (ms(10 * number), request(number));
             samples.push(Sample {
@@ -178,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn distance_is_sustained_but_a_backlog_or_a_failure_is_not() {
+    fn constant_latency_is_sustained_but_backlog_and_failures_are_not() {
         let distant = step(|_| (300, 0, GRANTED));
         assert!(distant.is_sustained() && distant.achieved == 100.0 && distant.notes().is_empty());
 

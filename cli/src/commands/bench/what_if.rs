@@ -1,19 +1,20 @@
-//! What the quorum's latency would have been without some nodes, from the time of each node's grant in the same rounds.
+//! Predicts the quorum latency without some nodes, by replaying the measured per-node grant times.
 
 use std::time::Duration;
 
 use redquorum::NodeStatus;
 
 use super::sample::{GRANTED, INTERRUPTED, Sample};
-use super::series::{Series, tail};
+use super::series::{Series, format_percentile};
 use crate::client::nodes::lists;
 use crate::output::format::{millis, time};
 use crate::output::json;
 
-/// The most rounds that are replayed for each pair of nodes. Of more, an even selection is taken.
+/// The most rounds replayed for each pair of nodes. Longer runs are sampled evenly.
 const MAX_PAIR_ROUNDS: usize = 5_000;
 
-/// A renewal begins after a third of the TTL. Two thirds of five rounds, less the drift allowance, are time for three.
+/// Renewal starts after a third of the TTL. With a TTL of five rounds, the rest allows three attempts plus
+/// the drift allowance.
 const ROUNDS_PER_TTL: u32 = 5;
 
 /// Below this, scheduling delays matter more than the nodes.
@@ -25,13 +26,13 @@ const STALL: Duration = Duration::from_millis(100);
 pub const TTL_RULE: &str = "5 times the slowest acquire, measured or predicted without any one node, and at least 100 ms, \
     which leaves a renewal time for three such rounds. Add your process's longest pause";
 
-/// What is said in place of the table and the TTL if there is only one node.
+/// Shown instead of the table and the suggested TTL if there is only one node.
 pub const ONE_NODE: &str = "No TTL is suggested for one node or group: a lock must outlast its restart or failover, \
     which was not measured. For a group, `redquorum doctor` says how long that TTL is.";
 
 /// The same rounds without some nodes.
 pub struct Scenario {
-    /// Counted from zero.
+    /// The indices of the omitted nodes.
     pub without: Vec<usize>,
     /// Its `missing` are the rounds that would have had no quorum.
     pub quorum: Series,
@@ -56,7 +57,7 @@ pub struct WhatIf {
 type Round = Vec<(Duration, usize)>;
 
 impl WhatIf {
-    /// `None` if no round has the nodes' times.
+    /// Returns `None` if no sample has per-node times.
     pub fn of(nodes: &[NodeStatus], samples: &[Sample]) -> Option<Self> {
         let lists = lists(0..nodes.len(), |node| nodes[node].list);
         let lists: Vec<_> = lists.into_iter().map(|(_, list)| list).collect();
@@ -87,7 +88,7 @@ impl WhatIf {
         }
         let granted = samples.iter().filter(|sample| sample.outcome == GRANTED);
         let measured = granted.map(|sample| sample.ended.saturating_sub(sample.started));
-        let slowest = measured.chain(without_each.iter().map(|scenario| scenario.quorum.most())).max();
+        let slowest = measured.chain(without_each.iter().map(|scenario| scenario.quorum.max())).max();
         let others = || samples.iter().filter(|sample| sample.outcome != GRANTED);
         let covers_others = |ttl: &Duration| {
             others().all(|sample| sample.outcome == INTERRUPTED && shortest_ttl(sample.latency()) <= *ttl)
@@ -108,7 +109,8 @@ impl WhatIf {
         })
     }
 
-    /// All nodes, the one whose loss would harm the quorum most first. Of equals, the one that decided more rounds.
+    /// All nodes, ordered by how much their loss would harm the quorum. Ties go to the node that cast more
+    /// deciding votes.
     pub fn by_importance(&self) -> Vec<usize> {
         let mut nodes: Vec<_> = (0..self.deciding.len()).collect();
         nodes.sort_by_cached_key(|node| {
@@ -132,7 +134,7 @@ impl WhatIf {
         };
         let row = |Scenario { without, quorum }: &Scenario| {
             let deciding = if let [node] = without[..] { share(self.deciding[node]) } else { String::new() };
-            let [p50, p99, max] = [50.0, 99.0, 100.0].map(|percentile| tail(quorum, percentile));
+            let [p50, p99, max] = [50.0, 99.0, 100.0].map(|percentile| format_percentile(quorum, percentile));
             [quorum.name.clone(), p50, p99, max, share(quorum.missing), deciding]
         };
         [&self.all].into_iter().chain(&self.without_each).chain(&self.worst_pair).map(row).collect()
@@ -220,7 +222,8 @@ fn deciding_vote(lists: &[Vec<usize>], without: &[usize], round: &Round) -> Opti
     })
 }
 
-/// Rounded up to what is displayed: 10 ms, or 100 ms from 900 ms on.
+/// The TTL for the slowest observed round, rounded up to the displayed precision: 10 ms, or 100 ms above 900
+/// ms.
 fn shortest_ttl(slowest: Duration) -> Duration {
     let micros = (slowest * ROUNDS_PER_TTL).max(MIN_TTL).as_micros() as u64;
     Duration::from_micros(micros.next_multiple_of(if micros > 900_000 { 100_000 } else { 10_000 }))
@@ -252,14 +255,15 @@ mod tests {
     fn only_the_nodes_of_the_quorum_matter() {
         let found = what_if(&[(0..5).collect()], &[&[150, 2, 70, 30, 110]]);
 
-        assert_eq!(found.all.quorum.most(), ms(70));
+        assert_eq!(found.all.quorum.max(), ms(70));
         assert_eq!(medians(&found.without_each), [70, 110, 110, 110, 70]);
         assert_eq!(medians(found.worst_pair.as_slice()), [150]);
         assert_eq!((&found.deciding[..], found.by_importance()[0]), (&[0, 0, 1, 0, 0][..], 2));
         assert_eq!(found.ttl, Some(ms(550)));
     }
 
-    /// Each node's median is 1 ms, but no round has two such nodes to spare.
+    /// Each node's median is 1 ms, but in most rounds the loss of a node makes the quorum wait for the slow
+    /// one.
     #[test]
     fn times_are_combined_within_a_round() {
         let found = what_if(&[(0..3).collect()], &[&[9, 1, 1], &[1, 9, 1], &[1, 1, 9]]);
@@ -267,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_node_leaves_none_to_spare() {
+    fn losing_a_second_of_three_nodes_loses_the_quorum() {
         let found = what_if(&[(0..3).collect()], &[&[1, 2, 0]]);
         let missing: Vec<_> = found.without_each.iter().map(|scenario| scenario.quorum.missing).collect();
         assert_eq!((missing, found.by_importance()), (vec![1, 1, 0], vec![1, 0, 2]));
@@ -277,13 +281,13 @@ mod tests {
     fn two_lists_need_a_majority_each() {
         let found = what_if(&[vec![0, 1, 2], vec![2, 3, 4]], &[&[1, 2, 3, 40, 50]]);
         assert_eq!(
-            (found.all.quorum.most(), medians(&found.without_each)),
+            (found.all.quorum.max(), medians(&found.without_each)),
             (ms(40), vec![40, 40, 50, 50, 40])
         );
     }
 
     #[test]
-    fn a_failure_leaves_the_ttl_open() {
+    fn no_ttl_is_suggested_after_a_failure() {
         let granted = Sample { votes: [Some(ms(1))].into(), ..Sample::new(ms(0), ms(1), GRANTED) };
         let ttl = |other| {
             WhatIf::of_lists(1, &[vec![0]], &[granted.clone(), Sample::new(ms(0), ms(9), other)])?.ttl

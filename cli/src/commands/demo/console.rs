@@ -80,7 +80,8 @@ impl Console {
                 Outcome::Pending => Colour::Dim,
                 _ => Colour::Red,
             };
-            let (name, outcome) = (format!("n{:<2}", index + 1), node.outcome.to_string());
+            let name = format!("n{:<2}", index + 1);
+            let outcome = node.outcome.to_string();
             let outcome = self.paint(colour, &format!("{outcome:<16}"));
             let after = match node.outcome {
                 Outcome::Pending | Outcome::NotSent(_) => String::new(),

@@ -8,7 +8,7 @@ use super::nodes::Node;
 use super::steps::{Demo, Result, eventually, release};
 use crate::output::format::{count, time};
 
-/// The number of acquires behind a median.
+/// The number of acquires from which a median is taken.
 const SAMPLES: usize = 20;
 
 pub async fn hung_node(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result {
@@ -74,7 +74,8 @@ pub async fn no_quorum(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result {
 
 /// The median time of an acquire, and whether one returned before the last node had replied or timed out.
 async fn sample(client: &Redlock) -> Result<(Duration, bool)> {
-    let (mut times, mut skipped) = ([Duration::ZERO; SAMPLES], false);
+    let mut times = [Duration::ZERO; SAMPLES];
+    let mut skipped = false;
     for took in &mut times {
         let began = Instant::now();
         let guard = client.acquire("order").await?;

@@ -11,7 +11,9 @@ pub async fn uncontended(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result
     console.step("Acquire and release");
     demo.settle().await?;
     let guard = a.acquire("invoice").await?;
-    let (report, key, left) = (guard.report(), guard.key().clone(), guard.remaining());
+    let report = guard.report();
+    let key = guard.key().clone();
+    let left = guard.remaining();
     console.say("worker-a locks \"invoice\", and waits only for a majority:");
     console.votes(&report);
     demo.check(

@@ -96,13 +96,15 @@ async fn start(addresses: &[Endpoint], prefix: &str) -> Result<Demo> {
         ),
     });
     let builder = nodes.builder().prefix(prefix);
-    let (a, b) = (connect(&console, &builder).await?, connect(&console, &builder).await?);
+    let a = connect(&console, &builder).await?;
+    let b = connect(&console, &builder).await?;
     Ok(Demo { console, nodes, a, b })
 }
 
 /// Builds a client, and waits for servers that are still starting.
 async fn connect(console: &Console, builder: &RedlockBuilder) -> Result<Redlock> {
-    let (began, mut announced) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut announced = false;
     loop {
         match builder.clone().build().await {
             Err(error @ BuildError::NotConnected { .. }) if began.elapsed() < STARTUP_TIMEOUT => {

@@ -21,13 +21,14 @@ const LATENCY: Duration = Duration::from_millis(1);
 /// The `redis` crate's default is too short for a busy machine.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A proxy is silent while it checks its peer. By default, a client would give up after 2 s and cause another check.
+/// A proxy does not respond while it checks its peer. With the default of 2 s, a client would reconnect and
+/// trigger another check.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All nodes of the demo.
 pub struct Nodes {
     nodes: Vec<Node>,
-    /// The nodes in memory, if there are no others.
+    /// Set if the nodes are in memory.
     cluster: Option<MemoryCluster>,
 }
 
@@ -67,7 +68,7 @@ impl Nodes {
         Ok(Self { nodes, cluster: None })
     }
 
-    /// A builder of a client of these nodes.
+    /// A client builder for these nodes.
     pub fn builder(&self) -> RedlockBuilder {
         if let Some(cluster) = &self.cluster {
             return cluster.builder();
@@ -163,7 +164,7 @@ impl Server {
         self.info.clone().set_addr(addr)
     }
 
-    /// Sends a command past the proxy.
+    /// Sends a command directly to the server, bypassing the proxy.
     async fn query(&self, command: &str, key: &[u8]) -> RedisResult<Value> {
         let mut command = redis::cmd(command);
         command.arg(key);

@@ -1,4 +1,4 @@
-//! One step for each primitive beside the plain lock.
+//! One step for each primitive other than the plain lock.
 
 use std::time::Duration;
 
@@ -36,7 +36,8 @@ pub async fn multi_key(demo @ Demo { console, nodes, a, b }: &Demo) -> Result {
 pub async fn semaphore(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     console.step("Semaphore with two permits");
     let [a, b] = [a, b].map(|client| client.semaphore("licences", 2));
-    let (first, second) = (a.acquire().await?, b.acquire().await?);
+    let first = a.acquire().await?;
+    let second = b.acquire().await?;
     demo.check(
         first.slot() != second.slot(),
         format!("worker-a has permit {}, and worker-b permit {}", first.slot(), second.slot()),
@@ -52,7 +53,8 @@ pub async fn rw_lock(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
         return Ok(());
     }
     let [a, b] = [a, b].map(|client| client.rw_lock("catalog"));
-    let (first, second) = (a.read().await?, b.read().await?);
+    let first = a.read().await?;
+    let second = b.read().await?;
     demo.check(first.is_valid() && second.is_valid(), "both workers read \"catalog\" at the same time")?;
     release(second).await?;
     demo.check_refused(b.try_write().await, "worker-b cannot write while worker-a still reads")?;
@@ -70,7 +72,8 @@ pub async fn election(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     }
     let [a, b] = [a, b].map(|client| client.election(ELECTION));
     let first = a.campaign("worker-a").await?;
-    let (term, standby) = (first.term(), tokio::spawn(b.campaign("worker-b").into_future()));
+    let term = first.term();
+    let standby = tokio::spawn(b.campaign("worker-b").into_future());
     let is_seen =
         eventually(async || Ok(matches!(b.leader().await, Ok(Some(leader)) if leader.value == "worker-a")))
             .await?;

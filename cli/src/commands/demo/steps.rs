@@ -8,7 +8,7 @@ use redquorum::{AcquireError, Guard, Redlock, ReleaseError, Scripts};
 use super::console::Console;
 use super::nodes::Nodes;
 
-/// The limit of every wait. It outlasts a pending cleanup, which can take a whole TTL.
+/// The timeout of every wait. It is longer than a pending cleanup, which can take a whole TTL.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;

@@ -1,5 +1,4 @@
-//! What the doctor looks for: the list, with the reason why each matters. How each is found is in [`super::node_checks`] and
-//! [`super::quorum_checks`].
+//! The table of all checks: name, severity, required information, implementation and explanation.
 
 use super::model::{Check, Finding, Level, Needs, Survey};
 use super::{failover_checks, group_checks, node_checks, quorum_checks};
@@ -10,7 +9,7 @@ macro_rules! check {
     };
 }
 
-/// Everything that is looked for, in the order in which it should be mended.
+/// All checks, in the order in which their findings should be fixed.
 pub const CHECKS: &[Check] = &[
     check!(
         "unreachable",
@@ -454,7 +453,7 @@ fn unexplained_refusals(survey: &Survey) -> Vec<Finding> {
     quorum_checks::refuses_locks(survey, &named)
 }
 
-/// Findings about other checks, which [`super::diagnosis`] reports.
+/// Pseudo-checks under which [`super::diagnosis`] reports the checks that could not be completed.
 pub const UNCHECKED: Check = Check {
     name: "unchecked",
     level: Level::Warning,
@@ -469,7 +468,7 @@ pub const LIMITED_ACCESS: Check = Check {
     ..UNCHECKED
 };
 
-/// Everything that a finding can be named after.
+/// All checks, including the pseudo-checks.
 pub fn all_checks() -> impl Iterator<Item = &'static Check> {
     CHECKS.iter().chain([&UNCHECKED, &LIMITED_ACCESS])
 }
@@ -490,7 +489,7 @@ mod tests {
             topology_error: None,
             probes: Vec::new(),
             lists: Default::default(),
-            short_prefix: String::new(),
+            prefix_fingerprint: String::new(),
             prefix: String::new(),
             ttl: TTL,
             reply_timeout: Duration::from_millis(200),
@@ -498,7 +497,7 @@ mod tests {
         }
     }
 
-    fn told(fields: &[(&str, &str)]) -> ServerInfo {
+    fn with_info(fields: &[(&str, &str)]) -> ServerInfo {
         let info = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         ServerInfo { info, speaks_resp3: true, ..ServerInfo::default() }
     }
@@ -507,12 +506,13 @@ mod tests {
         CHECKS.iter().filter(|fault| !(fault.find)(survey).is_empty()).map(|fault| fault.name).collect()
     }
 
-    /// Clients are told apart by the lists in their names.
+    /// The node-list fingerprints in a client's name show which step of a reconfiguration it is at.
     #[test]
-    fn steps_of_clients_are_told() {
+    fn reports_clients_at_other_reconfiguration_steps() {
         let with = |next: Option<&str>, names: &[&str]| {
             let clients = names.iter().map(|name| ((*name).to_owned(), "10.0.0.7".to_owned())).collect();
-            let server = vec![ServerInfo { clients: Some(clients), ..told(&[]) }, told(&[]), told(&[])];
+            let server =
+                vec![ServerInfo { clients: Some(clients), ..with_info(&[]) }, with_info(&[]), with_info(&[])];
             Survey { lists: ("aa".to_owned(), next.map(str::to_owned)), ..survey(server) }
         };
         let joint = Some("bb");
@@ -533,26 +533,26 @@ mod tests {
         assert_eq!(open[0].what, "1 client has the present list only (b at 10.0.0.7)");
     }
 
-    /// What no server at hand can show: versions that are too old, or differ.
+    /// Uses fabricated `INFO` fields, since no such old server is available to the tests.
     #[test]
-    fn versions_are_judged() {
+    fn reports_old_and_mixed_versions() {
         let old = survey(vec![
-            told(&[("redis_version", "6.0.16")]),
-            told(&[("redis_version", "6.2.1")]),
-            told(&[("valkey_version", "7.2.5"), ("redis_version", "7.2.4")]),
+            with_info(&[("redis_version", "6.0.16")]),
+            with_info(&[("redis_version", "6.2.1")]),
+            with_info(&[("valkey_version", "7.2.5"), ("redis_version", "7.2.4")]),
         ]);
         assert_eq!(names(&old), ["old-version", "versions-differ"]);
-        let new = || told(&[("redis_version", "8.0.0")]);
+        let new = || with_info(&[("redis_version", "8.0.0")]);
         assert_eq!(names(&survey(vec![new(), new(), new()])), [""; 0]);
     }
 
-    /// Invariant: no command that the doctor offers shows the default user's password to others, takes more memory than the machine
-    /// has, or lets a server start without its data.
+    /// Invariant: no suggested command exposes the default user's password, allows more memory than the
+    /// machine has, or makes a server restart without its data.
     #[test]
-    fn fixes_do_no_harm() {
+    fn suggested_commands_are_safe() {
         let refuses = |why: &str| {
             let refused = vec![("CONFIG GET", why.to_owned())];
-            survey(vec![ServerInfo { refused, ..told(&[("aof_enabled", "0")]) }])
+            survey(vec![ServerInfo { refused, ..with_info(&[("aof_enabled", "0")]) }])
         };
         let fix = |findings: Vec<Finding>| findings.into_iter().next().expect("a fault").fix;
         let forbidden = refuses("NOPERM User app has no permissions to run the 'config|get' command");
@@ -568,18 +568,17 @@ mod tests {
                 ("maxmemory", "3000000000"),
                 ("total_system_memory", machine),
             ];
-            fix(node_checks::memory_full(&survey(vec![told(&info)])))
+            fix(node_checks::memory_full(&survey(vec![with_info(&info)])))
         };
         assert_eq!((full("4000000000").commands.len(), full("16000000000").commands.len()), (0, 1));
     }
 
-    /// Several I/O threads are a fault only of a durable Redis 8.
     #[test]
-    fn threads_are_judged_by_server_and_settings() {
+    fn io_threads_are_reported_only_for_durable_redis_8() {
         let found = |version: (&str, &str), fsync: &str, threads: &str| {
             let settings = [("appendfsync", fsync), ("io-threads", threads)];
             let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-            let server = told(&[("redis_version", "8.0.0"), version, ("aof_enabled", "1")]);
+            let server = with_info(&[("redis_version", "8.0.0"), version, ("aof_enabled", "1")]);
             !node_checks::io_threads(&survey(vec![ServerInfo { settings, ..server }])).is_empty()
         };
         let redis = ("redis_version", "8.2.3");
@@ -589,25 +588,26 @@ mod tests {
         assert!(!found(("valkey_version", "9.1.0"), "always", "4"));
     }
 
-    /// A clock is judged by what is certain. If an answer took long, its clock may be right.
+    /// A slow reply makes the reading uncertain, so the clock may be correct.
     #[test]
-    fn doubt_is_no_fault() {
-        let clock = |ahead, gains, uncertainty, rate_uncertainty| ServerInfo {
-            clock: Some(Clock { ahead, gains, uncertainty, rate_uncertainty }),
-            ..told(&[])
+    fn clock_differences_within_measurement_error_are_ignored() {
+        let clock = |offset, drift, uncertainty, rate_uncertainty| ServerInfo {
+            clock: Some(Clock { offset, drift, uncertainty, rate_uncertainty }),
+            ..with_info(&[])
         };
-        let well = || clock(0.0, 0.0, 100.0, 0.001);
+        let accurate = || clock(0.0, 0.0, 100.0, 0.001);
         assert_eq!(
-            names(&survey(vec![well(), well(), clock(2e6, 0.02, 100.0, 0.001)])),
+            names(&survey(vec![accurate(), accurate(), clock(2e6, 0.02, 100.0, 0.001)])),
             ["clock-rate", "clock-offset"]
         );
-        assert_eq!(names(&survey(vec![well(), well(), clock(2e6, 0.02, 2e6, 0.02)])), [""; 0]);
-        // Tokens are in danger by a quorum of clocks that are behind, and not by a client's that is ahead of all.
+        assert_eq!(names(&survey(vec![accurate(), accurate(), clock(2e6, 0.02, 2e6, 0.02)])), [""; 0]);
+        // Fencing tokens are at risk if a quorum of clocks is behind, but not if the client is ahead of all
+        // of them.
         let behind = |uncertainty| clock(-11e6, 0.0, uncertainty, 0.001);
-        let found = names(&survey(vec![well(), behind(100.0), behind(100.0)]));
+        let found = names(&survey(vec![accurate(), behind(100.0), behind(100.0)]));
         assert_eq!(found, ["fencing-clocks", "clock-offset", "client-clock"]);
-        assert!(!names(&survey(vec![well(), behind(100.0), behind(2e6)])).contains(&"fencing-clocks"));
-        assert!(!names(&survey(vec![well(), well(), behind(100.0)])).contains(&"fencing-clocks"));
+        assert!(!names(&survey(vec![accurate(), behind(100.0), behind(2e6)])).contains(&"fencing-clocks"));
+        assert!(!names(&survey(vec![accurate(), accurate(), behind(100.0)])).contains(&"fencing-clocks"));
         assert_eq!(names(&survey(vec![behind(100.0), behind(100.0), behind(100.0)])), ["client-clock"]);
     }
 }

@@ -6,12 +6,14 @@ use super::checks::{CHECKS, LIMITED_ACCESS, UNCHECKED};
 use super::model::{Check, Diagnosis, Finding, Fix, Level, Needs, Survey};
 use super::node_checks::setting;
 use super::probe::ServerInfo;
-use super::quorum_checks::RATE;
+use super::quorum_checks::MAX_DRIFT;
 use crate::client::nodes::lists;
 
 pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosis {
     let is_named = |names: &[String], check: &Check| names.iter().any(|name| name == check.name);
-    let (mut findings, mut not_checked, mut completed) = (Vec::new(), Vec::new(), 0);
+    let mut findings = Vec::new();
+    let mut not_checked = Vec::new();
+    let mut completed = 0;
     let mut gaps: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for check in CHECKS.iter().filter(|check| only.is_empty() || is_named(only, check)) {
         findings.extend((check.find)(survey).into_iter().map(|finding| (check, finding)));
@@ -19,8 +21,8 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
             continue;
         }
         let is_requested = is_named(only, check);
-        let blind = blind_nodes(survey, check.needs, is_requested);
-        if blind.is_empty() {
+        let lacking = nodes_lacking(survey, check.needs, is_requested);
+        if lacking.is_empty() {
             completed += 1;
             continue;
         }
@@ -31,11 +33,12 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
                 Needs::Info("role" | "maxmemory-policy") => check.level == Level::Danger,
                 _ => false,
             };
-        let is_reachable = survey.reachable().any(|(index, ..)| blind.contains(&index));
-        // In a full run, `unreachable` and `denied` report the other case.
+        let is_reachable = survey.reachable().any(|(index, ..)| lacking.contains(&index));
+        // If only unreachable nodes lack the information, a full run already reports them as `unreachable` or
+        // `denied`.
         if is_reachable || is_requested {
             let needs = if is_reachable { check.needs } else { Needs::Connection };
-            gaps.entry((!is_required, explain(needs), blind)).or_default().push(check.name);
+            gaps.entry((!is_required, explain(needs), lacking)).or_default().push(check.name);
         }
     }
     for ((is_optional, (missing, advice), nodes), checks) in gaps {
@@ -49,32 +52,34 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
     Diagnosis { findings, completed, not_checked, ignored: ignored.len() }
 }
 
-/// The nodes that keep a check from being completed.
-fn blind_nodes(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize> {
+/// The nodes that did not provide the information that a check needs.
+fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize> {
     let provides = |server: &ServerInfo| match needs {
         Needs::Nothing => true,
         Needs::Connection => server.error.is_none(),
         Needs::Info(name) | Needs::Setting(name) => setting(server, name).is_some(),
-        // A full run looks for gross errors only: at a distance, an exact comparison takes minutes.
+        // Demand precision only if the check was requested by name: over a slow link, a precise comparison
+        // takes minutes.
         Needs::ClockRate if is_requested => {
-            server.clock.is_some_and(|clock| clock.rate_uncertainty <= RATE / 2.0)
+            server.clock.is_some_and(|clock| clock.rate_uncertainty <= MAX_DRIFT / 2.0)
         }
         Needs::Time | Needs::ClockRate => server.clock.is_some(),
         Needs::ClientList => server.clients.is_some(),
         Needs::Scan => server.has_all_counters,
     };
     let servers = survey.servers.iter().enumerate();
-    // Clocks, clients and counters are judged on primaries only.
+    // Clocks, clients and counters are checked on primaries only.
     let concerns_replicas = matches!(needs, Needs::Info(_) | Needs::Setting(_));
-    let has_blind_replica =
+    let has_lacking_replica =
         |index| concerns_replicas && survey.replicas_of(index).any(|(_, replica)| !provides(replica));
-    let blind = servers.filter(|(index, server)| !provides(server) || has_blind_replica(*index));
-    let blind: Vec<_> = blind.map(|(index, _)| index).collect();
-    // A client that can lock is connected to a majority of its list, so a minority cannot hide it.
+    let lacking = servers.filter(|(index, server)| !provides(server) || has_lacking_replica(*index));
+    let lacking: Vec<_> = lacking.map(|(index, _)| index).collect();
+    // A working client is connected to a majority of its nodes, so it is still seen if a minority hides
+    // `CLIENT LIST`.
     let is_minority = lists(survey.probes.iter().enumerate(), |(_, node)| node.status.list)
         .iter()
-        .all(|(_, list)| 2 * list.iter().filter(|(index, _)| blind.contains(index)).count() < list.len());
-    if needs == Needs::ClientList && is_minority { Vec::new() } else { blind }
+        .all(|(_, list)| 2 * list.iter().filter(|(index, _)| lacking.contains(index)).count() < list.len());
+    if needs == Needs::ClientList && is_minority { Vec::new() } else { lacking }
 }
 
 /// What is missing, and what to do instead.

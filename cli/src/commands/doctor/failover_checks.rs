@@ -12,10 +12,12 @@ const ELECTION: Duration = Duration::from_secs(1);
 /// How long a confirmed primary waits before it extends locks.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(3);
 
-/// The share of its TTL that a renewed lock has left when its primary fails, less the time to stop the work.
+/// The fraction of the TTL that is available to survive a failover: what a renewed lock has left, minus the
+/// time to stop the work.
 const USABLE_SHARE: f64 = 0.8;
 
-/// The TTL with which a held lock outlasts a failover. With several nodes, the others keep it alive.
+/// Reports the TTL that a held lock needs to survive a failover. Applies to a single node only: with several,
+/// the others keep the lock valid.
 pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
     if survey.endpoints.len() > 1 {
         return Vec::new();
@@ -72,7 +74,7 @@ fn detection(survey: &Survey, index: usize) -> Option<(Duration, String)> {
     Some((Duration::from_millis(millis.saturating_add(millis / 2)), format!("cluster-node-timeout {millis}")))
 }
 
-/// The most seconds for which a successor postpones the full synchronisation of its first replica.
+/// The longest delay, in seconds, before a new primary starts the full synchronisation of its first replica.
 fn sync_delay(survey: &Survey, index: usize) -> u64 {
     let diskless =
         survey.servers_of(index).filter(|(_, server)| setting(server, "repl-diskless-sync") == Some("yes"));

@@ -1,4 +1,4 @@
-//! Faults of replicated groups, and of nodes that should be given as one.
+//! Checks for replicated groups, and for nodes that should be configured as one.
 
 use redquorum::{GroupStatus, Health};
 
@@ -98,7 +98,8 @@ pub fn seed_failed(survey: &Survey) -> Vec<Finding> {
     found.collect()
 }
 
-/// Replicas that could not be examined, of the nodes whose primary `is_discovered` or of the others.
+/// Reports replicas that could not be examined, either for nodes with seeds (`is_discovered`) or for those
+/// without.
 fn unexamined_replicas(survey: &Survey, is_discovered: bool, advice: &str) -> Vec<Finding> {
     let nodes =
         survey.members.iter().enumerate().filter(|(_, members)| members.seeds.is_empty() != is_discovered);
@@ -177,11 +178,11 @@ pub fn no_restart_delay(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Permissions that a group works without, but less well.
+/// Reports missing permissions that a group does not need, but that help it cope with changes.
 pub fn optional_permissions(survey: &Survey) -> Vec<Finding> {
     let links = each_group(survey, |index, _| {
         required_acks(survey, index)?;
-        let refusing = survey.servers_of(index).filter(|(_, server)| server.hides_links);
+        let refusing = survey.servers_of(index).filter(|(_, server)| server.hides_replica_connections);
         let names: Vec<_> = refusing.map(|(endpoint, _)| &*endpoint.name).collect();
         let what = format!(
             "refuses CLIENT LIST on {}, so backups and reconnecting replicas can pause new locks",

@@ -9,7 +9,7 @@ use super::probe::{self, CONNECT_TIMEOUT, ProbeError, ServerInfo};
 use crate::config::Config;
 use crate::config::endpoint::Endpoint;
 
-/// What belongs to a node besides its primary. Empty for an independent server.
+/// The seeds and replicas of a node. Empty for an independent server.
 #[derive(Clone, Debug, Default)]
 pub struct Members {
     pub seeds: Vec<SeedReport>,
@@ -25,9 +25,9 @@ impl Members {
         let timeout = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
         let replicas = primary.replicas().into_iter().map(async |(host, port)| {
             let mut replica = endpoint.at(host, port);
-            let mut server = probe::within_limit(&replica, config, Duration::ZERO).await;
+            let mut server = probe::probe_with_timeout(&replica, config, Duration::ZERO).await;
             if server.error.is_some() {
-                // The primary may have echoed the password.
+                // The name comes from the primary's reply, which could contain the password.
                 replica.name = endpoint.sanitize(&replica.name);
             } else if is_unrelated(&server, primary) {
                 let why = "this address leads to a server outside the group".to_owned();
@@ -47,8 +47,9 @@ impl Members {
     }
 }
 
-/// Behind NAT or a tunnel, a replica's announced address may lead elsewhere. A replica that is still synchronising has a
-/// replication ID of its own.
+/// Whether a replica's announced address leads to a server outside the group, as can happen behind NAT or a
+/// tunnel. The replication ID is compared only after the initial synchronisation, before which it differs
+/// anyway.
 fn is_unrelated(replica: &ServerInfo, primary: &ServerInfo) -> bool {
     let field = |name: &str| replica.info.get(name).map(String::as_str);
     let has_other_history = replica.info.get("master_replid") != primary.info.get("master_replid");

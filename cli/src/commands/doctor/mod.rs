@@ -63,10 +63,10 @@ fn names(checks: impl Iterator<Item = &'static Check>) -> PossibleValuesParser {
     PossibleValuesParser::new(checks.map(|fault| fault.name))
 }
 
-/// What was found wants to be looked at.
-const WARNED: u8 = 1;
-/// What was found endangers locks.
-const ENDANGERED: u8 = 2;
+/// Exit code if the worst finding is a warning.
+const EXIT_WARNING: u8 = 1;
+/// Exit code if any finding is a danger.
+const EXIT_DANGER: u8 = 2;
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     if args.list {
@@ -80,18 +80,19 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         false => show(output, &survey, &diagnosis)?,
     }
     Ok(match diagnosis.findings.iter().map(|(fault, _)| fault.level).max() {
-        Some(Level::Danger) => ENDANGERED,
-        Some(Level::Warning) => WARNED,
+        Some(Level::Danger) => EXIT_DANGER,
+        Some(Level::Warning) => EXIT_WARNING,
         Some(Level::Note) | None => exit::OK,
     })
 }
 
 async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
-    // The TTL is the restart delay, too, unless that is given.
+    // The restart delay defaults to the TTL, so the client must be built with the TTL under test.
     let config = &Config { ttl: Some(ttl), ..config.clone() };
-    let looked = async {
-        // What the library refuses outright is refused here too, but for what the doctor finds by itself.
+    let probing = async {
+        // A configuration that the library rejects is an error here too, except for a duplicate node, which
+        // `same-server` reports.
         let redlock = match connect_observer(config).await {
             Err(BuildError::DuplicateNode { .. }) => return Ok(Default::default()),
             Err(error) => return Err(Failure::from(error)),
@@ -101,18 +102,21 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         let probes = probe_nodes(config, &redlock).await;
         redlock.close(Duration::ZERO).await;
         let name = redlock.client_name();
-        let (_, lists, prefix) = quorum_checks::parts_of_name(&name).unwrap_or_default();
+        let (_, lists, prefix) = quorum_checks::parse_client_name(&name).unwrap_or_default();
         let (present, next) =
             lists.split_once('+').map_or((lists, None), |(present, next)| (present, Some(next)));
         Ok((probes, (present.to_owned(), next.map(str::to_owned)), prefix.to_owned()))
     };
-    let (probes, lists, short_prefix) = looked.await?;
-    let known = config.all_nodes().filter_map(|node| config.endpoint(node)).enumerate();
-    let known: Vec<_> = known.map(|(index, endpoint)| at_primary(endpoint, probes.get(index))).collect();
+    let (probes, lists, prefix_fingerprint) = probing.await?;
+    let endpoints = config.all_nodes().filter_map(|node| config.endpoint(node)).enumerate();
+    let endpoints: Vec<_> =
+        endpoints.map(|(index, endpoint)| at_primary(endpoint, probes.get(index))).collect();
     let mut servers =
-        join_all(known.iter().map(|endpoint| probe::within_limit(endpoint, config, args.clocks))).await;
+        join_all(endpoints.iter().map(|endpoint| probe::probe_with_timeout(endpoint, config, args.clocks)))
+            .await;
     for ((server, node), address) in servers.iter_mut().zip(&probes).zip(config.all_nodes()) {
-        // What a seed or a Sentinel says about itself is no finding about the node.
+        // Without a primary, the probe has reached a seed or a Sentinel, whose settings say nothing about the
+        // node.
         let is_sentinel = ["redis_mode", "server_mode"]
             .iter()
             .any(|field| server.info.get(*field).is_some_and(|mode| mode == "sentinel"));
@@ -122,22 +126,22 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         }
     }
     let members =
-        known.iter().zip(&servers).map(|(endpoint, primary)| Members::examine(config, endpoint, primary));
+        endpoints.iter().zip(&servers).map(|(endpoint, primary)| Members::examine(config, endpoint, primary));
     let members = join_all(members).await;
     let topology_error = topology_error(config, &probes).await;
-    // The adaptive timeout follows a slow node only while a lock can still be renewed in time.
-    let derived = ttl / 4;
+    // The adaptive reply timeout is capped, so that a lock can still be renewed in time.
+    let max_adaptive_timeout = ttl / 4;
     Ok(Survey {
-        endpoints: known,
+        endpoints,
         servers,
         members,
         topology_error,
         probes,
         lists,
-        short_prefix,
+        prefix_fingerprint,
         prefix: config.prefix.clone(),
         ttl,
-        reply_timeout: config.reply_timeout.unwrap_or(derived),
+        reply_timeout: config.reply_timeout.unwrap_or(max_adaptive_timeout),
         delay_is_off: config.delay == RestartDelay::Off,
     })
 }

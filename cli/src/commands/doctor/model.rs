@@ -9,12 +9,12 @@ use super::probe::ServerInfo;
 use crate::client::nodes::NodeProbe;
 use crate::config::endpoint::Endpoint;
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Worth knowing.
+    /// Informational. It does not affect the exit code.
     Note,
-    /// Worth mending.
+    /// Should be fixed, although locks still work.
     Warning,
     /// Locks fail, or may be held twice.
     Danger,
@@ -30,21 +30,21 @@ impl Level {
     }
 }
 
-/// A kind of fault.
+/// A check for one kind of fault.
 pub struct Check {
-    /// One word, for machines.
+    /// The identifier used in JSON and by `--only` and `--ignore`.
     pub name: &'static str,
     pub level: Level,
-    /// Why it matters.
+    /// The consequence of the fault, shown to the user.
     pub why: &'static str,
     pub needs: Needs,
     pub find: fn(&Survey) -> Vec<Finding>,
 }
 
-/// A fault that was found.
+/// One occurrence of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Which node, counted from zero; `None` if it is the set of nodes.
+    /// The index of the node, or `None` if the finding concerns the nodes as a whole.
     pub node: Option<usize>,
     pub what: String,
     pub fix: Fix,
@@ -53,9 +53,9 @@ pub struct Finding {
 /// What to do about a fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fix {
-    /// Lines for a shell, each of which works as it stands.
+    /// Shell commands that can be pasted unchanged.
     pub commands: Vec<String>,
-    /// What no command can do, or what else is to be known.
+    /// Manual steps, or notes on the commands.
     pub advice: String,
 }
 
@@ -68,7 +68,7 @@ impl Fix {
         Self { advice: String::new(), commands: vec![command] }
     }
 
-    /// With something to know beside the commands.
+    /// Appends to the advice.
     pub fn and(mut self, words: &str) -> Self {
         let space = if self.advice.is_empty() || words.is_empty() { "" } else { "; " };
         self.advice += &format!("{space}{words}");
@@ -76,20 +76,20 @@ impl Fix {
     }
 }
 
-/// All that was found out about the nodes.
+/// Everything collected from the nodes, as input for the checks.
 pub struct Survey {
     pub endpoints: Vec<Endpoint>,
-    /// For a group, its primary.
+    /// One entry per node. For a replicated group, it describes the primary.
     pub servers: Vec<ServerInfo>,
     pub members: Vec<Members>,
     /// Why a client refuses to start, if the nodes are Sentinels, replicas or a misconfigured group.
     pub topology_error: Option<String>,
-    /// As the library sees them; nothing if it refuses to.
+    /// The library's view of each node. Empty if it rejected the list because of a duplicate.
     pub probes: Vec<NodeProbe>,
-    /// The short names of the present list and of the next one.
+    /// Fingerprints of the current and the next node list, as they appear in client names.
     pub lists: (String, Option<String>),
-    /// The short name of the prefix. Clients with another one have other locks.
-    pub short_prefix: String,
+    /// Fingerprint of the key prefix. Clients with a different prefix share no locks with this one.
+    pub prefix_fingerprint: String,
     pub prefix: String,
     pub ttl: Duration,
     pub reply_timeout: Duration,
@@ -97,7 +97,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// The node's group, if its address names one by discovery or with `confirm`.
+    /// The status of the node's replicated group, if its address uses discovery or a `confirm` of at least 1.
     pub fn group(&self, index: usize) -> Option<&GroupStatus> {
         let group = self.probes.get(index)?.status.group.as_ref()?;
         (group.primary.is_some() || group.confirm > Some(0)).then_some(group)
@@ -108,7 +108,7 @@ impl Survey {
         self.probes.get(index)?.status.group.as_ref()?.confirm
     }
 
-    /// Whether any node's primary must be confirmed. Its guarantee depends on the restart delay.
+    /// Whether any node has a `confirm` of at least 1, whose guarantee depends on the restart delay.
     pub fn has_confirmed_group(&self) -> bool {
         (0..self.probes.len()).any(|index| self.confirm(index) > Some(0))
     }
@@ -118,28 +118,28 @@ impl Survey {
         self.members.get(index).into_iter().flat_map(Members::reachable)
     }
 
-    /// The node's primary, and then the same replicas.
+    /// The node's primary, followed by the replicas that could be examined.
     pub fn servers_of(&self, index: usize) -> impl Iterator<Item = (&Endpoint, &ServerInfo)> {
         self.endpoints.get(index).zip(self.servers.get(index)).into_iter().chain(self.replicas_of(index))
     }
 
-    /// The nodes that could be asked, each server once: what is wrong with it is told once.
+    /// The reachable nodes without duplicates, so that each server's faults are reported once.
     pub fn distinct(&self) -> impl Iterator<Item = (usize, &Endpoint, &ServerInfo)> {
         self.reachable().filter(|(index, ..)| self.duplicate_of(*index).is_none())
     }
 
-    /// The nodes that could be asked.
+    /// The nodes that were probed without an error.
     pub fn reachable(&self) -> impl Iterator<Item = (usize, &Endpoint, &ServerInfo)> {
         let all = self.endpoints.iter().zip(&self.servers).enumerate();
         all.filter(|(_, (_, server))| server.error.is_none())
             .map(|(index, (endpoint, server))| (index, endpoint, server))
     }
 
-    /// The first node of the list that is the same server.
+    /// The first earlier node that is the same server as node `index`.
     pub fn duplicate_of(&self, index: usize) -> Option<usize> {
         let run = |index: usize| self.servers.get(index)?.info.get("run_id");
         let name = |index: usize| self.endpoints.get(index).map(|endpoint| &endpoint.name);
-        // If a user must not ask, the same address is all there is.
+        // If `INFO` is denied there is no run ID, and only the addresses can be compared.
         let is_same = |other: &usize| {
             name(*other) == name(index) || (run(index).is_some() && run(*other) == run(index))
         };
@@ -147,7 +147,7 @@ impl Survey {
     }
 }
 
-/// What a check needs from a server. Without it, finding nothing proves nothing.
+/// The information that a check requires from a server. Without it, the check cannot count as passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
     Nothing,

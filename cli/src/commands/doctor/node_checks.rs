@@ -1,4 +1,4 @@
-//! Faults of single nodes.
+//! Checks that examine one node at a time.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use super::probe::{Administrator, ProbeError, ServerInfo, is_denial};
 use crate::config::endpoint::Endpoint;
 use crate::output::format::{shell_quote, time};
 
-/// Without these, no lock.
-const FOR_LOCKS: [&str; 8] = ["SET", "GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA", "TIME"];
+/// The commands without which no lock can be acquired or released.
+const LOCK_COMMANDS: [&str; 8] = ["SET", "GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA", "TIME"];
 
-/// Of these, the ones that scripts are made of.
-const SCRIPTED: [&str; 6] = ["GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA"];
+/// Those of [`LOCK_COMMANDS`] that are needed only by scripts.
+const SCRIPT_COMMANDS: [&str; 6] = ["GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA"];
 
-/// The library looks at each node so often, which keeps a connection from being quiet.
+/// The library's default probe interval, and therefore the longest time that a connection stays idle.
 const PROBE_INTERVAL_SECS: u64 = 5;
 
-/// Looks at each node that could be asked.
+/// Runs `check` on each distinct reachable node.
 fn each(survey: &Survey, check: impl Fn(&Endpoint, &ServerInfo) -> Option<(String, Fix)>) -> Vec<Finding> {
     let found = survey.distinct().filter_map(|(index, endpoint, server)| {
         let (what, fix) = check(endpoint, server)?;
@@ -27,7 +27,7 @@ fn each(survey: &Survey, check: impl Fn(&Endpoint, &ServerInfo) -> Option<(Strin
     found.collect()
 }
 
-/// Like [`each`], and also for a group's replicas: any of them may be the primary next.
+/// Like [`each`], but also checks a group's replicas, since any of them may be promoted.
 fn each_server(
     survey: &Survey,
     check: impl Fn(&Endpoint, &ServerInfo) -> Option<(String, Fix)>,
@@ -35,7 +35,7 @@ fn each_server(
     each_with_index(survey, |_, endpoint, server| check(endpoint, server))
 }
 
-/// The same for a check that needs the index of the node.
+/// Like [`each_server`], but also passes the node's index to `check`.
 fn each_with_index(
     survey: &Survey,
     check: impl Fn(usize, &Endpoint, &ServerInfo) -> Option<(String, Fix)>,
@@ -65,7 +65,7 @@ pub fn each_replica(
     found.collect()
 }
 
-/// Like [`each`], for faults that do not apply to a node that is a group, or should be given as one.
+/// Like [`each`], but skips nodes that are replicated groups or should be configured as one.
 fn each_plain(
     survey: &Survey,
     check: impl Fn(&Endpoint, &ServerInfo) -> Option<(String, Fix)>,
@@ -90,7 +90,7 @@ fn each_error(
     found.collect()
 }
 
-/// The beginning of a command line of a user that may change settings.
+/// The `redis-cli` invocation for a user that may change settings.
 fn admin(endpoint: &Endpoint, server: &ServerInfo) -> String {
     match server.administrator {
         Administrator::Client => endpoint.cli(),
@@ -98,12 +98,12 @@ fn admin(endpoint: &Endpoint, server: &ServerInfo) -> String {
     }
 }
 
-/// Settings changed for now and for the next start, as far as the server can keep them.
+/// Suggests how to apply `settings` now and, where the server allows it, persist them across restarts.
 fn configure(endpoint: &Endpoint, server: &ServerInfo, settings: &[(&str, &str)]) -> Fix {
     let lines =
         || settings.iter().map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join("\", \"");
     if server.refused.iter().any(|(name, why)| *name == "CONFIG GET" && is_unknown(why)) {
-        // A server that starts with `appendonly` for the first time reads the empty file, and not its snapshot.
+        // A server that restarts with `appendonly` newly enabled loads the empty AOF instead of its snapshot.
         let (first, then) = match settings.iter().any(|(name, _)| *name == "appendonly") {
             true => (
                 "change its parameters at your provider, or replace it by a new, empty server with",
@@ -120,7 +120,7 @@ fn configure(endpoint: &Endpoint, server: &ServerInfo, settings: &[(&str, &str)]
     let commands =
         settings.iter().map(|(name, value)| format!("{cli} CONFIG SET {name} {}", shell_quote(value)));
     let command = commands.collect::<Vec<_>>().join(" && ");
-    match has_file(server) {
+    match has_config_file(server) {
         true => Fix::command(format!("{command} && {cli} CONFIG REWRITE")),
         false => Fix::command(command).and(&format!(
             "the server has no configuration file: start it with \"{}\" too, or the next restart undoes this",
@@ -129,24 +129,24 @@ fn configure(endpoint: &Endpoint, server: &ServerInfo, settings: &[(&str, &str)]
     }
 }
 
-/// Rights changed for now and for the next start.
+/// Suggests how to grant ACL permissions and persist them across restarts.
 fn allow(endpoint: &Endpoint, server: &ServerInfo, permissions: &[String]) -> Fix {
     let cli = admin(endpoint, server);
     let permissions: Vec<_> = permissions.iter().map(|permission| shell_quote(permission)).collect();
     let command = format!("{cli} ACL SETUSER {} {}", shell_quote(endpoint.user()), permissions.join(" "));
     match setting(server, "aclfile") {
         Some(file) if !file.is_empty() => Fix::command(format!("{command} && {cli} ACL SAVE")),
-        _ if has_file(server) => Fix::command(format!("{command} && {cli} CONFIG REWRITE")),
+        _ if has_config_file(server) => Fix::command(format!("{command} && {cli} CONFIG REWRITE")),
         _ => Fix::command(command)
             .and("the server has no file for its users: the next restart undoes this, unless it is started with them"),
     }
 }
 
-fn has_file(server: &ServerInfo) -> bool {
+fn has_config_file(server: &ServerInfo) -> bool {
     info(server, "config_file").is_some_and(|file| !file.is_empty())
 }
 
-/// Whether a command does not exist, as when it was renamed.
+/// Whether the error says that the command does not exist, for example because it was renamed.
 fn is_unknown(why: &str) -> bool {
     why.to_lowercase().contains("unknown command")
 }
@@ -159,7 +159,7 @@ fn info_number(server: &ServerInfo, name: &str) -> Option<u64> {
     info(server, name)?.parse().ok()
 }
 
-/// A setting, as `INFO` or as `CONFIG GET` tells it.
+/// Looks up a setting in the `CONFIG GET` results, falling back to `INFO`.
 pub fn setting<'a>(server: &'a ServerInfo, name: &str) -> Option<&'a str> {
     server.settings.get(name).map(String::as_str).or_else(|| info(server, &name.replace('-', "_")))
 }
@@ -177,7 +177,7 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
         ProbeError::Denied(_) | ProbeError::NoPrimary(_) => None,
     });
     for finding in &mut found {
-        // The library knows more of some troubles, of TLS for instance.
+        // Prefer the library's error, which is more specific for some failures such as TLS.
         let probes = finding.node.and_then(|index| survey.probes.get(index)).map(|node| &node.status.health);
         if let Some(Health::Down(why)) = probes {
             finding.what = format!("cannot be reached: {why}");
@@ -203,7 +203,7 @@ pub fn denied(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn replica(survey: &Survey) -> Vec<Finding> {
-    // The list is one group then, and its replication must not be ended.
+    // The listed nodes form one replicated group, so `REPLICAOF NO ONE` would be the wrong advice.
     if survey.topology_error.is_some() {
         return Vec::new();
     }
@@ -211,8 +211,8 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
         let primary = is_replica(server).then(|| info(server, "master_host").unwrap_or("?"))?;
         let port = info(server, "master_port").unwrap_or("?");
         let cli = admin(endpoint, server);
-        let keep = if has_file(server) { format!(" && {cli} CONFIG REWRITE") } else { String::new() };
-        // It refuses to delete anything before it is a primary.
+        let keep = if has_config_file(server) { format!(" && {cli} CONFIG REWRITE") } else { String::new() };
+        // A replica is read-only, so its marker can be deleted only after promotion.
         let marker = endpoint.delete(format!("{}redquorum:node", survey.prefix).as_bytes());
         Some((
             format!("is a replica of {primary}, port {port}"),
@@ -228,8 +228,8 @@ pub fn is_replica(server: &ServerInfo) -> bool {
 
 pub fn several_servers(survey: &Survey) -> Vec<Finding> {
     each(survey, |endpoint, server| {
-        (server.runs.len() > 1).then(|| {
-            let what = format!("leads to {} servers in turn", server.runs.len());
+        (server.run_ids.len() > 1).then(|| {
+            let what = format!("leads to {} servers in turn", server.run_ids.len());
             (
                 what,
                 Fix::advice(format!(
@@ -241,7 +241,7 @@ pub fn several_servers(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// A history that follows on another is that of a promoted replica, or of a primary that was one.
+/// A non-zero secondary replication ID shows that this primary was once a replica.
 pub fn promoted(survey: &Survey) -> Vec<Finding> {
     each_plain(survey, |_, server| {
         let former = info(server, "master_replid2").filter(|id| id.bytes().any(|byte| byte != b'0'))?;
@@ -252,14 +252,15 @@ pub fn promoted(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Whether clients take a node for one that keeps everything.
+/// Whether clients trust the server to keep every write across a crash.
 fn is_durable(server: &ServerInfo) -> bool {
     info(server, "aof_enabled") == Some("1")
         && setting(server, "appendfsync") == Some("always")
         && setting(server, "no-appendfsync-on-rewrite") != Some("yes")
 }
 
-/// Redis 8 (8.2.3 to 8.8.0) answers on these threads before the change is in its file. Older versions and Valkey do not.
+/// With I/O threads, Redis 8 (8.2.3 to 8.8.0) replies before the write is in the AOF. Older versions and
+/// Valkey do not.
 pub fn io_threads(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, server| {
         let threads = setting_number(server, "io-threads").filter(|threads| *threads > 1)?;
@@ -281,16 +282,16 @@ pub fn aof_load_truncated(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Whether a client does without scripts on a node.
-fn does_without_scripts(survey: &Survey, index: usize) -> bool {
+/// Whether the client uses native commands instead of scripts on this node.
+fn uses_native_commands(survey: &Survey, index: usize) -> bool {
     survey.probes.get(index).is_some_and(|node| node.status.scripts == Some(Scripts::Replaced))
 }
 
 pub fn no_scripts(survey: &Survey) -> Vec<Finding> {
-    let without = survey.distinct().filter(|(index, ..)| does_without_scripts(survey, *index));
+    let without = survey.distinct().filter(|(index, ..)| uses_native_commands(survey, *index));
     let finding = |(index, endpoint, server): (usize, &Endpoint, &ServerInfo)| {
         let scripted: Vec<_> =
-            refused(server).into_iter().filter(|(name, _)| SCRIPTED.contains(name)).collect();
+            refused(server).into_iter().filter(|(name, _)| SCRIPT_COMMANDS.contains(name)).collect();
         let (what, fix) = refusals(&survey.prefix, endpoint, &scripted, server).unwrap_or_else(|| {
             let fix = format!("let {} run EVALSHA and EVAL for \"{}\"", endpoint.name, endpoint.user());
             ("does not run scripts".to_owned(), Fix::advice(fix))
@@ -300,10 +301,10 @@ pub fn no_scripts(survey: &Survey) -> Vec<Finding> {
     without.map(finding).collect()
 }
 
-/// Not of a node that speaks RESP2 only, which is another fault.
+/// Skips RESP2-only servers, which [`no_wake_up`] reports.
 pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
-        let why = server.untracked.as_ref().filter(|_| server.speaks_resp3)?;
+        let why = server.tracking_error.as_ref().filter(|_| server.speaks_resp3)?;
         if let Some(("Kvrocks", _)) = server.product() {
             let fix = Fix::advice("never flush it while locks are held, and pass --ignore no-tracking");
             return Some(("does not report a flush: Kvrocks lacks CLIENT TRACKING".to_owned(), fix));
@@ -321,29 +322,29 @@ pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
 pub fn old_version(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |_, server| {
         let (name, version) = server.product()?;
-        let least = match name {
+        let minimum = match name {
             "Valkey" => (8, 0),
             "Kvrocks" => (2, 14),
             _ => (6, 2),
         };
         let mut parts = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
         let found = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
-        (found < least).then(|| {
-            let upgrade = format!("upgrade it to {name} {}.{} or newer", least.0, least.1);
+        (found < minimum).then(|| {
+            let upgrade = format!("upgrade it to {name} {}.{} or newer", minimum.0, minimum.1);
             (format!("runs {name} {version}"), Fix::advice(upgrade))
         })
     })
 }
 
-/// Whether keys may be evicted, and whether a limit is set that would bring it about.
-fn evicts(server: &ServerInfo) -> Option<(&str, bool)> {
+/// Returns the eviction policy, unless it is `noeviction`, and whether a memory limit is set.
+fn eviction_policy(server: &ServerInfo) -> Option<(&str, bool)> {
     let policy = setting(server, "maxmemory-policy").filter(|policy| *policy != "noeviction")?;
     Some((policy, setting_number(server, "maxmemory").is_some_and(|limit| limit > 0)))
 }
 
 pub fn eviction(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
-        let (policy, _) = evicts(server).filter(|(_, limited)| *limited)?;
+        let (policy, _) = eviction_policy(server).filter(|(_, limited)| *limited)?;
         Some((
             format!("evicts keys when its memory is full ({policy})"),
             configure(endpoint, server, &[("maxmemory-policy", "noeviction")]),
@@ -353,7 +354,7 @@ pub fn eviction(survey: &Survey) -> Vec<Finding> {
 
 pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
-        let (policy, _) = evicts(server).filter(|(_, limited)| !limited)?;
+        let (policy, _) = eviction_policy(server).filter(|(_, limited)| !limited)?;
         Some((
             format!("would evict keys ({policy}) if it had a memory limit"),
             configure(endpoint, server, &[("maxmemory-policy", "noeviction")]),
@@ -363,10 +364,11 @@ pub fn eviction_armed(survey: &Survey) -> Vec<Finding> {
 
 pub fn memory_full(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
-        let (used, limit) = (info_number(server, "used_memory")?, setting_number(server, "maxmemory")?);
+        let used = info_number(server, "used_memory")?;
+        let limit = setting_number(server, "maxmemory")?;
         (limit > 0 && used * 10 >= limit * 9).then(|| {
             let what = format!("has used {} % of its memory", used * 100 / limit);
-            // Half of the machine is left to others, and to the copy that a rewrite of the file needs.
+            // Leave half of the machine's memory to other processes and to the fork that rewrites the AOF.
             let room = info_number(server, "total_system_memory").map_or(u64::MAX, |all| all / 2);
             let wanted = format!("{}mb", (used * 2).div_ceil(1024 * 1024));
             let fix = match used * 2 <= room {
@@ -405,7 +407,7 @@ pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Commands that were refused for want of rights, or do not exist.
+/// Describes commands that are denied by an ACL or do not exist, and suggests a fix.
 fn refusals(
     prefix: &str,
     endpoint: &Endpoint,
@@ -419,7 +421,7 @@ fn refusals(
             "take the rename-command lines for these out of the server's configuration, and restart it",
         )
     } else {
-        // A user that must not touch the keys or channels may well run the command.
+        // If access to a key or channel is denied, the command itself may well be permitted.
         let (patterns, commands): (Vec<_>, Vec<_>) =
             refused.iter().copied().partition(|(_, why)| why.contains("access"));
 
@@ -436,25 +438,25 @@ fn refusals(
     Some((format!("refuses {} to \"{}\": {why}", names.join(", "), endpoint.user()), fix))
 }
 
-/// What a node refuses for another reason than its present state. Locks work without CONFIG.
+/// The rejected commands, except for transient errors and `CONFIG GET`, which locks do not need.
 fn refused(server: &ServerInfo) -> Vec<&(&'static str, String)> {
-    let state = ["misconf", "noreplicas", "oom"];
-    let is_state = |why: &str| state.iter().any(|word| why.to_lowercase().contains(word));
-    server.refused.iter().filter(|(name, why)| *name != "CONFIG GET" && !is_state(why)).collect()
+    let transient = ["misconf", "noreplicas", "oom"];
+    let is_transient = |why: &str| transient.iter().any(|word| why.to_lowercase().contains(word));
+    server.refused.iter().filter(|(name, why)| *name != "CONFIG GET" && !is_transient(why)).collect()
 }
 
-/// Whether no lock can be had without one of these commands. If the server has commands in place of scripts, those that
-/// scripts are made of are not needed.
+/// Whether the server rejects a command that locks need. Commands used only by scripts do not count if native
+/// commands replace the scripts.
 fn refuses_locks(survey: &Survey, index: usize, server: &ServerInfo) -> bool {
-    let replaced = does_without_scripts(survey, index);
-    let needed = |name: &str| FOR_LOCKS.contains(&name) && !(replaced && SCRIPTED.contains(&name));
+    let replaced = uses_native_commands(survey, index);
+    let needed = |name: &str| LOCK_COMMANDS.contains(&name) && !(replaced && SCRIPT_COMMANDS.contains(&name));
     refused(server).iter().any(|(name, _)| needed(name))
 }
 
-/// All that is refused is told at once: one right may be behind it.
+/// Reports all rejected commands in one finding, since a single missing permission may explain them.
 pub fn lock_command_refused(survey: &Survey) -> Vec<Finding> {
     let check = |index: usize, endpoint: &Endpoint, server: &ServerInfo| {
-        // Every replica refuses `WAIT`, but it checks the permission first.
+        // A replica always rejects `WAIT`, but checks the permission first, so a denial is still meaningful.
         let wait = server.wait_error.clone().filter(|why| is_denial(why) && survey.confirm(index) > Some(0));
         let wait = wait.map(|why| ("WAIT", why));
         let mut all = if refuses_locks(survey, index, server) { refused(server) } else { Vec::new() };
@@ -470,7 +472,7 @@ pub fn queue_command_refused(survey: &Survey) -> Vec<Finding> {
             return None;
         }
         let others: Vec<_> =
-            refused(server).into_iter().filter(|(name, _)| !FOR_LOCKS.contains(name)).collect();
+            refused(server).into_iter().filter(|(name, _)| !LOCK_COMMANDS.contains(name)).collect();
         refusals(&survey.prefix, endpoint, &others, server)
     })
 }
@@ -495,7 +497,7 @@ pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
 
 pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
-        // The default user has just logged in with it.
+        // The default user already knows this password.
         (server.reveals_password && endpoint.user() != "default").then(|| {
             let what = format!(
                 "tells \"{}\" the password of its default user: CONFIG GET requirepass",
@@ -544,15 +546,15 @@ pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Replicas that are nodes of the list themselves are told as such.
+/// Replicas that are themselves listed as nodes are left to [`replica`].
 pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
     let found = each(survey, |endpoint, server| {
-        let history = info(server, "master_replid");
-        // One that has not caught up yet has a history of its own.
+        let replication_id = info(server, "master_replid");
+        // A replica that has not synchronised yet has a different replication ID, so also match by address.
         let follows = |other: &ServerInfo| {
             let primary = info(other, "master_host").zip(info(other, "master_port"));
             let named = primary.map(|(host, port)| format!("{host}:{port}"));
-            info(other, "master_replid") == history || named.as_deref() == Some(&endpoint.name)
+            info(other, "master_replid") == replication_id || named.as_deref() == Some(&endpoint.name)
         };
         let listed = survey.distinct().filter(|(.., other)| is_replica(other) && follows(other));
         let all = info_number(server, "connected_slaves")?;
@@ -605,13 +607,14 @@ pub fn no_wake_up(survey: &Survey) -> Vec<Finding> {
 
 pub fn few_clients_left(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
-        let (now, most) = (info_number(server, "connected_clients")?, setting_number(server, "maxclients")?);
-        (now * 10 >= most * 8).then(|| {
-            // Many more may be more than the system gives the server.
-            let fix = configure(endpoint, server, &[("maxclients", &(most * 2).to_string())]);
+        let now = info_number(server, "connected_clients")?;
+        let max_clients = setting_number(server, "maxclients")?;
+        (now * 10 >= max_clients * 8).then(|| {
+            // Only double the limit, since a larger one may exceed the server's open-file limit.
+            let fix = configure(endpoint, server, &[("maxclients", &(max_clients * 2).to_string())]);
             let limit =
                 "if the server refuses, raise the limit of its open files (LimitNOFILE) and restart it";
-            (format!("has {now} clients, {most} at most"), fix.and(limit))
+            (format!("has {now} clients, {max_clients} at most"), fix.and(limit))
         })
     })
 }

@@ -1,6 +1,7 @@
-//! What one node tells of itself, asked over a connection that the library makes.
+//! Collects settings, permissions, clients and clock readings from one server, for the checks to evaluate.
 //!
-//! Judges nothing. It sends its own commands, because a client does not read settings, client lists or clock rates.
+//! The library opens the connection, but the commands are sent from here, because a normal client needs none
+//! of this information.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -15,35 +16,33 @@ use crate::config::Config;
 use crate::config::endpoint::{Endpoint, is_auth_error};
 use crate::output::format::sanitize;
 
-/// How long one answer may take before the node counts as one that does not answer.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// TCP, TLS and the login take up to five round trips.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the clock is read at each end of the comparison; the quickest answer counts.
+/// Clock samples at the start and at the end of the comparison. The one with the shortest round trip is used.
 const CLOCK_READINGS: usize = 5;
 
-/// How many round trips are measured.
+/// Round-trip samples, of which the median is used.
 const PINGS: usize = 5;
 
-/// How many more connections are made to see whether all lead to one server.
-const CONNECTIONS: usize = 3;
+/// Extra connections opened to detect a load balancer in front of several servers.
+const EXTRA_CONNECTIONS: usize = 3;
 
-/// Names of fencing counters are looked for in so many steps of a scan, of 1 000 names each, and so many counters are read.
-const SCANS: usize = 100;
-const COUNTERS: usize = 1_000;
+/// The search for fencing counters stops after this many `SCAN` calls, or once it has found [`MAX_COUNTERS`].
+const MAX_SCAN_CALLS: usize = 100;
+const MAX_COUNTERS: usize = 1_000;
 
 /// The most replicas of one server that are examined.
 const MAX_REPLICAS: usize = 32;
 
-/// The name of the doctor's connection.
 const CLIENT_NAME: &str = "redquorum-doctor";
 
-/// The end of a counter's name.
-const COUNTER: &[u8] = b":redquorum:fence";
+/// The suffix of a fencing counter's key.
+const COUNTER_SUFFIX: &[u8] = b":redquorum:fence";
 
-/// The settings that are looked at.
+/// The settings read with `CONFIG GET`.
 const SETTINGS: [&str; 15] = [
     "aclfile",
     "aof-load-truncated",
@@ -62,41 +61,41 @@ const SETTINGS: [&str; 15] = [
     "timeout",
 ];
 
-/// What a node told. What it did not tell is not there.
+/// The result of probing one server. Fields that it did not provide keep their defaults.
 #[derive(Clone, Debug, Default)]
 pub struct ServerInfo {
-    /// Why it could not be asked.
+    /// Set if the server could not be probed at all.
     pub error: Option<ProbeError>,
     pub info: HashMap<String, String>,
     pub settings: HashMap<String, String>,
-    /// Whether a user that may read settings reads the password of the default user.
+    /// Whether `CONFIG GET requirepass` returns the default user's password.
     pub reveals_password: bool,
     pub marker: Option<Vec<u8>>,
-    /// Commands that a client needs, and why this node does not take them.
+    /// Commands that a client needs but the server rejects, each with the error.
     pub refused: Vec<(&'static str, String)>,
     pub round_trip: Option<Duration>,
     pub speaks_resp3: bool,
-    /// Why the node does not tell of a flush, if it does not.
-    pub untracked: Option<String>,
-    /// The runs of the server that were met, over all connections.
-    pub runs: Vec<String>,
+    /// Why client tracking, which reports a flush, is unavailable.
+    pub tracking_error: Option<String>,
+    /// The distinct run IDs seen over all connections.
+    pub run_ids: Vec<String>,
     pub clock: Option<Clock>,
-    /// Who may change the node's settings.
     pub administrator: Administrator,
-    /// The clients of this library that are connected, by name and host. `None` if the server hides them.
+    /// Name and host of each connected redquorum client. `None` if `CLIENT LIST` is denied or incomplete.
     pub clients: Option<Vec<(String, String)>>,
-    /// Fencing counters by their keys, as far as they were found. `None` if a key holds other data.
+    /// The fencing counters found, by key. The value is `None` if the key holds other data.
     pub counters: HashMap<Vec<u8>, Option<u64>>,
     /// Whether the scan for counters reached its end.
     pub has_all_counters: bool,
     /// Whether it is one of several shards of a cluster.
     pub is_shard: bool,
-    /// The same by the cluster's size alone. A replica redirects even in a cluster of one shard.
+    /// Like `is_shard`, but based only on the cluster's size, because a replica redirects even in a cluster
+    /// of one shard.
     pub has_other_shards: bool,
-    /// Why it refuses `WAIT`.
+    /// The error that `WAIT` returned, if any.
     pub wait_error: Option<String>,
-    /// Whether it refuses to list its replicas' connections.
-    pub hides_links: bool,
+    /// Whether `CLIENT LIST TYPE replica` fails.
+    pub hides_replica_connections: bool,
 }
 
 impl ServerInfo {
@@ -124,17 +123,17 @@ impl ServerInfo {
     }
 }
 
-/// Who may change a node's settings and rights, as far as that can be known.
+/// The user as whom suggested `CONFIG SET` and `ACL SETUSER` commands should run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Administrator {
-    /// The user of the address.
+    /// The user in the node's address.
     #[default]
     Client,
-    /// Another one: the default user probably.
+    /// The `default` user, which is a guess for when the address's user lacks the permissions.
     Default { has_password: bool },
 }
 
-/// Why a node could not be asked.
+/// Why a server could not be probed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeError {
     Unreachable(String),
@@ -143,19 +142,21 @@ pub enum ProbeError {
     NoPrimary(String),
 }
 
-/// A node's clock against this machine's, in microseconds.
+/// A server's clock compared with the local clock. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Clock {
-    /// How far it is ahead of this machine's wall clock.
-    pub ahead: f64,
-    /// By how much it gained on this machine's clock, per microsecond.
-    pub gains: f64,
-    /// How far either may be off.
+    /// Positive if the server is ahead of the local wall clock.
+    pub offset: f64,
+    /// The relative difference in rate: 0.01 means that the server's clock runs 1 % faster.
+    pub drift: f64,
+    /// The measurement error of `offset`.
     pub uncertainty: f64,
+    /// The measurement error of `drift`.
     pub rate_uncertainty: f64,
 }
 
-/// Asks a node everything. Takes a little longer than `clocks`.
+/// Probes one server. Takes a little longer than `clocks`, the interval over which its clock rate is
+/// measured.
 pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> ServerInfo {
     let mut server = ServerInfo::default();
     let mut connection = match connect(endpoint, &endpoint.info, config).await {
@@ -191,7 +192,7 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
         let found = found.unwrap_or_default().into_iter();
         server.settings.extend(found.map(|(name, value)| (sanitize(&name), endpoint.sanitize(&value))));
     }
-    // Who may ask is told it in plain text. It is not kept here.
+    // The reply contains the password in plain text, so only record whether there is one.
     let password = query::<HashMap<String, String>>(&mut connection, &["CONFIG", "GET", "requirepass"]).await;
     server.reveals_password = password.is_ok_and(|found| found.values().any(|value| !value.is_empty()));
     let marker = format!("{}redquorum:node", config.prefix);
@@ -205,13 +206,13 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     server.refused = refused(&connection, endpoint, &config.settings(), &config.prefix).await;
     let wait = query::<Value>(&mut connection, &["WAIT", "0", "1"]).await;
     server.wait_error = wait.err().map(|error| endpoint.redacted(&error));
-    server.hides_links =
+    server.hides_replica_connections =
         query::<Value>(&mut connection, &["CLIENT", "LIST", "TYPE", "replica"]).await.is_err();
     let settings = endpoint.info.redis_settings().clone().set_protocol(redis::ProtocolVersion::RESP3);
-    let newer = connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config).await;
-    server.speaks_resp3 = newer.is_ok();
-    server.untracked = match newer {
-        Ok(mut newer) => tracking(&mut newer).await.err().map(|error| endpoint.redacted(&error)),
+    let resp3 = connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config).await;
+    server.speaks_resp3 = resp3.is_ok();
+    server.tracking_error = match resp3 {
+        Ok(mut resp3) => tracking(&mut resp3).await.err().map(|error| endpoint.redacted(&error)),
         Err(_) => Some("it speaks RESP2 only".to_owned()),
     };
     server.administrator = administrator(&mut connection, endpoint, config).await;
@@ -220,12 +221,12 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     server.clients =
         list.ok().filter(|list| list.contains(&format!("name={CLIENT_NAME}"))).map(|list| clients(&list));
     (server.counters, server.has_all_counters) = counters(&mut connection, &config.prefix).await;
-    server.runs = server.info.get("run_id").cloned().into_iter().collect();
-    for _ in 0..CONNECTIONS {
+    server.run_ids = server.info.get("run_id").cloned().into_iter().collect();
+    for _ in 0..EXTRA_CONNECTIONS {
         let Ok(mut other) = connect(endpoint, &endpoint.info, config).await else { continue };
         let info: Result<String, _> = query(&mut other, &["INFO", "server"]).await;
         let run = info.as_deref().map(fields).unwrap_or_default().remove("run_id");
-        server.runs.extend(run.filter(|run| !server.runs.contains(run)));
+        server.run_ids.extend(run.filter(|run| !server.run_ids.contains(run)));
     }
     tokio::time::sleep(clocks.saturating_sub(began.elapsed())).await;
     let second = clock(&mut connection, began).await;
@@ -233,7 +234,7 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     server
 }
 
-/// Asks for what tells a client of a flush at once.
+/// Enables client tracking, which clients use to detect a flush immediately.
 async fn tracking(connection: &mut MultiplexedConnection) -> Result<(), RedisError> {
     query::<Value>(connection, &["CLIENT", "TRACKING", "ON", "OPTIN", "NOLOOP"]).await?;
     query::<Value>(connection, &["CLIENT", "CACHING", "YES"]).await.map(drop)
@@ -246,14 +247,16 @@ async fn connect(
 ) -> Result<MultiplexedConnection, RedisError> {
     let options =
         AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(Some(REPLY_TIMEOUT));
-    let (builder, within) = (config.settings(), config.connect_timeout.unwrap_or(CONNECT_TIMEOUT));
+    let builder = config.settings();
+    let within = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
     let late = |_| RedisError::from(std::io::Error::from(std::io::ErrorKind::TimedOut));
     timeout(within, builder.diagnostic_connection(&endpoint.node, info.clone(), options))
         .await
         .map_err(late)?
 }
 
-/// Whether the client's user may change settings. If it may not, or must not ask, another user has to.
+/// Determines whether the address's user may change settings and ACLs. If not, or if that cannot be tested,
+/// falls back to `default`.
 async fn administrator(
     connection: &mut MultiplexedConnection,
     endpoint: &Endpoint,
@@ -264,7 +267,7 @@ async fn administrator(
         let reply = query::<String>(connection, &[&["ACL", "DRYRUN", endpoint.user()], words].concat()).await;
         is_client &= match reply {
             Ok(reply) => reply == "OK",
-            // Redis 6.2 does not know the question: who may ask for all rights has them, as a rule.
+            // Redis 6.2 has no `ACL DRYRUN`. A user who may run `ACL LIST` is usually an administrator.
             Err(error) if error.to_string().to_lowercase().contains("unknown") => {
                 query::<Vec<String>>(connection, &["ACL", "LIST"]).await.is_ok()
             }
@@ -282,11 +285,12 @@ async fn administrator(
     Administrator::Default { has_password: !open }
 }
 
-/// The clients in the answer to `CLIENT LIST` whose names tell their lists of nodes, each once.
+/// Extracts the distinct redquorum clients from a `CLIENT LIST` reply, ignoring read-only observers.
 fn clients(list: &str) -> Vec<(String, String)> {
     let clients = list.lines().filter_map(|line| {
         let field = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name));
-        let (name, host) = (field("name=")?, field("addr=")?.rsplit_once(':')?.0);
+        let name = field("name=")?;
+        let host = field("addr=")?.rsplit_once(':')?.0;
         let is_client = name.contains('@') && !name.starts_with(OBSERVER_NAME);
         is_client.then(|| (sanitize(name), sanitize(host)))
     });
@@ -296,33 +300,35 @@ fn clients(list: &str) -> Vec<(String, String)> {
     clients
 }
 
-/// The fencing counters of a node. Also returns whether these are all.
+/// Scans for fencing counters and reads them. The flag says whether the scan was complete.
 async fn counters(
     connection: &mut MultiplexedConnection,
     prefix: &str,
 ) -> (HashMap<Vec<u8>, Option<u64>>, bool) {
     let pattern: String = prefix.chars().flat_map(|char| ['\\', char]).collect();
-    let pattern = [pattern.as_bytes(), b"*", COUNTER].concat();
-    let (mut cursor, mut found) = (0_u64, HashMap::new());
-    for _ in 0..SCANS {
+    let pattern = [pattern.as_bytes(), b"*", COUNTER_SUFFIX].concat();
+    let mut cursor = 0_u64;
+    let mut found = HashMap::new();
+    for _ in 0..MAX_SCAN_CALLS {
         let mut scan = redis::cmd("SCAN");
         scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(1_000);
         let Ok((next, names)) = scan.query_async::<(u64, Vec<Vec<u8>>)>(connection).await else { break };
-        // Not one after the other: a node may be far away.
-        let asking = names.into_iter().map(|name| {
+        // Pipeline the reads, since the server may be far away.
+        let requests = names.into_iter().map(|name| {
             let mut connection = connection.clone();
             async move { counter(&mut connection, &name).await.ok().map(|number| (name, number)) }
         });
-        found.extend(futures::future::join_all(asking).await.into_iter().flatten());
+        found.extend(futures::future::join_all(requests).await.into_iter().flatten());
         cursor = next;
-        if cursor == 0 || found.len() >= COUNTERS {
+        if cursor == 0 || found.len() >= MAX_COUNTERS {
             return (found, cursor == 0);
         }
     }
     (found, false)
 }
 
-/// The number of a counter in the current format or that of the first release. `None` if the key holds other data.
+/// Reads a counter in the current format or that of the first release. Returns `None` if the key holds other
+/// data.
 async fn counter(connection: &mut impl ConnectionLike, name: &[u8]) -> Result<Option<u64>, RedisError> {
     if let Some(number) = score(connection, name).await? {
         return Ok(Some(number));
@@ -344,7 +350,8 @@ async fn counter(connection: &mut impl ConnectionLike, name: &[u8]) -> Result<Op
     }
 }
 
-/// The number of a counter in the current format, or 0 if it is absent. `None` if the key has another type.
+/// Reads a counter in the current format, a sorted set. Returns 0 if it is absent, and `None` if the key has
+/// another type.
 async fn score(connection: &mut impl ConnectionLike, name: &[u8]) -> Result<Option<u64>, RedisError> {
     match redis::cmd("ZSCORE").arg(name).arg("n").query_async::<Option<f64>>(connection).await {
         Err(error) if error.code() == Some("WRONGTYPE") => Ok(None),
@@ -352,16 +359,16 @@ async fn score(connection: &mut impl ConnectionLike, name: &[u8]) -> Result<Opti
     }
 }
 
-/// Sends commands one after the other, without waiting for the answer to the one before: a node may be far away.
+/// Sends all commands without waiting for replies in between, which saves round trips to a distant server.
 async fn pipeline<'a, T: redis::FromRedisValue>(
     connection: &MultiplexedConnection,
     commands: impl Iterator<Item = &'a [&'a str]>,
 ) -> Vec<Result<T, RedisError>> {
-    let asking = commands.map(|words| {
+    let requests = commands.map(|words| {
         let mut connection = connection.clone();
         async move { query(&mut connection, words).await }
     });
-    futures::future::join_all(asking).await
+    futures::future::join_all(requests).await
 }
 
 async fn query<T: redis::FromRedisValue>(
@@ -372,7 +379,7 @@ async fn query<T: redis::FromRedisValue>(
     redis::cmd(name).arg(args).query_async(connection).await
 }
 
-/// `name:value` lines.
+/// Parses the `name:value` lines of an `INFO` reply.
 fn fields(text: &str) -> HashMap<String, String> {
     let pairs = text.lines().filter_map(|line| line.trim().split_once(':'));
     // Some hosted services give every server the run ID 0.
@@ -380,7 +387,7 @@ fn fields(text: &str) -> HashMap<String, String> {
     pairs.map(|(name, value)| (sanitize(name), sanitize(value))).collect()
 }
 
-/// Asks for the marker, which every client may do.
+/// Measures the median round trip with `GET` on the marker key, which every client is permitted to read.
 async fn round_trip(connection: &mut MultiplexedConnection, marker: &str) -> Option<Duration> {
     let mut took = Vec::with_capacity(PINGS);
     for _ in 0..PINGS {
@@ -392,12 +399,12 @@ async fn round_trip(connection: &mut MultiplexedConnection, marker: &str) -> Opt
     took.get(PINGS / 2).copied()
 }
 
-/// One reading of a node's clock: when that was on this machine, since the beginning and by its wall clock, and how far it
-/// may be off, all in microseconds.
+/// One `TIME` sample, in microseconds: the server's time, the local monotonic and wall-clock times at the
+/// midpoint of the request, and half of the round trip as the error bound.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     node: f64,
-    here: f64,
+    monotonic: f64,
     wall: f64,
     uncertainty: f64,
 }
@@ -412,7 +419,7 @@ async fn clock(connection: &mut MultiplexedConnection, began: Instant) -> Option
         let uncertainty = (after - before).as_secs_f64() * 1e6 / 2.0;
         let reading = Reading {
             node: seconds as f64 * 1e6 + micros as f64,
-            here: before.as_secs_f64() * 1e6 + uncertainty,
+            monotonic: before.as_secs_f64() * 1e6 + uncertainty,
             wall: wall.as_secs_f64() * 1e6 - uncertainty,
             uncertainty,
         };
@@ -424,16 +431,16 @@ async fn clock(connection: &mut MultiplexedConnection, began: Instant) -> Option
 }
 
 fn compare(first: Reading, second: Reading) -> Clock {
-    let here = (second.here - first.here).max(1.0);
+    let elapsed = (second.monotonic - first.monotonic).max(1.0);
     Clock {
-        ahead: second.node - second.wall,
-        gains: (second.node - first.node - here) / here,
+        offset: second.node - second.wall,
+        drift: (second.node - first.node - elapsed) / elapsed,
         uncertainty: second.uncertainty,
-        rate_uncertainty: (first.uncertainty + second.uncertainty) / here,
+        rate_uncertainty: (first.uncertainty + second.uncertainty) / elapsed,
     }
 }
 
-/// The commands that a client needs and this node refuses, each with the node's reason.
+/// Returns the commands that a client needs but this server rejects, each with the error.
 async fn refused(
     connection: &MultiplexedConnection,
     endpoint: &Endpoint,
@@ -448,7 +455,8 @@ async fn refused(
             }
         });
     let mut refused: Vec<_> = futures::future::join_all(probes).await.into_iter().flatten().collect();
-    // A subscription would change this connection. A user that may not ask for a dry run learns nothing.
+    // A real `SUBSCRIBE` would change the connection's mode. If `ACL DRYRUN` is denied, this permission stays
+    // untested.
     let dry_run = ["ACL", "DRYRUN", endpoint.user(), "SUBSCRIBE", &format!("{prefix}redquorum:wake:doctor")];
     if let Ok(reply) = query::<String>(&mut connection.clone(), &dry_run).await {
         refused.push(("SUBSCRIBE", endpoint.sanitize(&reply)));
@@ -463,8 +471,8 @@ pub fn is_denial(error: &str) -> bool {
     error.to_lowercase().contains("noperm")
 }
 
-/// Like [`probe`], but gives up on a server that sends each reply just in time.
-pub async fn within_limit(endpoint: &Endpoint, config: &Config, clocks: Duration) -> ServerInfo {
+/// Like [`probe`], with an overall timeout for a server that is slow but never exceeds the reply timeout.
+pub async fn probe_with_timeout(endpoint: &Endpoint, config: &Config, clocks: Duration) -> ServerInfo {
     timeout(clocks + 30 * REPLY_TIMEOUT, probe(endpoint, config, clocks)).await.unwrap_or_else(|_| {
         ServerInfo {
             error: Some(ProbeError::Unreachable("it replies too slowly to be examined".to_owned())),
@@ -479,7 +487,7 @@ mod tests {
 
     use super::*;
 
-    /// A server that gives these replies in turn.
+    /// A mock connection that returns these replies in order.
     struct Replies(std::vec::IntoIter<&'static str>);
 
     impl ConnectionLike for Replies {
@@ -502,9 +510,9 @@ mod tests {
         }
     }
 
-    /// A counter that is converted or expires between two reads is not taken for other data.
+    /// A counter that is converted or expires between two reads is not mistaken for foreign data.
     #[tokio::test]
-    async fn a_counter_may_change_while_it_is_read() {
+    async fn counter_that_changes_between_reads_is_still_recognised() {
         const OTHER: &str = "-WRONGTYPE another kind of value";
         for (replies, number) in [
             (vec![OTHER, "$4\r\n7 AB"], Some(7)),

@@ -1,4 +1,4 @@
-//! Faults of the nodes together.
+//! Checks that compare the nodes or concern the quorum as a whole.
 
 use std::time::Duration;
 
@@ -10,30 +10,31 @@ use super::probe::{Clock, ServerInfo};
 use crate::client::nodes::{NodeProbe, lists};
 use crate::output::format::{count, sanitize, time};
 
-/// Clocks that agree with NTP are off by milliseconds.
-const OFFSET: f64 = 1e6;
+/// The tolerated clock offset. Clocks synchronised by NTP differ by milliseconds.
+const MAX_OFFSET_MICROS: f64 = 1e6;
 
-/// Half of the allowance that the library makes for clocks of different rates.
-pub const RATE: f64 = 0.005;
+/// The tolerated difference in clock rate: half of the library's drift allowance.
+pub const MAX_DRIFT: f64 = 0.005;
 
-/// By so much a counter may be ahead of the foremost clock, and be honest: clocks are read by several.
-const COUNTER_AHEAD: f64 = 60e6;
+/// How far a valid fencing counter may be ahead of the most advanced clock, allowing for other clients' clock
+/// readings.
+const MAX_COUNTER_LEAD_MICROS: f64 = 60e6;
 
-/// Of more clients at one step only the number is told.
-const CLIENTS_SHOWN: usize = 5;
+/// Clients beyond this number are counted but not named.
+const MAX_CLIENTS_SHOWN: usize = 5;
 
-/// Of more counters of one node nothing is said.
-const COUNTERS_SHOWN: usize = 10;
+/// The most invalid counters that are reported per node.
+const MAX_COUNTERS_SHOWN: usize = 10;
 
-/// By so much a client's clock may move fencing tokens ahead of the foremost node's.
-const TOKENS: f64 = 10e6;
+/// How far a client's clock may push fencing tokens ahead of the most advanced node's clock.
+const MAX_TOKEN_LEAD_MICROS: f64 = 10e6;
 
-fn of_set(what: String, fix: impl Into<String>) -> Vec<Finding> {
+fn quorum_finding(what: String, fix: impl Into<String>) -> Vec<Finding> {
     vec![Finding { node: None, what, fix: Fix::advice(fix) }]
 }
 
 pub fn same_server(survey: &Survey) -> Vec<Finding> {
-    let doubles = survey.reachable().filter_map(|(index, endpoint, _)| {
+    let duplicates = survey.reachable().filter_map(|(index, endpoint, _)| {
         let first = survey.duplicate_of(index)?;
         Some(Finding {
             node: Some(index),
@@ -44,10 +45,10 @@ pub fn same_server(survey: &Survey) -> Vec<Finding> {
             )),
         })
     });
-    doubles.collect()
+    duplicates.collect()
 }
 
-/// A replica is a copy, too, and told as a replica.
+/// Replicas share their primary's marker too, but are reported by the `replica` check.
 pub fn copied_data(survey: &Survey) -> Vec<Finding> {
     let marked: Vec<_> = survey
         .distinct()
@@ -66,27 +67,27 @@ pub fn copied_data(survey: &Survey) -> Vec<Finding> {
     copies.collect()
 }
 
-/// The clocks that could be read, and the one in the middle.
+/// Returns the clocks that could be read, and the median of the value that `of` selects.
 fn clocks(survey: &Survey, of: impl Fn(&Clock) -> f64) -> (Vec<(usize, Clock)>, f64) {
     let read: Vec<_> =
         survey.distinct().filter_map(|(index, _, server)| Some((index, server.clock?))).collect();
     let mut values: Vec<_> = read.iter().map(|(_, clock)| of(clock)).collect();
     values.sort_by(f64::total_cmp);
-    let middle = values.get(values.len() / 2).copied().unwrap_or_default();
-    (read, middle)
+    let median = values.get(values.len() / 2).copied().unwrap_or_default();
+    (read, median)
 }
 
-/// Servers take their time from their machine.
+/// Advises synchronising the clock of the node's host.
 fn synchronise(survey: &Survey, index: usize) -> Fix {
     let host = survey.endpoints[index].host.as_deref().unwrap_or("this machine");
     Fix::advice(format!("synchronise the clock of {host} with NTP: start chrony or systemd-timesyncd there"))
 }
 
 pub fn clock_offset(survey: &Survey) -> Vec<Finding> {
-    let (read, middle) = clocks(survey, |clock| clock.ahead);
+    let (read, median) = clocks(survey, |clock| clock.offset);
     let off = read.into_iter().filter_map(|(index, clock)| {
-        let off = clock.ahead - middle;
-        (off.abs() > OFFSET + clock.uncertainty).then(|| Finding {
+        let off = clock.offset - median;
+        (off.abs() > MAX_OFFSET_MICROS + clock.uncertainty).then(|| Finding {
             node: Some(index),
             what: format!(
                 "its clock is {} {} the others",
@@ -100,12 +101,12 @@ pub fn clock_offset(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn clock_rate(survey: &Survey) -> Vec<Finding> {
-    let (read, middle) = clocks(survey, |clock| clock.gains);
-    // The one in the middle was read no better than the others.
-    let of_the_middle = read.iter().map(|(_, clock)| clock.rate_uncertainty).fold(0.0, f64::max);
+    let (read, median) = clocks(survey, |clock| clock.drift);
+    // The median is itself a measurement, so allow for the largest error of any clock.
+    let median_uncertainty = read.iter().map(|(_, clock)| clock.rate_uncertainty).fold(0.0, f64::max);
     let off = read.into_iter().filter_map(|(index, clock)| {
-        let off = clock.gains - middle;
-        (off.abs() > RATE + clock.rate_uncertainty + of_the_middle).then(|| Finding {
+        let off = clock.drift - median;
+        (off.abs() > MAX_DRIFT + clock.rate_uncertainty + median_uncertainty).then(|| Finding {
             node: Some(index),
             what: format!(
                 "its clock runs {:.1} % {} than the others",
@@ -118,11 +119,13 @@ pub fn clock_rate(survey: &Survey) -> Vec<Finding> {
     off.collect()
 }
 
-/// A quorum of nodes that hold back each client which has met no others. If all nodes are behind, this machine is
-/// probably ahead: that is another fault.
+/// Reports a quorum of nodes whose clocks are behind, which lowers the fencing tokens of a client that has
+/// reached only them. If all nodes are behind, the local clock is probably ahead, which [`client_clock`]
+/// reports.
 pub fn fencing_clocks(survey: &Survey) -> Vec<Finding> {
-    let (read, _) = clocks(survey, |clock| clock.ahead);
-    let behind: Vec<_> = read.iter().filter(|(_, clock)| clock.ahead < -TOKENS - clock.uncertainty).collect();
+    let (read, _) = clocks(survey, |clock| clock.offset);
+    let behind: Vec<_> =
+        read.iter().filter(|(_, clock)| clock.offset < -MAX_TOKEN_LEAD_MICROS - clock.uncertainty).collect();
     if behind.len() <= survey.endpoints.len() / 2 || behind.len() == read.len() {
         return Vec::new();
     }
@@ -130,7 +133,7 @@ pub fn fencing_clocks(survey: &Survey) -> Vec<Finding> {
         node: Some(*index),
         what: format!(
             "its clock is {} behind this machine's, and so are those of a quorum",
-            micros(clock.ahead)
+            micros(clock.offset)
         ),
         fix: synchronise(survey, *index),
     };
@@ -138,34 +141,35 @@ pub fn fencing_clocks(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn client_clock(survey: &Survey) -> Vec<Finding> {
-    let (read, middle) = clocks(survey, |clock| clock.ahead);
-    if read.is_empty() || middle.abs() <= TOKENS {
+    let (read, median) = clocks(survey, |clock| clock.offset);
+    if read.is_empty() || median.abs() <= MAX_TOKEN_LEAD_MICROS {
         return Vec::new();
     }
-    let way = if middle < 0.0 { "ahead of" } else { "behind" };
-    of_set(
-        format!("the clock of this machine is {} {way} the nodes'", micros(middle)),
+    let way = if median < 0.0 { "ahead of" } else { "behind" };
+    quorum_finding(
+        format!("the clock of this machine is {} {way} the nodes'", micros(median)),
         "synchronise this machine's clock with NTP: start chrony or systemd-timesyncd",
     )
 }
 
-/// Counters that are unreadable, or ahead of every clock. A client draws numbers that are ten seconds ahead of the foremost
-/// node at most, and each token is one more than the last.
+/// Reports counters that are unreadable or implausibly high. A valid token is at most ten seconds ahead of
+/// the most advanced node's clock, or one more than the previous token.
 pub fn fencing_counter(survey: &Survey) -> Vec<Finding> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    let ahead = survey.distinct().filter_map(|(.., server)| Some(server.clock?.ahead)).fold(0.0, f64::max);
-    let most = now.as_micros() as f64 + ahead + COUNTER_AHEAD;
+    let max_offset =
+        survey.distinct().filter_map(|(.., server)| Some(server.clock?.offset)).fold(0.0, f64::max);
+    let max_valid = now.as_micros() as f64 + max_offset + MAX_COUNTER_LEAD_MICROS;
     let mut findings = Vec::new();
     for (index, endpoint, server) in survey.distinct() {
-        let mut far: Vec<_> = server
+        let mut invalid: Vec<_> = server
             .counters
             .iter()
-            .filter(|(_, number)| number.is_none_or(|number| number as f64 > most))
+            .filter(|(_, number)| number.is_none_or(|number| number as f64 > max_valid))
             .collect();
-        far.sort();
-        for (name, number) in far.into_iter().take(COUNTERS_SHOWN) {
+        invalid.sort();
+        for (name, number) in invalid.into_iter().take(MAX_COUNTERS_SHOWN) {
             let others = survey.distinct().filter(|(_, _, server)| {
-                server.counters.get(name).copied().flatten().is_some_and(|number| number as f64 > most)
+                server.counters.get(name).copied().flatten().is_some_and(|number| number as f64 > max_valid)
             });
             let fix = match others.count() > survey.endpoints.len() / 2 {
                 false => Fix::command(endpoint.delete(name)),
@@ -194,21 +198,25 @@ fn micros(micros: f64) -> String {
 pub fn slow(survey: &Survey) -> Vec<Finding> {
     let mut took: Vec<_> = survey.distinct().filter_map(|(.., server)| server.round_trip).collect();
     took.sort();
-    // The one that completes a quorum decides.
-    let Some(deciding) = took.get(survey.endpoints.len() / 2).copied() else { return Vec::new() };
-    if deciding * 10 <= survey.ttl {
+    // The latency of a quorum is that of its slowest member.
+    let Some(quorum_latency) = took.get(survey.endpoints.len() / 2).copied() else { return Vec::new() };
+    if quorum_latency * 10 <= survey.ttl {
         return Vec::new();
     }
-    of_set(
-        format!("a quorum answers after {}, which is slow for a TTL of {:?}", time(deciding), survey.ttl),
+    quorum_finding(
+        format!(
+            "a quorum answers after {}, which is slow for a TTL of {:?}",
+            time(quorum_latency),
+            survey.ttl
+        ),
         format!(
             "use a TTL of {:?} or more (--ttl, or `ttl` of the builder), or nearer nodes",
-            deciding.max(Duration::from_millis(1)) * 10
+            quorum_latency.max(Duration::from_millis(1)) * 10
         ),
     )
 }
 
-/// Nodes that take no lock for a reason that no other fault names.
+/// Reports nodes that refuse locks, except those in `named`, for which another check gives the reason.
 pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
     let refusing = survey.probes.iter().enumerate().filter(|(index, _)| !named.contains(index));
     let findings = refusing.filter_map(|(index, node)| {
@@ -231,11 +239,11 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
 
 pub fn no_majority(survey: &Survey) -> Vec<Finding> {
     let lists = lists(survey.probes.iter(), |node| node.status.list);
-    lists.into_iter().flat_map(|(called, list)| no_majority_of(survey, called, &list)).collect()
+    lists.into_iter().flat_map(|(label, list)| no_majority_of(survey, label, &list)).collect()
 }
 
-fn no_majority_of(survey: &Survey, called: &str, probes: &[&NodeProbe]) -> Vec<Finding> {
-    // Nothing was seen if the library refuses the list: one server is named twice then.
+fn no_majority_of(survey: &Survey, label: &str, probes: &[&NodeProbe]) -> Vec<Finding> {
+    // There are no probes if the library rejected the list because of a duplicate node.
     let (nodes, voting) = match probes.is_empty() {
         true => {
             (survey.endpoints.len(), survey.distinct().filter(|(.., server)| !is_replica(server)).count())
@@ -246,7 +254,7 @@ fn no_majority_of(survey: &Survey, called: &str, probes: &[&NodeProbe]) -> Vec<F
     if voting >= needed {
         return Vec::new();
     }
-    // Those that vote later, if nothing else is wrong with them. How long that takes may not be known.
+    // The time until each healthy node can vote, or `Duration::MAX` if it is unknown.
     let mut waits: Vec<_> = probes
         .iter()
         .filter(|node| node.status.health == Health::Up && node.refused.is_none())
@@ -264,10 +272,8 @@ fn no_majority_of(survey: &Survey, called: &str, probes: &[&NodeProbe]) -> Vec<F
                 Duration::MAX => "when their markers can be written".to_owned(),
                 wait => format!("in {}", time(wait)),
             };
-            of_set(
-                format!(
-                    "{voting} of {nodes}{called} nodes vote now, need {needed}: a quorum can vote {when}"
-                ),
+            quorum_finding(
+                format!("{voting} of {nodes}{label} nodes vote now, need {needed}: a quorum can vote {when}"),
                 if !seen_uptime {
                     "some nodes report no uptime: see the finding for each".to_owned()
                 } else if survey.has_confirmed_group() {
@@ -278,22 +284,22 @@ fn no_majority_of(survey: &Survey, called: &str, probes: &[&NodeProbe]) -> Vec<F
                 },
             )
         }
-        None => of_set(
-            format!("{} of {nodes}{called} nodes are fit to vote, need {needed}", waits.len().max(voting)),
+        None => quorum_finding(
+            format!("{} of {nodes}{label} nodes are fit to vote, need {needed}", waits.len().max(voting)),
             "fix the nodes listed above",
         ),
     }
 }
 
-/// A client's own name, the short names of its lists, and that of its prefix, which may be empty.
-pub fn parts_of_name(name: &str) -> Option<(&str, &str, &str)> {
+/// Splits a client name of the form `name@lists/prefix`. The lists and the optional prefix are fingerprints.
+pub fn parse_client_name(name: &str) -> Option<(&str, &str, &str)> {
     let (name, lists) = name.rsplit_once('@')?;
     let (lists, prefix) = lists.split_once('/').unwrap_or((lists, ""));
     Some((name, lists, prefix))
 }
 
-/// The clients that do not have the doctor's lists. They have the present list only, the next list only, another list, too,
-/// or no list of the doctor's.
+/// Groups the clients whose node lists differ from ours. In order, they have: only the present list, only the
+/// next list, one of ours and another, or none of ours.
 fn other_steps(survey: &Survey) -> [Vec<String>; 4] {
     let mut steps = [const { Vec::new() }; 4];
     let (present, next) = &survey.lists;
@@ -302,8 +308,8 @@ fn other_steps(survey: &Survey) -> [Vec<String>; 4] {
     clients.sort();
     clients.dedup();
     for (name, host) in clients {
-        let Some((name, lists, prefix)) = parts_of_name(name) else { continue };
-        if prefix != survey.short_prefix {
+        let Some((name, lists, prefix)) = parse_client_name(name) else { continue };
+        if prefix != survey.prefix_fingerprint {
             continue;
         }
         let has = |wanted: &String| lists.split('+').any(|list| list == wanted);
@@ -325,36 +331,43 @@ pub fn step_skipped(survey: &Survey) -> Vec<Finding> {
         return Vec::new();
     }
     let what = "some clients have the present list only, and others the next list only";
-    of_set(what.to_owned(), "give both lists to all of them at once, or stop those with one of the lists")
+    quorum_finding(
+        what.to_owned(),
+        "give both lists to all of them at once, or stop those with one of the lists",
+    )
 }
 
 pub fn step_open(survey: &Survey) -> Vec<Finding> {
-    let called = ["the present list only", "the next list only", "another list, too"];
+    let label = ["the present list only", "the next list only", "another list, too"];
     let steps = other_steps(survey);
-    let told: Vec<_> = steps.iter().zip(called).filter_map(|(clients, has)| told(clients, has)).collect();
-    if told.is_empty() {
+    let description: Vec<_> =
+        steps.iter().zip(label).filter_map(|(clients, has)| describe_clients(clients, has)).collect();
+    if description.is_empty() {
         return Vec::new();
     }
-    of_set(told.join(", "), "wait until all clients have the lists that this command has, then check again")
+    quorum_finding(
+        description.join(", "),
+        "wait until all clients have the lists that this command has, then check again",
+    )
 }
 
 pub fn other_lists(survey: &Survey) -> Vec<Finding> {
     let [.., others] = other_steps(survey);
-    let told = told(&others, "none of these lists of nodes");
+    let description = describe_clients(&others, "none of these lists of nodes");
     let fix = "if they use the same locks, give them the same nodes, written in the same way";
-    told.map_or_else(Vec::new, |told| of_set(told, fix))
+    description.map_or_else(Vec::new, |description| quorum_finding(description, fix))
 }
 
-/// How many clients have something, and the names of some. `None` for no client.
-fn told(clients: &[String], what: &str) -> Option<String> {
+/// Formats a count of clients with the first few names. Returns `None` if there are no clients.
+fn describe_clients(clients: &[String], what: &str) -> Option<String> {
     let has = if clients.len() == 1 { "has" } else { "have" };
-    let more = if clients.len() > CLIENTS_SHOWN { ", …" } else { "" };
-    let some = clients.iter().take(CLIENTS_SHOWN).map(String::as_str).collect::<Vec<_>>().join(", ");
+    let more = if clients.len() > MAX_CLIENTS_SHOWN { ", …" } else { "" };
+    let some = clients.iter().take(MAX_CLIENTS_SHOWN).map(String::as_str).collect::<Vec<_>>().join(", ");
     (!clients.is_empty()).then(|| format!("{} {has} {what} ({some}{more})", count(clients.len(), "client")))
 }
 
 pub fn even(survey: &Survey) -> Vec<Finding> {
-    // In a change of nodes, the list that stays is judged.
+    // During a reconfiguration, check the next list.
     let nodes = match lists(survey.probes.iter(), |node| node.status.list).pop() {
         Some((" next", list)) => list.len(),
         _ => survey.endpoints.len(),
@@ -362,7 +375,7 @@ pub fn even(survey: &Survey) -> Vec<Finding> {
     if nodes % 2 == 1 || nodes == 0 {
         return Vec::new();
     }
-    of_set(
+    quorum_finding(
         format!("{nodes} nodes survive the loss of {}, as {} do", nodes - nodes / 2 - 1, nodes - 1),
         format!("add one node, or take one away, on all clients at once: {} or {}", nodes - 1, nodes + 1),
     )
@@ -372,7 +385,10 @@ pub fn one_node(survey: &Survey) -> Vec<Finding> {
     if !matches!(&survey.endpoints[..], [only] if !only.node.is_group()) || survey.topology_error.is_some() {
         return Vec::new();
     }
-    of_set("there is one node only".to_owned(), "name three or five independent servers on all clients")
+    quorum_finding(
+        "there is one node only".to_owned(),
+        "name three or five independent servers on all clients",
+    )
 }
 
 pub fn versions_differ(survey: &Survey) -> Vec<Finding> {
@@ -386,5 +402,8 @@ pub fn versions_differ(survey: &Survey) -> Vec<Finding> {
     if versions.len() < 2 {
         return Vec::new();
     }
-    of_set(format!("the nodes run {}", versions.join(" and ")), "upgrade the older ones, one at a time")
+    quorum_finding(
+        format!("the nodes run {}", versions.join(" and ")),
+        "upgrade the older ones, one at a time",
+    )
 }

@@ -12,7 +12,8 @@ use crate::output::{Output, json};
 pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(), Failure> {
     let &Diagnosis { ref findings, completed, ref not_checked, ignored } = diagnosis;
     let width = usize::from(width()).clamp(40, 100);
-    let (mut explained, mut last_advice) = ("", "");
+    let mut explained = "";
+    let mut last_advice = "";
     for (fault, finding) in findings {
         let (tone, mark) = match fault.level {
             Level::Danger => (Tone::Bad, "danger "),
@@ -30,24 +31,24 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
                 _ => output.line(format!("        {}", output.paint(Tone::Strong, &line)))?,
             }
         }
-        // Several nodes may have the same fault: why that matters is said once.
+        // Explain a fault once, even if several nodes have it.
         let why = if explained == fault.name { "" } else { fault.why };
         explained = fault.name;
         for (index, line) in wrap(why, width - 14).into_iter().enumerate() {
             let label = if index == 0 { output.paint(Tone::Faint, "why: ") } else { "     ".to_owned() };
             output.line(format!("        {label} {line}"))?;
         }
-        // So is what is to be done, unless it differs.
-        let words =
+        // Likewise, do not repeat identical advice.
+        let advice =
             if why.is_empty() && last_advice == finding.fix.advice { "" } else { &finding.fix.advice };
         last_advice = &finding.fix.advice;
         let commands = pasteable(&finding.fix.commands)
             .into_iter()
             .flat_map(|command| wrap_command(&command, width - 15));
         let commands: Vec<_> = commands.collect();
-        // Words beside a command must not be copied with it.
+        // Label advice separately from commands, so that it is not pasted with them.
         let note = if commands.is_empty() { "fix: " } else { "note:" };
-        for (title, lines) in [("fix: ", commands), (note, wrap(&escape_controls(words), width - 15))] {
+        for (title, lines) in [("fix: ", commands), (note, wrap(&escape_controls(advice), width - 15))] {
             for (index, line) in lines.into_iter().enumerate() {
                 let label = if index == 0 { output.paint(Tone::Good, title) } else { "     ".to_owned() };
                 output.line(format!("        {label} {line}"))?;
@@ -57,7 +58,8 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
     }
     let nodes = count(survey.endpoints.len(), "node");
     let of = |level: Level| findings.iter().filter(|(fault, _)| fault.level == level).count();
-    let (dangers, warnings) = (of(Level::Danger), of(Level::Warning));
+    let dangers = of(Level::Danger);
+    let warnings = of(Level::Warning);
     let verdict = match (dangers, warnings) {
         (0, 0) => output.paint(Tone::Good, &format!("{nodes}, {} passed", count(completed, "check"))),
         (0, warnings) => output.paint(Tone::Warning, &format!("{nodes}: {}", count(warnings, "warning"))),
@@ -125,8 +127,8 @@ fn name(survey: &Survey, finding: &Finding) -> String {
     }
 }
 
-/// A command that is wider than the page is broken between words, as a shell lets one: with a backslash, so that it can be
-/// copied whole. Not within quotes: a backslash there is a character like others.
+/// Wraps a shell command at spaces with backslash continuations, so that it can still be pasted. Never breaks
+/// inside single quotes, where a backslash is literal.
 fn wrap_command(command: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     let mut word = String::new();
@@ -156,9 +158,8 @@ fn wrap_command(command: &str, width: usize) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// A command that is broken into lines is still one for the shell, and every name is one of its own.
     #[test]
-    fn commands_can_be_copied() {
+    fn commands_wrap_outside_quotes_and_check_names_are_unique() {
         let lines = wrap_command("redis-cli -h a -p 1 DEL '{a long name}:x' && redis-cli CONFIG REWRITE", 30);
         let whole = ["redis-cli -h a -p 1 DEL \\", "'{a long name}:x' && \\", "redis-cli CONFIG REWRITE"];
         assert_eq!(lines, whole);

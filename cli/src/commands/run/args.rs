@@ -19,13 +19,15 @@ use crate::exit::Failure;
 
 /// Runs a command while holding a lock.
 ///
-/// The lock is kept alive for as long as the command runs, and released after it. The command runs in a process group of its
-/// own, which gets the signals that the tool gets. If the lock cannot be kept, the group gets --signal. The time from then to
-/// the end of the lock's validity is --grace. Before that end the group is killed, so that it does not act when the next
-/// holder begins. On Linux this includes processes that left the group.
+/// The lock is renewed for as long as the command runs, and released after it. The command runs in a process
+/// group of its own, to which redquorum forwards signals. If the lock cannot be renewed, the group gets
+/// --signal. The time from then to the end of the lock's validity is --grace. Before that end the group is
+/// killed, so that it does not act when the next holder begins. On Linux this includes processes that left
+/// the group.
 ///
-/// The command finds the key in REDQUORUM_KEY, the TTL in milliseconds in REDQUORUM_TTL_MS, and with --fenced the fencing
-/// token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so that the resource can refuse a late one.
+/// The command finds the key in REDQUORUM_KEY, the TTL in milliseconds in REDQUORUM_TTL_MS, and with --fenced
+/// the fencing token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so that the resource can
+/// refuse a late one.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = MORE, after_long_help = RUN_EXAMPLES, override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>...")]
 pub struct Args {
@@ -179,7 +181,8 @@ impl Args {
         }
     }
 
-    /// Finds the key in `run -- -key -- command`: the parser takes all of that for the command.
+    /// Extracts the key from `run -- -key -- command`, where clap parses everything after the first `--` as
+    /// the command.
     pub fn find_key(&mut self, was_given: bool) -> Result<(), Failure> {
         if was_given {
             return Ok(());
@@ -217,7 +220,7 @@ Exit codes: the command's own, 128+n if signal n ended it, and of the tool:
   75 held by another   69 no quorum   76 lost   79 no attempt left
   124 --max-hold   64 usage   126, 127 not run";
 
-/// Any text. Shells offer the usual signals.
+/// A value parser that accepts any string, but lists the common signals for shell completion.
 #[derive(Clone, Copy, Debug)]
 struct SignalName;
 

@@ -1,4 +1,5 @@
-//! When a command under a lock is asked to stop, and when it is killed. Pure arithmetic on the boot clock.
+//! When to send the stop signal and SIGKILL to a command whose lock is expiring. Pure arithmetic on the boot
+//! clock.
 
 use std::time::Duration;
 
@@ -6,10 +7,9 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::exit::Failure;
 
-/// A moment: time since the machine was booted, suspension included, as the library counts validity.
+/// Time since boot, including system suspend. The library measures validity on the same clock.
 pub type Moment = Duration;
 
-/// Now.
 pub fn now() -> Moment {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     let clock = ClockId::Boottime;
@@ -19,34 +19,37 @@ pub fn now() -> Moment {
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// A kernel that is busy needs so long to end a process.
-const LEAST_MARGIN: Duration = Duration::from_millis(50);
+/// The time that a busy kernel may need to terminate a process.
+const MIN_MARGIN: Duration = Duration::from_millis(50);
 
-/// Half of it is left for extensions.
-const SHORTEST_TTL: Duration = Duration::from_millis(100);
+/// Twice [`MIN_MARGIN`], which leaves half of the TTL for extensions.
+const MIN_TTL: Duration = Duration::from_millis(100);
 
-/// How long before the end of validity what happens.
+/// The lead times, before the lock expires, at which the command is signalled and killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadlines {
-    /// The command is asked to stop.
+    /// Lead time of the stop signal. Never less than `margin`.
     pub grace: Duration,
-    /// How long a command has that ran for too long. The lock is held meanwhile, so nothing is taken from it.
-    whole_grace: Duration,
-    /// It is killed. A kernel that is busy takes milliseconds to end a process, a large one longer.
+    /// The grace period after `--max-hold`. The lock is still held then, so no margin is subtracted from it.
+    max_hold_grace: Duration,
+    /// Lead time of SIGKILL. A busy kernel needs milliseconds to terminate a process, and longer for a large
+    /// one.
     pub margin: Duration,
 }
 
 impl Deadlines {
-    /// By default the command is asked a quarter of the TTL before the end. Extensions begin at a third of the TTL and are
-    /// repeated each thirtieth: a dozen of them have failed by then.
+    /// Fails if the TTL is too short to kill a command in time, or if `grace` exceeds half of it.
+    ///
+    /// The default grace is a quarter of the TTL. Renewal starts after a third of the TTL and retries every
+    /// thirtieth, so about a dozen extensions have failed by the time of the stop signal.
     pub fn new(ttl: Duration, grace: Option<Duration>) -> Result<Self, Failure> {
-        if ttl < SHORTEST_TTL {
+        if ttl < MIN_TTL {
             return Err(Failure::usage(format!(
-                "a TTL of {ttl:?} is too short: a command that has to be killed needs {LEAST_MARGIN:?} to end"
+                "a TTL of {ttl:?} is too short: a command that has to be killed needs {MIN_MARGIN:?} to end"
             ))
-            .next(format!("use a TTL of {SHORTEST_TTL:?} or more")));
+            .next(format!("use a TTL of {MIN_TTL:?} or more")));
         }
-        // What is left between the first extension and the request to stop should be enough to try again.
+        // There must be time for retries between the first extension and the stop signal.
         if let Some(grace) = grace.filter(|grace| *grace > ttl / 2) {
             return Err(Failure::usage(format!(
                 "a grace of {grace:?} is more than half of the TTL of {ttl:?}: a single extension that fails would stop the \
@@ -54,34 +57,35 @@ impl Deadlines {
             ))
             .next(format!("use a TTL of {:?} or more, or a shorter grace", 2 * grace)));
         }
-        let margin = (ttl / 10).clamp(LEAST_MARGIN, Duration::from_millis(500));
-        let whole_grace = grace.unwrap_or(ttl / 4);
-        Ok(Self { grace: whole_grace.max(margin), whole_grace, margin })
+        let margin = (ttl / 10).clamp(MIN_MARGIN, Duration::from_millis(500));
+        let max_hold_grace = grace.unwrap_or(ttl / 4);
+        Ok(Self { grace: max_hold_grace.max(margin), max_hold_grace, margin })
     }
 
-    /// When to ask the command to stop, of a lock that is valid until then.
-    pub fn stop_at(&self, until: Moment) -> Moment {
-        until.saturating_sub(self.grace)
+    /// When to send the stop signal if the lock is valid until `valid_until`.
+    pub fn stop_at(&self, valid_until: Moment) -> Moment {
+        valid_until.saturating_sub(self.grace)
     }
 
-    /// How long a command has from the request to its end.
-    pub fn grace_to_end(&self) -> Duration {
+    /// The time between the stop signal and SIGKILL.
+    pub fn time_to_kill(&self) -> Duration {
         self.grace - self.margin
     }
 
-    /// When to kill a command that was asked at `asked`: after its grace, and before the end.
-    pub fn kill_at(&self, asked: Moment, until: Moment) -> Moment {
-        (asked + self.grace_to_end()).min(until.saturating_sub(self.margin))
+    /// When to send SIGKILL after a stop signal at `signalled_at`: at the end of the grace period, but at
+    /// least `margin` before expiry.
+    pub fn kill_at(&self, signalled_at: Moment, valid_until: Moment) -> Moment {
+        (signalled_at + self.time_to_kill()).min(valid_until.saturating_sub(self.margin))
     }
 
-    /// The same for a command that ran for too long, under a lock that is held.
-    pub fn kill_held_at(&self, asked: Moment, until: Moment) -> Moment {
-        (asked + self.whole_grace).min(until.saturating_sub(self.margin))
+    /// Like [`Self::kill_at`], for a command that reached `--max-hold` while the lock is still held.
+    pub fn kill_after_max_hold_at(&self, signalled_at: Moment, valid_until: Moment) -> Moment {
+        (signalled_at + self.max_hold_grace).min(valid_until.saturating_sub(self.margin))
     }
 
-    /// When the watchdog kills it, if the tool has not.
-    pub fn overdue_at(&self, until: Moment) -> Moment {
-        until.saturating_sub(self.margin / 2)
+    /// When the watchdog kills the command if `run` has not.
+    pub fn watchdog_deadline(&self, valid_until: Moment) -> Moment {
+        valid_until.saturating_sub(self.margin / 2)
     }
 }
 
@@ -93,34 +97,40 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Whatever is asked for, the command is asked, killed, and killed by the watchdog in this order, before the end.
+    /// For any TTL and grace the order is: stop signal, SIGKILL, watchdog, expiry.
     #[test]
-    fn everything_is_before_the_end_of_validity() {
+    fn all_deadlines_precede_expiry() {
         for ttl in [100, 300, 1_000, 10_000, 3_600_000] {
             for grace in [None, Some(Duration::ZERO), Some(ms(ttl) / 2)] {
                 let deadlines = Deadlines::new(ms(ttl), grace).unwrap();
-                let until = ms(1_000_000 + ttl);
-                let asked = deadlines.stop_at(until);
-                let killed = deadlines.kill_at(asked, until);
-                assert!(asked <= killed, "{ttl} {grace:?}");
-                assert!(deadlines.kill_held_at(asked, until) <= until - deadlines.margin);
-                assert!(killed < deadlines.overdue_at(until) && deadlines.overdue_at(until) < until);
+                let valid_until = ms(1_000_000 + ttl);
+                let signalled_at = deadlines.stop_at(valid_until);
+                let killed = deadlines.kill_at(signalled_at, valid_until);
+                assert!(signalled_at <= killed, "{ttl} {grace:?}");
+                assert!(
+                    deadlines.kill_after_max_hold_at(signalled_at, valid_until)
+                        <= valid_until - deadlines.margin
+                );
+                assert!(
+                    killed < deadlines.watchdog_deadline(valid_until)
+                        && deadlines.watchdog_deadline(valid_until) < valid_until
+                );
             }
         }
     }
 
-    /// A command that is asked early, because the nodes have forgotten it, gets its grace and no more.
+    /// A command that is signalled early, for example because its key was deleted, gets only the grace
+    /// period.
     #[test]
-    fn an_early_request_ends_early() {
+    fn early_stop_signal_brings_the_kill_forward() {
         let deadlines = Deadlines::new(ms(10_000), Some(ms(2_000))).unwrap();
         assert_eq!(deadlines.kill_at(ms(1_000), ms(9_000)), ms(2_500));
         assert_eq!(deadlines.kill_at(ms(8_900), ms(9_000)), ms(8_500));
     }
 
-    /// A grace that the first failed extension would use up is refused, and a TTL that leaves no time to kill; with the numbers
-    /// that were given, and no others.
+    /// The error quotes the values that the user gave, and no derived ones.
     #[test]
-    fn what_leaves_no_time_is_refused() {
+    fn short_ttl_and_long_grace_are_rejected() {
         let failure = Deadlines::new(ms(1_000), Some(ms(600))).unwrap_err();
         assert!(failure.what.contains("600ms") && failure.what.contains("1s"), "{failure:?}");
         for grace in [None, Some(Duration::ZERO), Some(ms(60))] {

@@ -1,11 +1,11 @@
-//! The command's processes: started in a group of their own, passed signals, killed to the last one.
+//! The command's process group: starting it, signalling it and killing all of its processes.
 //!
-//! On Linux the tool adopts what the command leaves behind (a *subreaper*). So it finds and ends processes that left the
-//! group, as daemons do. On other systems it reaches the group only.
+//! On Linux `run` becomes a *subreaper* and adopts the command's orphans, so it can also find and kill
+//! processes that left the group, such as daemons. On other systems it reaches only the group.
 //!
-//! Not all children of the tool are the command's: a shell that became the tool leaves it its own, and the first process of a
-//! container gets every orphan. In these cases the command's are known by a mark in their environment. If a process wrote over
-//! its environment, its age decides.
+//! Not every child of `run` belongs to the command: a shell that `exec`s it passes on its own children, and
+//! PID 1 of a container inherits every orphan. The command's processes are then identified by a marker in
+//! their environment or, if they have overwritten their environment, by their start time.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -20,63 +20,64 @@ use super::launch::Launch;
 use crate::config::RUN_MARKER;
 use crate::exit::Failure;
 
-/// How long killed processes may take to disappear: a process that waits for a disk does not end before.
-const GONE_WITHIN: Duration = Duration::from_secs(5);
+/// How long to wait for killed processes to exit. A process in uninterruptible sleep can outlast SIGKILL.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How the command ended.
+/// The command's exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    With(i32),
-    /// The number of a signal.
-    By(i32),
+    Code(i32),
+    /// Terminated by the signal with this number.
+    Signal(i32),
 }
 
 impl Ended {
-    /// The signal that ended it, if it was one with a name.
+    /// The terminating signal, unless it is a real-time signal, which [`Signal`] cannot represent.
     pub fn signal(self) -> Option<Signal> {
         match self {
-            Self::With(_) => None,
-            Self::By(signal) => Signal::try_from(signal).ok(),
+            Self::Code(_) => None,
+            Self::Signal(signal) => Signal::try_from(signal).ok(),
         }
     }
 
-    /// As a shell puts it.
+    /// The exit code as a shell reports it: 128 + n for signal n.
     pub fn code(self) -> u8 {
         let code = match self {
-            Self::With(code) => code & 0xff,
-            Self::By(signal) => signal + i32::from(crate::exit::SIGNALLED),
+            Self::Code(code) => code & 0xff,
+            Self::Signal(signal) => signal + i32::from(crate::exit::SIGNALLED),
         };
         u8::try_from(code).unwrap_or(u8::MAX)
     }
 }
 
-/// What became of the command since it was looked at last.
+/// A state change of the group leader, as reported by `wait`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Ended(Ended),
     Stopped(Signal),
 }
 
-/// The command and all that it started.
+/// The command and all of its descendants.
 pub struct Group {
     leader: Pid,
-    /// When the system started it; nothing once it has been fetched: who has its number then is another process.
-    pub began: Option<u64>,
-    /// The same, for good.
-    since: Option<u64>,
-    /// No process of the group is left: from then on its number may be another's.
+    /// The leader's start time. `None` once the leader has been reaped: any process with its PID is then
+    /// unrelated.
+    pub leader_start: Option<u64>,
+    /// The leader's start time, retained after it has been reaped. Older processes cannot be its descendants.
+    command_start: Option<u64>,
+    /// Latches once the group has no processes left, because its ID may be reused from then on.
     is_empty: Cell<bool>,
-    /// The mark of the command's processes, if this process has other children as well.
+    /// Identifies the command's processes. Only set if `run` may have unrelated children.
     mark: Option<String>,
-    /// A process of the tool's own, which is not the command's.
+    /// The watchdog is a child of `run` too, and must not be mistaken for part of the command.
     watchdog: Option<Pid>,
-    adopts: bool,
-    /// Whether the leader has ended.
+    is_subreaper: bool,
+    /// The leader's exit status, once it has been reaped.
     pub ended: Option<Ended>,
 }
 
-/// Adopts what the command leaves behind, from now on. Whether the system can.
-fn adopt() -> bool {
+/// Makes this process adopt its orphaned descendants. Returns false if the system does not support that.
+fn become_subreaper() -> bool {
     #[cfg(target_os = "linux")]
     return rustix::process::set_child_subreaper(Some(rustix::process::getpid())).is_ok();
     #[cfg(not(target_os = "linux"))]
@@ -84,35 +85,48 @@ fn adopt() -> bool {
 }
 
 impl Group {
-    /// Starts the process that becomes the command, in a group of its own.
+    /// Spawns the launcher in a new process group. The command itself starts with [`Launch::begin`].
     pub fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
         mark: &str,
         watchdog: Option<Pid>,
     ) -> Result<(Self, Launch), Failure> {
-        let adopts = adopt();
+        let is_subreaper = become_subreaper();
         let own = Pid::this();
-        let others = children(own).into_iter().any(|pid| Some(pid) != watchdog);
+        let has_other_children = children(own).into_iter().any(|pid| Some(pid) != watchdog);
         let (child, launch) = Launch::start(command, environment)?;
         let leader = Pid::from_raw(i32::try_from(child.id()).unwrap_or(i32::MAX));
-        let mark = (others || own.as_raw() == 1).then(|| mark.to_owned());
-        let (since, is_empty) = (start_time(leader), Cell::new(false));
-        Ok((Self { leader, began: since, since, is_empty, mark, watchdog, adopts, ended: None }, launch))
+        let mark = (has_other_children || own.as_raw() == 1).then(|| mark.to_owned());
+        let command_start = start_time(leader);
+        let is_empty = Cell::new(false);
+        Ok((
+            Self {
+                leader,
+                leader_start: command_start,
+                command_start,
+                is_empty,
+                mark,
+                watchdog,
+                is_subreaper,
+                ended: None,
+            },
+            launch,
+        ))
     }
 
-    /// The number of the group.
+    /// The process group ID.
     pub fn id(&self) -> Pid {
         self.leader
     }
 
-    /// A process of the tool's own that has not been fetched yet.
-    pub fn is_guarded(&self) -> bool {
+    /// Whether there is a watchdog that has not been reaped.
+    pub fn has_watchdog(&self) -> bool {
         self.watchdog.is_some()
     }
 
-    /// Names another one.
-    pub fn guard_by(&mut self, watchdog: Pid) {
+    /// Registers a replacement watchdog.
+    pub fn set_watchdog(&mut self, watchdog: Pid) {
         self.watchdog = Some(watchdog);
     }
 
@@ -123,23 +137,26 @@ impl Group {
         }
     }
 
-    /// Whether no process of the group is left. This is looked up at once when the leader has ended, and remembered. A stranger
-    /// that got the number may end and leave processes in a group of the same number.
+    /// Whether the group has no processes left.
+    ///
+    /// This is checked as soon as the leader is reaped, and the result is latched. Otherwise an unrelated
+    /// process could reuse the PID, exit, and leave behind a group with the same ID.
     pub fn is_empty(&self) -> bool {
-        if killpg(self.leader, None) == Err(Errno::ESRCH) || is_pid_reused(self.leader, self.began) {
+        if killpg(self.leader, None) == Err(Errno::ESRCH) || is_pid_reused(self.leader, self.leader_start) {
             self.is_empty.set(true);
         }
         self.is_empty.get()
     }
 
-    /// Sends a signal to what left the group, as daemons do.
+    /// Sends a signal to the adopted processes that have left the group.
     pub fn signal_daemons(&self, signal: Signal) {
         for pid in self.adopted().into_iter().filter(|pid| getpgid(Some(*pid)) != Ok(self.leader)) {
             let _ = kill(pid, signal);
         }
     }
 
-    /// Asks everybody to stop. Who is stopped by job control cannot hear it, and is let go on.
+    /// Sends the stop signal to all of the command's processes, followed by SIGCONT so that suspended ones
+    /// can handle it.
     pub fn request_stop(&self, signal: Signal) {
         for signal in [signal, Signal::SIGCONT] {
             self.signal(signal);
@@ -147,11 +164,11 @@ impl Group {
         }
     }
 
-    /// Fetches what has happened to children, and reports what became of the command.
+    /// Reaps all exited children without blocking, and returns the leader's state changes.
     pub fn reap(&mut self) -> Vec<Change> {
         let mut changes = Vec::new();
         loop {
-            // This takes signals as numbers: those for real time have no name.
+            // rustix reports signals as numbers, which also covers real-time signals.
             let (pid, status) = match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
                 Ok(Some((pid, status))) => (Pid::from_raw(pid.as_raw_nonzero().get()), status),
                 Err(rustix::io::Errno::INTR) => continue,
@@ -167,71 +184,76 @@ impl Group {
                 changes.extend(Signal::try_from(signal).map(Change::Stopped));
                 continue;
             }
-            let by = status.terminating_signal().map(Ended::By);
-            let Some(ended) = by.or(status.exit_status().map(Ended::With)) else { continue };
+            let by = status.terminating_signal().map(Ended::Signal);
+            let Some(ended) = by.or(status.exit_status().map(Ended::Code)) else { continue };
             self.ended = Some(ended);
-            self.began = None;
+            self.leader_start = None;
             let _ = self.is_empty();
             changes.push(Change::Ended(ended));
         }
     }
 
-    /// Whether anything of the command is left, as far as it can be seen.
-    pub fn is_left(&self) -> bool {
-        let group = !self.is_empty() && (killpg(self.leader, None).is_ok() || self.is_out_of_reach());
+    /// Whether any process of the command is known to be still alive.
+    pub fn has_survivors(&self) -> bool {
+        let group = !self.is_empty() && (killpg(self.leader, None).is_ok() || self.is_owned_by_other_user());
         self.ended.is_none() || group || !self.adopted().is_empty()
     }
 
-    /// Whether the whole group belongs to another user, so that no signal reaches it.
-    pub fn is_out_of_reach(&self) -> bool {
+    /// Whether every process in the group belongs to another user, so that it cannot be signalled.
+    pub fn is_owned_by_other_user(&self) -> bool {
         cfg!(target_os = "linux") && !self.is_empty() && killpg(self.leader, None) == Err(Errno::EPERM)
     }
 
-    /// Kills everything. Whether all are gone; a process that hangs in the kernel is not waited for without end.
+    /// Kills all of the command's processes. Returns false if some cannot be signalled or are still there
+    /// after [`KILL_TIMEOUT`].
     ///
-    /// Blocks this thread, on purpose: nothing is more urgent.
+    /// This blocks the thread on purpose: nothing else is more urgent.
     pub fn kill(&mut self) -> bool {
         let started = Instant::now();
         loop {
             self.signal(Signal::SIGKILL);
-            // The children of dead processes come to this one, and no other process can reap them. So none of these numbers
-            // can have passed to a stranger.
+            // Orphans are reparented to this process and only it can reap them, so none of these PIDs can
+            // have been reused.
             for pid in self.adopted() {
                 let _ = kill(pid, Signal::SIGKILL);
             }
             self.reap();
-            if !self.is_left() {
+            if !self.has_survivors() {
                 return true;
             }
-            if self.is_out_of_reach() {
+            if self.is_owned_by_other_user() {
                 return false;
             }
-            if started.elapsed() > GONE_WITHIN {
+            if started.elapsed() > KILL_TIMEOUT {
                 return false;
             }
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 
-    /// The children of this process that are the command's: itself, and what it left behind.
+    /// The children of this process that belong to the command: the leader and adopted orphans.
     fn adopted(&self) -> Vec<Pid> {
-        if !self.adopts {
+        if !self.is_subreaper {
             return Vec::new();
         }
-        let ours = |pid: &Pid| match &self.mark {
+        let belongs_to_command = |pid: &Pid| match &self.mark {
             Some(mark) => {
                 *pid == self.leader && self.ended.is_none()
-                    || carries(*pid, mark)
-                    || has_no_mark_left(*pid) && start_time(*pid) >= self.since
+                    || has_mark(*pid, mark)
+                    || has_overwritten_environment(*pid) && start_time(*pid) >= self.command_start
             }
             None => true,
         };
-        children(Pid::this()).into_iter().filter(|pid| Some(*pid) != self.watchdog && ours(pid)).collect()
+        children(Pid::this())
+            .into_iter()
+            .filter(|pid| Some(*pid) != self.watchdog && belongs_to_command(pid))
+            .collect()
     }
 }
 
-/// Whether a process, not yet fetched by its parent, has this mark in its environment. One that has ended has none.
-fn carries(pid: Pid, mark: &str) -> bool {
+/// Whether `mark` is in the environment of the process. Always false for a zombie, whose environment is
+/// empty.
+fn has_mark(pid: Pid, mark: &str) -> bool {
     let environment = environment(pid);
     let marks = environment
         .split(|byte| *byte == 0)
@@ -239,50 +261,52 @@ fn carries(pid: Pid, mark: &str) -> bool {
     marks.flat_map(|marks| marks.split(|byte| *byte == b',')).any(|found| found == mark.as_bytes())
 }
 
-/// Whether a process wrote over its whole environment, as some programs do that change their title.
-fn has_no_mark_left(pid: Pid) -> bool {
+/// Whether the process has overwritten its whole environment, as some programs do to set their title.
+fn has_overwritten_environment(pid: Pid) -> bool {
     let environment = environment(pid);
     !environment.is_empty() && !environment.contains(&b'=')
 }
 
-/// What the system shows of a process's environment.
+/// The raw contents of `/proc/<pid>/environ`, or nothing if it cannot be read.
 fn environment(pid: Pid) -> Vec<u8> {
     std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default()
 }
 
-/// Processes with a mark that left their group. Only Linux shows them.
+/// Processes that have the command's marker but have left its group. They can only be found on Linux.
 #[cfg(target_os = "linux")]
-pub struct Marked(Vec<Held>);
+pub struct Marked(Vec<ProcessHandle>);
 
-/// A process whose number may pass to a stranger.
+/// A reference to a process that is safe against PID reuse.
 #[cfg(target_os = "linux")]
-struct Held {
+struct ProcessHandle {
     pid: Pid,
-    began: Option<u64>,
-    /// Surely the process itself. Linux before 5.3 has no such thing, and some containers forbid it.
-    process: Option<std::os::fd::OwnedFd>,
+    started: Option<u64>,
+    /// Unavailable before Linux 5.3 and in some containers. The start time identifies the process then.
+    pidfd: Option<std::os::fd::OwnedFd>,
 }
 
 #[cfg(target_os = "linux")]
 impl Marked {
-    /// Looks at all processes, which takes some milliseconds.
+    /// Scans all processes, which takes a few milliseconds.
     pub fn find(mark: &str, group: Pid) -> Self {
-        let has_left = |pid: &Pid| carries(*pid, mark) && getpgid(Some(*pid)) != Ok(group);
-        let held = |pid: Pid| {
-            let held = Held::new(pid);
-            // Only what has been held since before this look is surely the one.
-            carries(pid, mark).then_some(held)
+        let has_left = |pid: &Pid| has_mark(*pid, mark) && getpgid(Some(*pid)) != Ok(group);
+        let handle = |pid: Pid| {
+            let handle = ProcessHandle::new(pid);
+            // Check again after opening the handle, since the PID may have been reused in between.
+            has_mark(pid, mark).then_some(handle)
         };
-        Self(processes().filter(has_left).filter_map(held).collect())
+        Self(processes().filter(has_left).filter_map(handle).collect())
     }
 
-    /// Kills them, and adds them to those that were killed. Whether there were others than these: one that was killed does
-    /// nothing more, but is there until the system has time for its end.
+    /// Kills the processes that are not yet in `killed`, adds them to it, and returns whether there were any.
+    ///
+    /// A killed process runs no more code, but stays visible until the kernel has torn it down, so it must
+    /// not be counted twice.
     pub fn kill(&self, killed: &mut Vec<Pid>) -> bool {
         let before = killed.len();
-        for held in &self.0 {
-            if !killed.contains(&held.pid) && held.kill() {
-                killed.push(held.pid);
+        for handle in &self.0 {
+            if !killed.contains(&handle.pid) && handle.kill() {
+                killed.push(handle.pid);
             }
         }
         killed.len() > before
@@ -290,22 +314,20 @@ impl Marked {
 }
 
 #[cfg(target_os = "linux")]
-impl Held {
+impl ProcessHandle {
     fn new(pid: Pid) -> Self {
         use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
         let number = Pid::from_raw(pid.as_raw());
-        let process = number.and_then(|number| pidfd_open(number, PidfdFlags::empty()).ok());
-        Self { pid, began: start_time(pid), process }
+        let pidfd = number.and_then(|number| pidfd_open(number, PidfdFlags::empty()).ok());
+        Self { pid, started: start_time(pid), pidfd }
     }
 
-    /// Whether it was there.
+    /// Sends SIGKILL, and returns whether the process still existed.
     fn kill(&self) -> bool {
-        match &self.process {
-            Some(process) => {
-                rustix::process::pidfd_send_signal(process, rustix::process::Signal::KILL).is_ok()
-            }
-            None => !is_pid_reused(self.pid, self.began) && kill(self.pid, Signal::SIGKILL).is_ok(),
+        match &self.pidfd {
+            Some(pidfd) => rustix::process::pidfd_send_signal(pidfd, rustix::process::Signal::KILL).is_ok(),
+            None => !is_pid_reused(self.pid, self.started) && kill(self.pid, Signal::SIGKILL).is_ok(),
         }
     }
 }
@@ -324,39 +346,38 @@ impl Marked {
     }
 }
 
-/// Whether the number of a process that was started at `began` belongs to another one now; of one that has been fetched, if
-/// `began` is nothing. The system does not give the number away while a process of the group is left.
-pub fn is_pid_reused(pid: Pid, began: Option<u64>) -> bool {
+/// Whether `pid` now belongs to a process other than the one that started at `started`. Pass `None` if
+/// the original has been reaped. The kernel does not reuse a PID while a process group with that ID exists.
+pub fn is_pid_reused(pid: Pid, started: Option<u64>) -> bool {
     let now = start_time(pid);
-    now.is_some() && now != began
+    now.is_some() && now != started
 }
 
-/// When the system started a process, in its own ticks; nothing if there is none, or if the system does not tell.
+/// The start time of a process in clock ticks since boot. `None` if the process or `/proc` does not exist.
 pub fn start_time(pid: Pid) -> Option<u64> {
     stat(pid, 19)?.parse().ok()
 }
 
-/// The children of a process.
 fn children(of: Pid) -> Vec<Pid> {
     processes().filter(|pid| parent(*pid) == Some(of)).collect()
 }
 
-/// All processes that the system shows.
+/// All PIDs listed in `/proc`.
 fn processes() -> impl Iterator<Item = Pid> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw)
 }
 
-/// The parent of a process. Its own name stands in brackets and may hold anything, so what follows the last one is read.
 pub fn parent(pid: Pid) -> Option<Pid> {
     stat(pid, 1)?.parse().ok().map(Pid::from_raw)
 }
 
-/// What the system tells of a process, at this place behind its name.
-fn stat(pid: Pid, place: usize) -> Option<String> {
+/// Returns a field of `/proc/<pid>/stat`, counting from the one after the process name. The name may itself
+/// contain spaces and parentheses, so parsing starts at the last `)`.
+fn stat(pid: Pid, index: usize) -> Option<String> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = stat.rsplit_once(')')?;
-    rest.split_whitespace().nth(place).map(str::to_owned)
+    rest.split_whitespace().nth(index).map(str::to_owned)
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -366,8 +387,8 @@ mod tests {
 
     use super::*;
 
-    /// A process in a group of its own that ends by itself in a minute.
-    fn stranger() -> std::process::Child {
+    /// Spawns a process in its own group. It exits after a minute if the test fails to kill it.
+    fn unrelated() -> std::process::Child {
         Command::new("sleep").arg("60").process_group(0).spawn().expect("a process")
     }
 
@@ -375,58 +396,73 @@ mod tests {
         Pid::from_raw(i32::try_from(child.id()).expect("a process id"))
     }
 
-    /// Invariant: a group whose number has passed to a stranger is gone, and the stranger gets no signal.
+    /// Invariant: a group whose ID has been reused counts as empty, and the unrelated process gets no signal.
     #[test]
-    fn a_number_that_passed_to_a_stranger_is_left_alone() {
-        let mut stranger = stranger();
-        let leader = id(&stranger);
-        let (began, mark, watchdog) = (Some(1), Some("none".to_owned()), None);
-        let since = began;
-        let (is_empty, ended) = (Cell::new(false), Some(Ended::With(0)));
-        let group = Group { leader, began, since, is_empty, mark, watchdog, adopts: true, ended };
-        assert!(is_pid_reused(leader, group.began) && !is_pid_reused(leader, start_time(leader)));
-        assert!(!group.is_left());
+    fn reused_group_id_is_not_signalled() {
+        let mut unrelated = unrelated();
+        let leader = id(&unrelated);
+        let leader_start = Some(1);
+        let mark = Some("none".to_owned());
+        let watchdog = None;
+        let command_start = leader_start;
+        let is_empty = Cell::new(false);
+        let ended = Some(Ended::Code(0));
+        let group = Group {
+            leader,
+            leader_start,
+            command_start,
+            is_empty,
+            mark,
+            watchdog,
+            is_subreaper: true,
+            ended,
+        };
+        assert!(is_pid_reused(leader, group.leader_start) && !is_pid_reused(leader, start_time(leader)));
+        assert!(!group.has_survivors());
         group.request_stop(Signal::SIGTERM);
         group.signal(Signal::SIGKILL);
         std::thread::sleep(Duration::from_millis(50));
-        assert!(matches!(stranger.try_wait(), Ok(None)), "it was killed");
-        stranger.kill().expect("a process");
-        stranger.wait().expect("a process");
+        assert!(matches!(unrelated.try_wait(), Ok(None)), "it was killed");
+        unrelated.kill().expect("a process");
+        unrelated.wait().expect("a process");
     }
 
-    /// Invariant: if the system gives no hold on a process, its number and its beginning name it.
+    /// Invariant: without a pidfd, a process is killed only if its start time matches.
     #[test]
-    fn without_a_hold_no_stranger_is_killed() {
-        let mut marked = stranger();
+    fn reused_pid_is_not_killed_without_a_pidfd() {
+        let mut marked = unrelated();
         let pid = id(&marked);
-        let kill = |began| Marked(vec![Held { pid, began, process: None }]).kill(&mut Vec::new());
+        let kill = |started| Marked(vec![ProcessHandle { pid, started, pidfd: None }]).kill(&mut Vec::new());
         assert!(!kill(None) && !kill(Some(1)));
         assert!(matches!(marked.try_wait(), Ok(None)), "it was killed");
         assert!(kill(start_time(pid)));
         marked.wait().expect("a process");
     }
 
-    /// A mark is found among others, whole, and what carries it is killed.
+    /// A marker matches only a complete entry of the comma-separated list, and a matching process is killed
+    /// once.
     #[test]
-    fn marks_are_whole_values() {
+    fn marker_matches_only_complete_entries() {
         let mut marked =
             Command::new("sleep").arg("60").env(RUN_MARKER, "xyz,abcd").spawn().expect("a process");
         let pid = id(&marked);
-        let soon = |wanted: bool| {
+        let wait_for_mark = |wanted: bool| {
             let started = Instant::now();
-            while carries(pid, "abcd") != wanted {
+            while has_mark(pid, "abcd") != wanted {
                 assert!(started.elapsed() < Duration::from_secs(5), "not {wanted}");
                 std::thread::sleep(Duration::from_millis(1));
             }
         };
-        soon(true);
-        assert!(!carries(pid, "abc") && !carries(pid, "abcde") && !carries(Pid::from_raw(i32::MAX), "abcd"));
+        wait_for_mark(true);
+        assert!(
+            !has_mark(pid, "abc") && !has_mark(pid, "abcde") && !has_mark(Pid::from_raw(i32::MAX), "abcd")
+        );
         let mut killed = Vec::new();
         let mut kill = |mark, group| Marked::find(mark, group).kill(&mut killed);
         assert!(!kill("abc", pid) && !kill("abcd", getpgid(Some(pid)).expect("it is there")));
         assert!(kill("abcd", Pid::from_raw(1)) && !kill("abcd", Pid::from_raw(1)));
-        // It has ended, and was not fetched.
-        soon(false);
+        // The process is now a zombie.
+        wait_for_mark(false);
         marked.wait().expect("a process");
     }
 }

@@ -1,10 +1,11 @@
-//! The command's process, before it is the command.
+//! The launcher: a child process that waits for a go-ahead and then `exec`s the command.
 //!
-//! To load a program may take seconds: from a disk that sleeps, over a network, past a scanner. So the process is there
-//! before the command. The lock is extended meanwhile, and tool and watchdog can end the process at any moment.
+//! Loading a program can take seconds, for example from a sleeping disk, over a network or through a virus
+//! scanner. Spawning the launcher first gives `run` and the watchdog a PID to kill during that time, and lets
+//! renewal continue.
 //!
-//! Its standard input is a socket. The command's input comes through it, and is the permission to begin. The socket closes
-//! when the command begins. If the command cannot begin, the system's reason comes back.
+//! The launcher's stdin is a socket. The go-ahead is a message that passes the command's real stdin. The
+//! socket closes on a successful `exec`; otherwise the launcher sends back the `errno`.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
@@ -25,17 +26,18 @@ use rustix::net::{
 use crate::exit::{Failure, NOT_FOUND, NOT_RUN, SYSTEM};
 use crate::signals::startup;
 
-/// The first argument of the program that makes it such a process.
+/// The first argument that makes this executable run as the launcher.
 pub const NAME: &str = "launch";
 
-/// The tool's way to the process.
+/// The handle through which `run` controls the launcher.
 pub struct Launch {
     socket: UnixStream,
     program: OsString,
 }
 
 impl Launch {
-    /// Starts the process, in a group of its own.
+    /// Spawns the launcher in a new process group. A variable whose value is `None` is removed from its
+    /// environment.
     pub fn start(
         command: &[OsString],
         environment: &[(&str, Option<String>)],
@@ -43,37 +45,38 @@ impl Launch {
         let Some(program) = command.first() else {
             return Err(Failure::usage("no command is given").next("put it after `--`"));
         };
-        let mut starting = self_command();
-        starting.arg(NAME).args(command).process_group(0);
+        let mut launcher = self_command();
+        launcher.arg(NAME).args(command).process_group(0);
         for (name, value) in environment {
             match value {
-                Some(value) => starting.env(name, value),
-                // One that comes from another lock would be taken for this one's.
-                None => starting.env_remove(name),
+                Some(value) => launcher.env(name, value),
+                // A value inherited from an enclosing `run` would be mistaken for this lock's.
+                None => launcher.env_remove(name),
             };
         }
-        let started = UnixStream::pair().and_then(|(socket, its)| {
-            let child = starting.stdin(OwnedFd::from(its)).spawn()?;
+        let started = UnixStream::pair().and_then(|(socket, child_socket)| {
+            let child = launcher.stdin(OwnedFd::from(child_socket)).spawn()?;
             Ok((child, Self { socket, program: program.clone() }))
         });
         started.map_err(|error| not_run(program, &error))
     }
 
-    /// Lets the command begin.
+    /// Passes stdin to the launcher, which makes it execute the command.
     pub fn begin(&self) {
-        let (input, mut space) = (io::stdin(), [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))]);
+        let input = io::stdin();
+        let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
         let inputs = [input.as_fd()];
         let mut message = SendAncillaryBuffer::new(&mut space);
         message.push(SendAncillaryMessage::ScmRights(&inputs));
-        // It fails if the process was ended, which the tool notices anyway.
+        // This fails if the launcher has died, which the supervisor learns from SIGCHLD.
         let _ = sendmsg(&self.socket, &[IoSlice::new(b"!")], &mut message, SendFlags::empty());
     }
 
-    /// Why the command did not begin, if that is why its process has ended.
+    /// The error from `exec`, if it failed. Call this after the process has exited.
     pub fn failure(&mut self) -> Option<Failure> {
-        let mut number = [0; 4];
-        self.socket.read_exact(&mut number).ok()?;
-        Some(not_run(&self.program, &io::Error::from_raw_os_error(i32::from_ne_bytes(number))))
+        let mut errno = [0; 4];
+        self.socket.read_exact(&mut errno).ok()?;
+        Some(not_run(&self.program, &io::Error::from_raw_os_error(i32::from_ne_bytes(errno))))
     }
 }
 
@@ -94,27 +97,27 @@ fn not_run(program: &OsStr, error: &io::Error) -> Failure {
     Failure::new(code, "not_run", format!("{} cannot be run: {error}", program.to_string_lossy())).next(next)
 }
 
-/// Waits for the permission, and becomes the command. Returns if there is none, or if the command cannot begin.
+/// The launcher's main function. Returns only if no go-ahead arrives or `exec` fails.
 pub fn launch() -> u8 {
-    // The command should find blocked what the tool found blocked.
+    // The command must inherit the signal mask that `run` was started with.
     startup::unblock();
-    let _ = become_command();
+    let _ = exec_command();
     NOT_RUN
 }
 
-fn become_command() -> io::Result<()> {
+fn exec_command() -> io::Result<()> {
     let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    // Without the tool there is no lock.
-    let Some(input) = receive(&socket)? else { return Ok(()) };
+    // If `run` has died, nothing renews the lock, so the command must not start.
+    let Some(input) = receive_stdin(&socket)? else { return Ok(()) };
     rustix::stdio::dup2_stdin(&input)?;
     drop(input);
-    let mut words = std::env::args_os().skip(2);
-    let error = Command::new(words.next().unwrap_or_default()).args(words).exec();
+    let mut argv = std::env::args_os().skip(2);
+    let error = Command::new(argv.next().unwrap_or_default()).args(argv).exec();
     socket.write_all(&error.raw_os_error().unwrap_or_default().to_ne_bytes())
 }
 
-/// The command's input; nothing if the other end has closed.
-fn receive(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
+/// Receives the command's stdin. Returns `None` if the socket was closed instead.
+fn receive_stdin(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
     let mut message = RecvAncillaryBuffer::new(&mut space);
     recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut message, RecvFlags::empty())?;
@@ -125,10 +128,11 @@ fn receive(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
     Ok(received)
 }
 
-/// This program, to be started once more. After an upgrade its path leads nowhere, and the system still has the program.
+/// Returns a `Command` that runs this executable again. If an upgrade has removed the file, `/proc/self/exe`
+/// still refers to it.
 pub fn self_command() -> Command {
     let paths = [std::env::current_exe().ok(), Some("/proc/self/exe".into())];
     let found = paths.into_iter().flatten().find(|path| path.exists());
-    // Without /proc, as it was called.
+    // Without /proc, fall back to argv[0].
     Command::new(found.or_else(|| std::env::args_os().next().map(PathBuf::from)).unwrap_or_default())
 }

@@ -30,13 +30,13 @@ use crate::output::{Output, stderr};
 use crate::runtime::start_runtime;
 use crate::signals::ctrl_c;
 
-/// How long the tool waits at its end for what is still to be released; the TTL frees the rest.
+/// How long to wait at exit for pending releases. Whatever remains expires with its TTL.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the command may wait for what the tool has said before it.
+/// How long the command's start may be delayed to flush earlier messages.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// After so long a wait it is said what is waited for.
+/// How long to wait for the lock before reporting who holds it.
 const ANNOUNCE_WAIT_AFTER: Duration = Duration::from_secs(1);
 
 pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
@@ -46,7 +46,7 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     let ttl = args.ttl.or(config.ttl).unwrap_or(TTL);
     let deadlines = Deadlines::new(ttl, args.grace)?;
     let runtime = start_runtime(tokio::runtime::Builder::new_current_thread())?;
-    // It comes up while the nodes are asked.
+    // Start the watchdog early, so that its startup overlaps with the acquisition.
     let watchdog = Watchdog::start();
     let began = Instant::now();
     let job = Job {
@@ -62,7 +62,7 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     };
     job.warn_of_suspect_flags();
     let code = runtime.block_on(job.run(watchdog));
-    // A name that is still being looked up would be waited for.
+    // A normal shutdown would block on a DNS lookup that is still in progress.
     runtime.shutdown_background();
     if let Some(path) = &args.metrics {
         write_metrics(&job, path, &code, began.elapsed());
@@ -70,16 +70,17 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     code
 }
 
-/// What the program does as a helper of `run`, which starts it with such a first argument; nothing if it is none.
+/// Runs the watchdog or the launcher if `name`, the first program argument, selects one, and returns its exit
+/// code.
 pub fn run_helper(name: &OsStr) -> Option<u8> {
     match name.to_str()? {
-        watchdog::NAME => Some(watchdog::guard()),
+        watchdog::NAME => Some(watchdog::run()),
         launch::NAME => Some(launch::launch()),
         _ => None,
     }
 }
 
-/// What ends before the command has begun.
+/// Why `run` ended before the command started.
 enum Stopped {
     By(Signal),
     Failed(Failure),
@@ -102,13 +103,14 @@ impl Job<'_> {
                 return Ok(exit::OK);
             }
             Err(stopped) => {
-                // What was set meanwhile is taken back.
+                // Remove any keys that the interrupted acquisition has set.
                 redlock.close(CLOSE_TIMEOUT).await;
                 return self.stopped(stopped);
             }
         };
         let token = guard.named(&self.config.prefix, &self.args.key).fencing_token().map(u64::from);
-        let (valid, after) = (guard.remaining(), began.elapsed());
+        let valid = guard.remaining();
+        let after = began.elapsed();
         self.waited.set(Some(after));
         let fenced = token.map_or_else(String::new, |token| format!(", fencing token {token}"));
         self.progress(
@@ -133,13 +135,13 @@ impl Job<'_> {
         tokio::select! {
             biased;
             _ = redlock.close(CLOSE_TIMEOUT) => {}
-            // The release is on its way. A second signal ends the wait for its answers.
-            _ = signals.next_end() => {}
+            // The release has been sent. Another termination signal cancels the wait for the replies.
+            _ = signals.next_termination() => {}
         }
         code
     }
 
-    /// The lock. Says what it waits for, if that takes long.
+    /// Acquires the lock, and reports its holder if the wait is long.
     async fn acquire(&self, redlock: &Redlock, wait: Wait, began: Instant) -> Result<Option<Lock>, Failure> {
         for key in self.args.keys() {
             refuse_nested(redlock, key, self.args.access()).await?;
@@ -150,14 +152,14 @@ impl Job<'_> {
             acquired = &mut acquiring => return acquired,
             () = tokio::time::sleep(ANNOUNCE_WAIT_AFTER) => {}
         }
-        let told = async {
+        let announcing = async {
             self.announce_wait(redlock).await;
             std::future::pending().await
         };
         tokio::select! {
             biased;
             acquired = acquiring => acquired,
-            () = told => Err(AcquireError::Closed.into()),
+            () = announcing => Err(AcquireError::Closed.into()),
         }
     }
 
@@ -192,14 +194,14 @@ impl Job<'_> {
             ("REDQUORUM_SLOT", guard.slot().map(|slot| slot.to_string())),
             (RUN_MARKER, Some(marks.join(","))),
         ];
-        // Addresses hold passwords.
+        // Node URLs may contain passwords.
         let nodes = ["REDQUORUM_NODES", "REDQUORUM_NEXT_NODES"].map(|name| (name, None));
         let nodes = nodes.into_iter().filter(|_| !self.args.pass_nodes);
         let period = self.period.iter().map(|period| ("REDQUORUM_PERIOD", Some(period.id.clone())));
         let reader =
             self.args.shared.then(|| (READERS_MARKER, Some(readers_marker(redlock, &self.args.key))));
         let environment: Vec<_> = environment.into_iter().chain(nodes).chain(period).chain(reader).collect();
-        // What was said so far should stand before what the command says.
+        // Earlier messages should appear before the command's output.
         stderr::flush(FLUSH_TIMEOUT);
         let mut terminal = Terminal::open();
         let pid = watchdog.as_ref().map(Watchdog::pid);
@@ -210,25 +212,25 @@ impl Job<'_> {
             }
         };
         if let Some(terminal) = &mut terminal {
-            terminal.lend_if_whole(group.id());
+            terminal.lend_unless_piped(group.id());
         }
         let target = Target {
             group: group.id().as_raw(),
-            began: group.began,
+            leader_start: group.leader_start,
             mark,
             signal: self.signal as i32,
-            grace: self.deadlines.grace_to_end(),
+            grace: self.deadlines.time_to_kill(),
             key: self.output.json.then(|| self.args.key.clone()),
         };
         if let Some(watchdog) = &mut watchdog {
-            watchdog.guard(&target);
+            watchdog.set_target(&target);
         }
         let supervisor =
             supervisor::Supervisor::new(self, &guard, target, &mut group, &mut watchdog, &mut terminal);
-        let watched = supervisor.run(&launch, signals).await;
+        let outcome = supervisor.run(&launch, signals).await;
         drop(terminal);
         let ended = group.ended.map_or(exit::SYSTEM, group::Ended::code);
-        match watched {
+        match outcome {
             supervisor::End::Finished => match launch.failure() {
                 Some(failure) => Err(not_run(guard, failure).await),
                 None => self.release(guard, ended, &group, signals).await,
@@ -242,7 +244,7 @@ impl Job<'_> {
                     let _ = guard.release().await;
                     return Err(failure);
                 }
-                // Takes back what is left on the nodes, whatever they answer.
+                // Dropping the guard removes the remaining keys without waiting for replies.
                 drop(guard);
                 Err(failure)
             }
@@ -261,7 +263,7 @@ impl Job<'_> {
         group: &Group,
         signals: &mut Signals,
     ) -> Result<u8, Failure> {
-        if group.is_left() {
+        if group.has_survivors() {
             let text = "the command has ended, but processes that it started continue without the lock (--wait-for-all keeps it)";
             self.event(Event::Left, text);
         }
@@ -275,8 +277,8 @@ impl Job<'_> {
         let released = tokio::select! {
             biased;
             released = finished => released,
-            // It has been handed to the nodes, and the command has ended: its code stands.
-            _ = signals.next_end() => Ok(()),
+            // The release has been sent and the command has exited, so keep its exit code.
+            _ = signals.next_termination() => Ok(()),
         };
         let fate = if self.args.hold_at_least.is_some() { "is free within its TTL" } else { "is released" };
         self.progress(
@@ -306,7 +308,7 @@ impl Job<'_> {
     fn stopped(&self, stopped: Stopped) -> Result<u8, Failure> {
         match stopped {
             Stopped::By(signal) => {
-                ctrl_c::ended_work(signal);
+                ctrl_c::record_interruption(signal);
                 self.report_stopped(signal);
                 Ok(exit::SIGNALLED.saturating_add(signal as u8))
             }
@@ -318,21 +320,21 @@ impl Job<'_> {
     }
 }
 
-/// Releases the lock of a command that could not be started. It does not matter how the release ends.
+/// Releases the lock after the command failed to start. A release error is ignored in favour of `failure`.
 async fn not_run(guard: Lock, failure: Failure) -> Failure {
     guard.mark_failed("could not be run").await;
     let _ = guard.release().await;
     failure
 }
 
-/// Does something unless a signal asks to end before it is done.
+/// Awaits `future`, unless a termination signal arrives first.
 async fn until_signal<T, E: Into<Failure>>(
     signals: &mut Signals,
     future: impl Future<Output = Result<T, E>>,
 ) -> Result<T, Stopped> {
     tokio::select! {
         biased;
-        signal = signals.next_end() => Err(Stopped::By(signal)),
+        signal = signals.next_termination() => Err(Stopped::By(signal)),
         done = future => done.map_err(|error| Stopped::Failed(error.into())),
     }
 }

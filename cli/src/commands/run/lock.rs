@@ -1,4 +1,4 @@
-//! Which kind of lock the flags of `run` ask for, and its guard.
+//! The kinds of lock that `run` can acquire, behind one guard type.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::config::duration::Wait;
 use crate::exit::{self, Failure};
 use crate::output::json::Event;
 
-/// The lock that a command runs under.
+/// The guard that is held while the command runs.
 pub enum Lock {
     Exclusive(LockGuard),
     All(MultiLockGuard),
@@ -27,7 +27,8 @@ pub enum Lock {
 }
 
 impl Lock {
-    /// Acquires it. `None` if the job's period is already done.
+    /// Acquires the kind of lock that the flags select. Returns `None` if the job has already succeeded in
+    /// this period.
     pub async fn acquire(
         redlock: &Redlock,
         job: &Job<'_>,
@@ -54,7 +55,8 @@ impl Lock {
         wait: Wait,
         began: Instant,
     ) -> Result<Option<Self>, Failure> {
-        let (key, options) = (&args.key, Options { args, wait, began });
+        let key = &args.key;
+        let options = Options { args, wait, began };
         let acquired: Result<_, AcquireError> = if let Some(period) = &job.period {
             let request = job.once_per(redlock, period, options.apply(redlock.lock(key))).await;
             match request.clone().begin().await {
@@ -108,13 +110,13 @@ impl Lock {
         }
     }
 
-    /// The lock of one of the keys on the command line, or else the only one.
+    /// Returns the guard for the key `name`, or the first guard if none matches, as for a permit.
     pub fn named(&self, prefix: &str, name: &str) -> &LockGuard {
         let key = [prefix, name].concat();
         self.locks().iter().find(|lock| *lock.key() == *key).unwrap_or(&self.locks()[0])
     }
 
-    /// Notes in a job's history why its attempt failed.
+    /// Records the reason for a failed attempt in the job's history. Does nothing for other kinds of lock.
     pub async fn mark_failed(&self, reason: &str) {
         if let Self::Once(guard) = self {
             guard.mark_failed(reason).await;
@@ -129,7 +131,7 @@ impl Lock {
         self.locks().iter().map(LockGuard::remaining).min().unwrap_or_default()
     }
 
-    /// `reason`, followed by why an extension has failed if that is known.
+    /// Returns `reason`, followed by the cause of the last failed extension if there is one.
     pub fn with_cause(&self, reason: &str) -> String {
         let cause = self.locks().iter().find_map(LockGuard::extension_failure);
         cause.map_or_else(|| reason.to_owned(), |cause| format!("{reason}: {cause}"))

@@ -1,4 +1,4 @@
-//! What `run` says about other users of its lock's name.
+//! Messages of `run` about other users of the same key.
 
 use futures::future::join_all;
 use redquorum::Redlock;
@@ -10,7 +10,7 @@ use crate::client::permits::Permits;
 use crate::output::json::Event;
 
 impl Job<'_> {
-    /// Says which lock is in the way.
+    /// Reports who holds the lock that this run is waiting for.
     pub async fn announce_wait(&self, redlock: &Redlock) {
         if self.args.permits.is_some() {
             let Ok(permits) = Permits::fetch(redlock, &self.args.key).await else { return };
@@ -21,14 +21,16 @@ impl Job<'_> {
             return self.event(Event::Waiting { state, holder, waiting: permits.waiting() }, &text);
         }
         let views = join_all(self.args.keys().map(|key| LockView::fetch(redlock, key))).await;
-        // Of several keys, this process may hold some itself. It waits in the queue of the next one.
+        // With several keys, this process may already hold some. The key it is waiting for has a non-empty
+        // queue.
         let views = self.args.keys().zip(views).filter_map(|(key, view)| Some((key, view.ok()?)));
         let Some((key, found)) =
             views.max_by_key(|(_, view)| (view.waiting() > 0, view.state() != State::Free))
         else {
             return;
         };
-        let (state, holder) = (found.state().name(), found.value().map(str::to_owned));
+        let state = found.state().name();
+        let holder = found.value().map(str::to_owned);
         let text = match found.details().metadata == Some(identity(self.args.reason.as_deref())) {
             true if self.period.is_some() => {
                 format!(

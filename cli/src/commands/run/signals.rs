@@ -1,6 +1,6 @@
-//! The signals that the tool gets, one after the other.
+//! The signals that `run` receives, merged into one stream.
 //!
-//! Signals that were ignored when the tool was started (`nohup`, a background job) stay ignored.
+//! Signals that were ignored at startup (`nohup`, a background job) stay ignored.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 use crate::exit::Failure;
 use crate::signals::startup;
 
-/// What is passed on to the command.
-const PASSED_ON: [Signal; 9] = [
+/// The signals that are forwarded to the command.
+const FORWARDED: [Signal; 9] = [
     Signal::SIGHUP,
     Signal::SIGINT,
     Signal::SIGQUIT,
@@ -25,23 +25,24 @@ const PASSED_ON: [Signal; 9] = [
     Signal::SIGWINCH,
 ];
 
-/// The signals that come from now on.
+/// A stream of SIGCHLD and the forwarded signals.
 pub struct Signals {
     incoming: mpsc::UnboundedReceiver<Signal>,
-    /// The last stop signal. Its handler sets it, because `incoming` may deliver the end of the command first.
+    /// The last termination signal. It is set directly in the signal handler, because `incoming` may deliver
+    /// the command's exit first.
     stop: Arc<AtomicUsize>,
 }
 
 impl Signals {
-    /// Listens. The kernel merges what is not fetched, so that nothing piles up.
+    /// Installs the signal handlers. Repeats of a signal that is still pending are coalesced.
     pub fn listen() -> Result<Self, Failure> {
         let (sender, incoming) = mpsc::unbounded_channel();
         let ignored = startup::ignored();
         startup::catch_sigxfsz(&ignored)?;
-        let listened = PASSED_ON.into_iter().filter(|signal| !ignored.contains(*signal));
+        let handled = FORWARDED.into_iter().filter(|signal| !ignored.contains(*signal));
         let stop = Arc::<AtomicUsize>::default();
-        for kind in listened.chain([Signal::SIGCHLD]) {
-            if startup::ENDING.contains(&kind) {
+        for kind in handled.chain([Signal::SIGCHLD]) {
+            if startup::TERMINATION_SIGNALS.contains(&kind) {
                 signal_hook::flag::register_usize(kind as i32, stop.clone(), kind as usize)?;
             }
             let mut stream = signal(SignalKind::from_raw(kind as i32))?;
@@ -52,16 +53,16 @@ impl Signals {
         Ok(Self { incoming, stop })
     }
 
-    /// The last signal that asked this process to end, whether or not it has been fetched.
+    /// The last termination signal received, even if [`Self::next`] has not returned it yet.
     pub fn stop_requested(&self) -> Option<Signal> {
         Signal::try_from(i32::try_from(self.stop.load(Ordering::SeqCst)).ok()?).ok()
     }
 
-    /// The next one: SIGCHLD, or what is passed on.
+    /// Waits for the next signal.
     ///
     /// # Cancellation safety
     ///
-    /// Dropping the future loses none.
+    /// No signal is lost if the future is dropped.
     pub async fn next(&mut self) -> Signal {
         match self.incoming.recv().await {
             Some(signal) => signal,
@@ -70,11 +71,12 @@ impl Signals {
         }
     }
 
-    /// The next one that asks to end. The others are dropped: there is no command yet to pass them on to.
-    pub async fn next_end(&mut self) -> Signal {
+    /// Waits for a termination signal while no command is running. SIGTSTP suspends this process, and other
+    /// signals are discarded.
+    pub async fn next_termination(&mut self) -> Signal {
         loop {
             let signal = self.next().await;
-            if startup::ENDING.contains(&signal) {
+            if startup::TERMINATION_SIGNALS.contains(&signal) {
                 return signal;
             }
             if signal == Signal::SIGTSTP {
@@ -84,7 +86,7 @@ impl Signals {
     }
 }
 
-/// Reads a signal: `TERM`, `SIGTERM` or `15`.
+/// Parses a signal name or number: `TERM`, `SIGTERM` or `15`.
 pub fn parse(text: &str) -> Result<Signal, Failure> {
     let upper = text.to_uppercase();
     let name = if upper.starts_with("SIG") { upper } else { format!("SIG{upper}") };
@@ -100,9 +102,8 @@ pub fn parse(text: &str) -> Result<Signal, Failure> {
 mod tests {
     use super::*;
 
-    /// A signal has a short name, a long one and a number.
     #[test]
-    fn signals_are_read() {
+    fn parses_signal_names_and_numbers() {
         for text in ["TERM", "term", "SIGTERM", "15"] {
             assert_eq!(parse(text).unwrap(), Signal::SIGTERM);
         }

@@ -1,7 +1,7 @@
-//! A command that runs under a lock, from its start to its end, or to the end of the lock.
+//! Supervises a running command until it exits or the lock ends.
 //!
-//! The command is asked to stop and killed by what is known here of the lock's validity, on this machine's own clock: no node
-//! has to be heard for that. What is known is never later than the truth: an extension may have made it longer since.
+//! The stop signal and SIGKILL are scheduled from the last known validity on the local clock, so they do not
+//! depend on reaching any node. That validity is a lower bound: a later extension can only lengthen it.
 
 use crate::output::json::Event;
 use std::pin::pin;
@@ -21,71 +21,71 @@ use super::watchdog::{Target, Watchdog, no_watchdog_message};
 use crate::exit::{self, Failure};
 use crate::output::format::{millis, time};
 use crate::signals::ctrl_c;
-use crate::signals::startup::ENDING;
+use crate::signals::startup::TERMINATION_SIGNALS;
 
-/// A watchdog that ends at once is not replaced more often.
+/// Minimum interval between watchdog starts, so that one that keeps dying does not cause a busy loop.
 const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 
-/// A command that stops so soon after the tool was asked to does so for that reason.
-const STOPS_WITHIN: Duration = Duration::from_secs(1);
+/// If the command is suspended this soon after `run` received SIGTSTP, the forwarded signal is taken to be
+/// the cause.
+const SUSPEND_WINDOW: Duration = Duration::from_secs(1);
 
-/// What to do after a loss, by its cause.
-const AFTER_OUTAGE: &str = "check the nodes with `redquorum doctor`; a longer --ttl survives longer outages";
-const AFTER_TAKEOVER: &str =
+/// Advice shown after a lost lock, one for each cause.
+const OUTAGE_ADVICE: &str = "check the nodes with `redquorum doctor`; a longer --ttl survives longer outages";
+const TAKEOVER_ADVICE: &str =
     "find out who revoked, deleted or overwrote the key; all clients need the same nodes and prefix";
-const AFTER_FORGETTING: &str = "find out who deleted the key, or why nodes lost their memory; `redquorum doctor` \
+const KEY_MISSING_ADVICE: &str = "find out who deleted the key, or why nodes lost their memory; `redquorum doctor` \
                                 checks each of them";
 
-/// How it ended.
+/// The outcome of supervision.
 pub enum End {
-    /// The command ended under the lock.
+    /// The command exited while the lock was held.
     Finished,
-    /// The command was stopped, because of the lock or of the time that it may take.
+    /// The command was stopped because the lock was lost or `--max-hold` was reached.
     Stopped(Failure),
-    /// It should have been stopped, and still runs.
+    /// The command had to be stopped, but survived SIGKILL.
     StillRunning(Failure),
 }
 
-/// The watch over a command.
+/// Forwards signals to the command, and stops it before the lock expires.
 pub struct Supervisor<'a> {
     job: &'a Job<'a>,
     lock: &'a Lock,
-    /// For each watchdog.
+    /// Kept so that it can be sent to a replacement watchdog.
     target: Target,
     group: &'a mut Group,
     watchdog: &'a mut Option<Watchdog>,
     terminal: &'a mut Option<Terminal>,
-    /// The lock is valid until then at least.
-    until: Moment,
-    /// The command may run until then.
-    limit: Moment,
-    /// The watchdog is gone, and gets a successor then.
-    unguarded: Option<Moment>,
-    guarded_since: Moment,
-    /// When the tool was asked to stop, as job control does.
-    told_to_stop: Option<Moment>,
+    /// The lock is valid at least until this time.
+    valid_until: Moment,
+    /// When `--max-hold` is reached.
+    max_hold_at: Moment,
+    /// When to restart the watchdog, if it has died.
+    restart_watchdog_at: Option<Moment>,
+    watchdog_started_at: Moment,
+    /// When `run` last received SIGTSTP.
+    sigtstp_at: Option<Moment>,
     stopping: Option<Stopping>,
 }
 
-/// The command has been asked to stop.
+/// The state between the stop signal and SIGKILL.
 struct Stopping {
-    why: StopReason,
+    cause: StopReason,
     kill_at: Moment,
 }
 
-/// Why a command is stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum StopReason {
-    /// It has run for as long as it may. The lock is held all the time.
+    /// `--max-hold` was reached. The lock is still held.
     MaxHold,
-    /// The lock is lost, or will be.
+    /// The lock is lost or about to expire.
     Lock { reason: String, next: &'static str },
-    /// This process stood still, and its watchdog had to act.
+    /// This process was paused past the watchdog's deadline.
     Paused,
 }
 
 impl StopReason {
-    /// For machines.
+    /// The `reason` field of JSON events.
     fn name(&self) -> &'static str {
         match self {
             Self::MaxHold => "max_hold",
@@ -112,58 +112,58 @@ impl<'a> Supervisor<'a> {
             group,
             watchdog,
             terminal,
-            until: Duration::ZERO,
-            limit: job.args.max_hold.map_or(Duration::MAX, |longest| began.saturating_add(longest)),
-            unguarded: None,
-            guarded_since: began,
-            told_to_stop: None,
+            valid_until: Duration::ZERO,
+            max_hold_at: job.args.max_hold.map_or(Duration::MAX, |max_hold| began.saturating_add(max_hold)),
+            restart_watchdog_at: None,
+            watchdog_started_at: began,
+            sigtstp_at: None,
             stopping: None,
         };
         supervisor.refresh_validity();
         supervisor
     }
 
-    /// Lets the command begin, and watches over it.
+    /// Starts the command and supervises it to the end.
     pub async fn run(mut self, launch: &Launch, signals: &mut Signals) -> End {
-        // This process may have stood still since it got the lock.
-        if self.job.deadlines.stop_at(self.until) <= now() {
-            return self.too_late();
+        // This process may have been paused since it acquired the lock.
+        if self.job.deadlines.stop_at(self.valid_until) <= now() {
+            return self.abort_launch();
         }
-        // The watchdog may have been killed while the tool waited for the lock.
-        self.signal(Signal::SIGCHLD);
-        if self.unguarded.is_some() {
+        // The watchdog may have been killed while `run` waited for the lock.
+        self.handle_signal(Signal::SIGCHLD);
+        if self.restart_watchdog_at.is_some() {
             self.restart_watchdog();
         }
         launch.begin();
         let lost = self.lock.lost();
         let mut lost = pin!(lost);
-        let mut told_of_loss = false;
+        let mut loss_handled = false;
         loop {
-            if self.is_over() {
-                return self.over();
+            if self.has_exited() {
+                return self.handle_exit();
             }
             let pause = self.next_deadline().saturating_sub(now());
             tokio::select! {
                 biased;
-                reason = &mut lost, if !told_of_loss => {
-                    told_of_loss = true;
-                    if let Some(end) = self.lost(reason) {
+                reason = &mut lost, if !loss_handled => {
+                    loss_handled = true;
+                    if let Some(end) = self.handle_loss(reason) {
                         return end;
                     }
                 }
-                () = tokio::time::sleep(pause) => if let Some(end) = self.deadline() {
+                () = tokio::time::sleep(pause) => if let Some(end) = self.handle_deadline() {
                     return end;
                 },
-                signal = signals.next() => self.signal(signal),
+                signal = signals.next() => self.handle_signal(signal),
             }
         }
     }
 
-    /// The command does not begin.
-    fn too_late(&mut self) -> End {
+    /// Kills the launcher before it executes the command, because too little validity is left.
+    fn abort_launch(&mut self) -> End {
         self.group.kill();
         if let Some(watchdog) = self.watchdog {
-            watchdog.gone();
+            watchdog.disarm();
         }
         let what = format!(
             "lock \"{}\" ended, or was about to, before the command could begin. The command did not run",
@@ -175,65 +175,67 @@ impl<'a> Supervisor<'a> {
         )
     }
 
-    /// Learns of extensions: read before the clock would be too late by what lies between the two.
+    /// Picks up any extension of the lock and moves the watchdog's deadline accordingly.
+    ///
+    /// The clock is read before the remaining validity. The opposite order would overestimate the expiry by
+    /// the time between the two reads.
     fn refresh_validity(&mut self) {
         let before = now();
-        let until = before + self.lock.remaining();
-        if until > self.until && until > before {
-            self.until = until;
+        let valid_until = before + self.lock.remaining();
+        if valid_until > self.valid_until && valid_until > before {
+            self.valid_until = valid_until;
             if let Some(watchdog) = self.watchdog {
-                watchdog.until(self.job.deadlines.overdue_at(until));
+                watchdog.set_deadline(self.job.deadlines.watchdog_deadline(valid_until));
             }
         }
     }
 
-    /// Whether there is nothing more to watch over.
-    fn is_over(&self) -> bool {
+    /// Whether the command has exited, along with its descendants if those must be waited for.
+    fn has_exited(&self) -> bool {
         let wait_for_all = self.job.args.wait_for_all || self.stopping.is_some();
-        self.group.ended.is_some() && !(wait_for_all && self.group.is_left())
+        self.group.ended.is_some() && !(wait_for_all && self.group.has_survivors())
     }
 
     fn next_deadline(&self) -> Moment {
         let next = match &self.stopping {
             Some(stopping) => stopping.kill_at,
-            None => self.job.deadlines.stop_at(self.until).min(self.limit),
+            None => self.job.deadlines.stop_at(self.valid_until).min(self.max_hold_at),
         };
-        next.min(self.unguarded.unwrap_or(Duration::MAX))
+        next.min(self.restart_watchdog_at.unwrap_or(Duration::MAX))
     }
 
-    fn deadline(&mut self) -> Option<End> {
-        // Before the look, which would move what the watchdog goes by.
-        if let Some(end) = self.overslept() {
+    fn handle_deadline(&mut self) -> Option<End> {
+        // Check this first: refreshing the validity would hide that the watchdog's deadline has passed.
+        if let Some(end) = self.kill_if_overdue() {
             return Some(end);
         }
         self.refresh_validity();
         let now = now();
-        if self.unguarded.is_some_and(|at| at <= now) {
+        if self.restart_watchdog_at.is_some_and(|at| at <= now) {
             self.restart_watchdog();
         }
         if let Some(stopping) = &self.stopping {
             return (stopping.kill_at <= now).then(|| self.kill());
         }
-        if self.job.deadlines.stop_at(self.until) <= now {
+        if self.job.deadlines.stop_at(self.valid_until) <= now {
             self.request_stop(StopReason::Lock {
                 reason: self.lock.with_cause("it cannot be extended"),
-                next: AFTER_OUTAGE,
+                next: OUTAGE_ADVICE,
             });
-        } else if self.limit <= now {
+        } else if self.max_hold_at <= now {
             self.request_stop(StopReason::MaxHold);
         }
         None
     }
 
-    /// Starts another watchdog in the place of one that has gone.
     fn restart_watchdog(&mut self) {
-        self.unguarded = None;
-        self.guarded_since = now();
+        self.restart_watchdog_at = None;
+        self.watchdog_started_at = now();
         let text = match Watchdog::start() {
             Ok(mut watchdog) => {
-                watchdog.guard(&self.target);
-                watchdog.until(self.job.deadlines.overdue_at(self.until));
-                self.group.guard_by(watchdog.pid());
+                watchdog.set_target(&self.target);
+                watchdog.set_deadline(self.job.deadlines.watchdog_deadline(self.valid_until));
+                self.group.set_watchdog(watchdog.pid());
                 *self.watchdog = Some(watchdog);
                 "the watchdog of the command was killed; another one has taken its place".to_owned()
             }
@@ -245,19 +247,20 @@ impl<'a> Supervisor<'a> {
         self.job.event(Event::GuardianLost { replaced: self.watchdog.is_some() }, &text);
     }
 
-    fn lost(&mut self, reason: Lost) -> Option<End> {
+    fn handle_loss(&mut self, reason: Lost) -> Option<End> {
         match reason {
-            // The end has come while this process stood still, or the machine was suspended: no time is left to ask.
+            // The lock expired while this process or the machine was paused, so there is no time for a
+            // graceful stop.
             Lost::Expired | Lost::MaxHoldReached => {
-                self.stopping.get_or_insert(Stopping { why: StopReason::Paused, kill_at: Duration::ZERO });
+                self.stopping.get_or_insert(Stopping { cause: StopReason::Paused, kill_at: Duration::ZERO });
                 Some(self.kill())
             }
             _ => {
-                if self.stopping.as_ref().is_none_or(|stopping| stopping.why == StopReason::MaxHold) {
+                if self.stopping.as_ref().is_none_or(|stopping| stopping.cause == StopReason::MaxHold) {
                     let next = match reason {
-                        Lost::TakenOver => AFTER_TAKEOVER,
-                        Lost::Forgotten => AFTER_FORGETTING,
-                        _ => AFTER_OUTAGE,
+                        Lost::TakenOver => TAKEOVER_ADVICE,
+                        Lost::Forgotten => KEY_MISSING_ADVICE,
+                        _ => OUTAGE_ADVICE,
                     };
                     self.request_stop(StopReason::Lock {
                         reason: self.lock.with_cause(&reason.to_string()),
@@ -269,18 +272,19 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Asks the command to stop.
-    fn request_stop(&mut self, why: StopReason) {
-        let (signal, now) = (self.job.signal, now());
-        let kill_at = match why {
-            StopReason::MaxHold => self.job.deadlines.kill_held_at(now, self.until),
-            _ => self.job.deadlines.kill_at(now, self.until),
+    /// Sends the stop signal and schedules SIGKILL.
+    fn request_stop(&mut self, cause: StopReason) {
+        let signal = self.job.signal;
+        let now = now();
+        let kill_at = match cause {
+            StopReason::MaxHold => self.job.deadlines.kill_after_max_hold_at(now, self.valid_until),
+            _ => self.job.deadlines.kill_at(now, self.valid_until),
         };
-        // One that was asked before keeps its grace.
+        // A second request must not postpone a SIGKILL that is already scheduled.
         let kill_at = self.stopping.as_ref().map_or(kill_at, |stopping| stopping.kill_at.min(kill_at));
-        let reason = match &why {
+        let reason = match &cause {
             StopReason::Lock { reason, .. } => format!("the lock is being lost: {reason}"),
-            _ => format!("the command has run for {}, the most that --max-hold allows", self.longest()),
+            _ => format!("the command has run for {}, the most that --max-hold allows", self.max_hold_text()),
         };
         let kill_in = kill_at.saturating_sub(now);
         let text = match kill_in.is_zero() {
@@ -288,32 +292,34 @@ impl<'a> Supervisor<'a> {
             false => format!("{reason}. The command gets {signal}, and SIGKILL in {}", time(kill_in)),
         };
         let event = Event::Stopping {
-            reason: why.name(),
+            reason: cause.name(),
             signal: signal.as_str(),
             kill_in_ms: millis(kill_in),
-            validity_ms: millis(self.until.saturating_sub(now)),
+            validity_ms: millis(self.valid_until.saturating_sub(now)),
         };
         self.job.event(event, &text);
-        self.stopping = Some(Stopping { why, kill_at });
+        self.stopping = Some(Stopping { cause, kill_at });
         self.group.request_stop(signal);
     }
 
-    fn longest(&self) -> String {
+    fn max_hold_text(&self) -> String {
         self.job.args.max_hold.map_or_else(String::new, time)
     }
 
-    /// The command has ended by itself, as it seems.
-    fn over(&mut self) -> End {
-        self.overslept().unwrap_or_else(|| self.end())
+    /// Handles the command's exit, which may have been the watchdog's doing.
+    fn handle_exit(&mut self) -> End {
+        self.kill_if_overdue().unwrap_or_else(|| self.end())
     }
 
-    /// If this process stood still past the watchdog's deadline, the watchdog has killed the command, and something of it may
-    /// be left. So it is over, even if an extension is confirmed now.
-    fn overslept(&mut self) -> Option<End> {
-        if self.stopping.is_some() || now() < self.job.deadlines.overdue_at(self.until) {
+    /// Ends the run if this process was paused past the watchdog's deadline.
+    ///
+    /// The watchdog has then killed the command, though some descendants may have survived. An extension that
+    /// is confirmed afterwards cannot undo that.
+    fn kill_if_overdue(&mut self) -> Option<End> {
+        if self.stopping.is_some() || now() < self.job.deadlines.watchdog_deadline(self.valid_until) {
             return None;
         }
-        self.stopping = Some(Stopping { why: StopReason::Paused, kill_at: Duration::ZERO });
+        self.stopping = Some(Stopping { cause: StopReason::Paused, kill_at: Duration::ZERO });
         Some(self.kill())
     }
 
@@ -321,7 +327,7 @@ impl<'a> Supervisor<'a> {
         if self.group.kill() {
             return self.end();
         }
-        let text = match self.group.is_out_of_reach() {
+        let text = match self.group.is_owned_by_other_user() {
             true => "the command runs as another user, and this one may not stop it",
             false => "a killed process hangs in the kernel, and may act when it wakes up",
         };
@@ -329,25 +335,27 @@ impl<'a> Supervisor<'a> {
         self.still_running()
     }
 
-    /// Of several keys, the one that ends first.
+    /// The key with the least validity left.
     fn lost_key(&self) -> &'a str {
         let Job { args, config, .. } = self.job;
         args.keys().min_by_key(|key| self.lock.named(&config.prefix, key).remaining()).unwrap_or(&args.key)
     }
 
-    /// The command could not be stopped.
+    /// Builds the outcome for a command that survived SIGKILL.
     fn still_running(&mut self) -> End {
         if let Some(watchdog) = self.watchdog {
-            watchdog.gone();
+            watchdog.disarm();
         }
-        let Some(Stopping { why, .. }) = self.stopping.take() else { return End::Finished };
+        let Some(Stopping { cause, .. }) = self.stopping.take() else { return End::Finished };
         let key = self.lost_key();
-        let (code, why) = match why {
-            StopReason::MaxHold => (exit::TIMED_OUT, format!("the command has run for {}", self.longest())),
+        let (code, cause) = match cause {
+            StopReason::MaxHold => {
+                (exit::TIMED_OUT, format!("the command has run for {}", self.max_hold_text()))
+            }
             StopReason::Lock { reason, .. } => (exit::LOST, format!("lock \"{key}\" was lost: {reason}")),
             StopReason::Paused => (exit::LOST, format!("lock \"{key}\" was lost: this process was paused")),
         };
-        let what = format!("{why}. The command could not be stopped, and is still running");
+        let what = format!("{cause}. The command could not be stopped, and is still running");
         End::StillRunning(Failure::new(code, "goes_on", what).next(
             "stop it yourself before the TTL ends; to run a command as another user, run redquorum as that user",
         ))
@@ -355,17 +363,18 @@ impl<'a> Supervisor<'a> {
 
     fn end(&mut self) -> End {
         if let Some(watchdog) = self.watchdog {
-            watchdog.gone();
+            watchdog.disarm();
         }
-        let Some(Stopping { why, .. }) = self.stopping.take() else { return End::Finished };
+        let Some(Stopping { cause, .. }) = self.stopping.take() else { return End::Finished };
         let now = now();
-        // Who stood still knows of the end only what the watchdog says.
+        // After a pause, only the watchdog knows when the command was killed.
         let killed =
-            self.watchdog.as_mut().filter(|_| why == StopReason::Paused).and_then(Watchdog::killed_at);
-        let gone = killed.unwrap_or(now);
-        let (left, late) = (self.until.saturating_sub(gone), gone.saturating_sub(self.until));
+            self.watchdog.as_mut().filter(|_| cause == StopReason::Paused).and_then(Watchdog::killed_at);
+        let ended_at = killed.unwrap_or(now);
+        let left = self.valid_until.saturating_sub(ended_at);
+        let late = ended_at.saturating_sub(self.valid_until);
         let event = Event::Gone {
-            reason: why.name(),
+            reason: cause.name(),
             by: if killed.is_some() { "guardian" } else { "tool" },
             validity_ms: millis(left),
             late_ms: millis(late),
@@ -376,11 +385,11 @@ impl<'a> Supervisor<'a> {
             true => format!("{} before the end of validity", time(left)),
             false => format!("{} after the end of validity", time(late)),
         };
-        let failure = match why {
+        let failure = match cause {
             StopReason::MaxHold => {
                 let what = format!(
                     "the command ran for {}, the most that --max-hold allows, and was stopped",
-                    self.longest()
+                    self.max_hold_text()
                 );
                 Failure::new(exit::TIMED_OUT, "max_hold", what)
             }
@@ -392,7 +401,7 @@ impl<'a> Supervisor<'a> {
                 let who = match killed {
                     Some(_) => format!(
                         "Its watchdog killed the command {when}, {} ago",
-                        time(now.saturating_sub(gone))
+                        time(now.saturating_sub(ended_at))
                     ),
                     None => format!("The command ended {when}"),
                 };
@@ -411,81 +420,89 @@ impl<'a> Supervisor<'a> {
         End::Stopped(failure)
     }
 
-    fn signal(&mut self, signal: Signal) {
+    fn handle_signal(&mut self, signal: Signal) {
         match signal {
             Signal::SIGCHLD => {
                 for change in self.group.reap() {
                     match change {
-                        Change::Stopped(by) => self.command_stopped(by),
-                        Change::Ended(ended) => self.leader_ended(ended),
+                        Change::Stopped(by) => self.handle_suspension(by),
+                        Change::Ended(ended) => self.handle_leader_exit(ended),
                     }
                 }
-                let is_guarded = self.watchdog.is_none() || self.group.is_guarded();
-                // One that had to kill the command has done its work.
-                if !is_guarded
-                    && self.unguarded.is_none()
-                    && now() < self.job.deadlines.overdue_at(self.until)
+                let watchdog_is_ok = self.watchdog.is_none() || self.group.has_watchdog();
+                // A watchdog that exited after killing the command needs no replacement.
+                if !watchdog_is_ok
+                    && self.restart_watchdog_at.is_none()
+                    && now() < self.job.deadlines.watchdog_deadline(self.valid_until)
                 {
-                    self.unguarded = Some(self.guarded_since + WATCHDOG_RESTART_DELAY);
+                    self.restart_watchdog_at = Some(self.watchdog_started_at + WATCHDOG_RESTART_DELAY);
                 }
             }
             signal => {
                 if signal == Signal::SIGTSTP {
-                    self.told_to_stop = Some(now());
+                    self.sigtstp_at = Some(now());
                 }
                 self.group.signal(signal);
-                // Who waits for daemons has to be able to end them.
-                if self.job.args.wait_for_all && ENDING.contains(&signal) {
+                // With `--wait-for-all`, a termination signal must also reach the daemons that are being
+                // waited for.
+                if self.job.args.wait_for_all && TERMINATION_SIGNALS.contains(&signal) {
                     self.group.signal_daemons(signal);
                 }
             }
         }
     }
 
-    /// What is left of the command has a number that may pass to a stranger once all are gone.
-    fn leader_ended(&mut self, ended: Ended) {
-        self.target.began = None;
+    /// Tells the watchdog that the leader has been reaped, so that its PID may be reused once the group is
+    /// empty.
+    fn handle_leader_exit(&mut self, ended: Ended) {
+        self.target.leader_start = None;
         if let Some(watchdog) = self.watchdog {
-            watchdog.guard(&self.target);
+            watchdog.set_target(&self.target);
         }
         let had_terminal = self.terminal.as_ref().is_some_and(Terminal::is_lent);
         if had_terminal && let Some(signal) = ended.signal() {
-            ctrl_c::ended_command(signal);
+            ctrl_c::record_command_signal(signal);
         }
-        // What left the group does not read from the terminal, and Ctrl-C should end the wait for it.
+        // Processes outside the group cannot read from the terminal, and Ctrl-C must be able to interrupt the
+        // wait for them.
         if let Some(terminal) = self.terminal.as_mut().filter(|_| self.group.is_empty()) {
             terminal.take_back();
         }
     }
 
-    /// The command was stopped by job control. It does nothing now, but its time goes on.
-    fn command_stopped(&mut self, by: Signal) {
+    /// Handles a command that job control has suspended. The lock's deadlines still apply to it.
+    fn handle_suspension(&mut self, by: Signal) {
         let wants_terminal = matches!(by, Signal::SIGTTIN | Signal::SIGTTOU);
         let group = self.group.id();
-        // It may have asked in the moment before it was lent the terminal, and its stop is heard of after that.
-        if wants_terminal && self.terminal.as_mut().is_some_and(|terminal| terminal.serves(group)) {
+        // The command may have accessed the terminal just before it became the foreground group, with the
+        // stop reported only now.
+        if wants_terminal && self.terminal.as_mut().is_some_and(|terminal| terminal.ensure_foreground(group))
+        {
             self.group.signal(Signal::SIGCONT);
         } else if wants_terminal || by == Signal::SIGTSTP {
             self.pause(by);
         }
-        // Else another process stopped the command alone, and will continue it. The lock is kept meanwhile.
+        // Otherwise another process suspended only the command and will resume it. Renewal continues
+        // meanwhile.
     }
 
-    /// Stops with the command, so that the shell gets its terminal back. The lock is not extended meanwhile. The watchdog
-    /// kills the command before the validity ends.
+    /// Suspends this process along with the command, so that the shell regains the terminal. The lock is not
+    /// renewed meanwhile, and the watchdog kills the command before it expires.
     fn pause(&mut self, by: Signal) {
         let lent = self.terminal.as_mut().is_some_and(|terminal| {
             let lent = terminal.is_lent();
             terminal.take_back();
             lent
         });
-        // Who gets Ctrl-Z from a terminal is one of many that do. If the command alone got it, the others have to be told.
-        let whole_job = self.told_to_stop.take().is_none_or(|at| now() > at + STOPS_WITHIN);
+        // Ctrl-Z reaches the whole foreground group. If only the command's group received it, the rest of the
+        // shell's job must be suspended too.
+        let whole_job = self.sigtstp_at.take().is_none_or(|at| now() > at + SUSPEND_WINDOW);
         let stopped = suspend_self(whole_job);
         if lent && let Some(terminal) = &mut self.terminal {
             terminal.lend(self.group.id());
         }
-        // Without a shell to wait for, a command that wants a terminal which is not there would be stopped again at once.
+        // Without a job-control shell, a command that needs an unavailable terminal would be suspended again
+        // at once.
         if self.lock.is_valid() && (stopped || by == Signal::SIGTSTP) {
             self.group.signal(Signal::SIGCONT);
         }

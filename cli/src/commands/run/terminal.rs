@@ -1,8 +1,9 @@
 //! Foreground process group handling.
 //!
-//! The command runs in a process group of its own, and only one group at a time may read from the terminal and get its
-//! Ctrl-C. So the terminal is lent to the command: at once if the tool has it alone, on demand in a pipeline, whose other
-//! programs would lose it. It is taken back in the state in which it was, whatever the command did to it.
+//! The command runs in its own process group, and only the foreground group can read from the terminal and
+//! receive Ctrl-C. The command is put in the foreground at once if `run` is the terminal's only user. In a
+//! pipeline this happens on demand, because the other programs lose the terminal. The terminal's settings are
+//! restored afterwards.
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -11,47 +12,48 @@ use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::{Pid, getpgid, getpgrp, getsid};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
-/// The terminal that the tool was started from.
+/// The controlling terminal.
 pub struct Terminal {
     tty: File,
-    state: Option<Termios>,
-    own: rustix::process::Pid,
+    saved_settings: Option<Termios>,
+    own_group: rustix::process::Pid,
     lent: bool,
 }
 
 impl Terminal {
-    /// `None` if there is none.
+    /// Returns `None` if this process has no controlling terminal.
     pub fn open() -> Option<Self> {
         let tty = File::options().read(true).write(true).open("/dev/tty").ok()?;
-        Some(Self { tty, state: None, own: rustix::process::getpgrp(), lent: false })
+        Some(Self { tty, saved_settings: None, own_group: rustix::process::getpgrp(), lent: false })
     }
 
-    /// Lends it to the command if no other program can be using it.
-    pub fn lend_if_whole(&mut self, group: Pid) {
+    /// Puts `group` in the foreground if both stdin and stdout are terminals, that is, outside a pipeline.
+    pub fn lend_unless_piped(&mut self, group: Pid) {
         if io::stdin().is_terminal() && io::stdout().is_terminal() {
             self.lend(group);
         }
     }
 
-    /// Lends it to the command. False if it was lent already, or is another group's.
+    /// Puts `group` in the foreground. Returns false if that was already done, or if `run` is itself in the
+    /// background.
     pub fn lend(&mut self, group: Pid) -> bool {
-        if self.lent || tcgetpgrp(&self.tty).ok() != Some(self.own) {
+        if self.lent || tcgetpgrp(&self.tty).ok() != Some(self.own_group) {
             return false;
         }
         let Some(group) = rustix::process::Pid::from_raw(group.as_raw()) else { return false };
-        self.state = tcgetattr(&self.tty).ok();
-        self.lent = self.give(group);
+        self.saved_settings = tcgetattr(&self.tty).ok();
+        self.lent = self.set_foreground(group);
         self.lent
     }
 
-    /// Takes it back, if the command had it.
+    /// Returns to the foreground and restores the terminal's settings, if it was lent.
     pub fn take_back(&mut self) {
         if !std::mem::take(&mut self.lent) {
             return;
         }
-        self.give(self.own);
-        if let Some(state) = &self.state {
-            quietly(|| tcsetattr(&self.tty, OptionalActions::Drain, state).is_ok());
+        self.set_foreground(self.own_group);
+        if let Some(saved_settings) = &self.saved_settings {
+            with_sigttou_blocked(|| tcsetattr(&self.tty, OptionalActions::Drain, saved_settings).is_ok());
         }
     }
 
@@ -59,14 +61,14 @@ impl Terminal {
         self.lent
     }
 
-    /// Whether this group may use it now, or may from now on.
-    pub fn serves(&mut self, group: Pid) -> bool {
+    /// Puts `group` in the foreground if possible, and returns whether it is there now.
+    pub fn ensure_foreground(&mut self, group: Pid) -> bool {
         let foreground = tcgetpgrp(&self.tty).ok().map(|pid| pid.as_raw_nonzero().get());
         (self.lent && foreground == Some(group.as_raw())) || self.lend(group)
     }
 
-    fn give(&self, group: rustix::process::Pid) -> bool {
-        quietly(|| tcsetpgrp(&self.tty, group).is_ok())
+    fn set_foreground(&self, group: rustix::process::Pid) -> bool {
+        with_sigttou_blocked(|| tcsetpgrp(&self.tty, group).is_ok())
     }
 }
 
@@ -76,8 +78,9 @@ impl Drop for Terminal {
     }
 }
 
-/// Does something that only the group in the foreground may do: others are stopped by SIGTTOU, unless they block it.
-fn quietly(act: impl FnOnce() -> bool) -> bool {
+/// Runs `act` with SIGTTOU blocked, which would otherwise suspend a background process that changes the
+/// terminal.
+fn with_sigttou_blocked(act: impl FnOnce() -> bool) -> bool {
     let mut mask = SigSet::empty();
     mask.add(Signal::SIGTTOU);
     let Ok(before) = mask.thread_swap_mask(nix::sys::signal::SigmaskHow::SIG_BLOCK) else { return false };
@@ -86,18 +89,22 @@ fn quietly(act: impl FnOnce() -> bool) -> bool {
     done
 }
 
-/// Stops the tool itself, as Ctrl-Z does, or the whole job: all processes of its group. Does so only if another process can
-/// continue it: a shell in the same session, outside of the tool's group. Returns whether it was stopped, when it goes on.
+/// Suspends this process, or its whole process group if `whole_job` is set, as Ctrl-Z would. Returns true
+/// once resumed.
+///
+/// Returns false at once if no shell could resume it, that is, if the nearest ancestor outside the group is
+/// in another session.
 pub fn suspend_self(whole_job: bool) -> bool {
-    let (own, session) = (getpgrp(), session_of(Pid::this()));
-    let mut above = super::group::parent(Pid::this());
-    while let Some(pid) = above
-        && getpgid(Some(pid)) == Ok(own)
+    let own_group = getpgrp();
+    let session = session_of(Pid::this());
+    let mut ancestor = super::group::parent(Pid::this());
+    while let Some(pid) = ancestor
+        && getpgid(Some(pid)) == Ok(own_group)
     {
-        above = super::group::parent(pid);
+        ancestor = super::group::parent(pid);
     }
     let target = if whole_job { Pid::from_raw(0) } else { Pid::this() };
-    above.is_some_and(|pid| session_of(pid) == session) && kill(target, Signal::SIGSTOP).is_ok()
+    ancestor.is_some_and(|pid| session_of(pid) == session) && kill(target, Signal::SIGSTOP).is_ok()
 }
 
 fn session_of(pid: Pid) -> Option<Pid> {

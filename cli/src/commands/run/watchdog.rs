@@ -1,8 +1,8 @@
-//! A second process that ends the command if the tool cannot, because it was killed or stands still.
+//! A separate process that kills the command if `run` cannot, because it was killed or paused.
 //!
-//! A pipe tells it until when the lock is valid, and closes with the tool. It waits for the deadline or the end of the pipe.
-//! A signal that the system sends when a parent dies would need unsafe code here, and would not come from a parent that
-//! stands still.
+//! `run` sends the kill deadline through a pipe, which closes when `run` dies. The watchdog waits for the
+//! deadline or for end of file. A parent-death signal would need unsafe code, and would not cover a paused
+//! parent.
 
 use crate::output::json::Event;
 use std::io::Write;
@@ -25,53 +25,54 @@ use crate::exit;
 use crate::output::format::escape_controls;
 use crate::output::stderr;
 
-/// How often a watchdog looks whether the command has ended that it has asked to.
+/// How often the watchdog checks whether the command has exited after the stop signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long the tool waits for a watchdog that has nothing more to do.
-const ENDED_WITHIN: Duration = Duration::from_millis(100);
+/// How long `run` waits for a finished watchdog to report or exit.
+const EXIT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The first argument of the program that makes it one.
+/// The first argument that makes this executable run as the watchdog.
 pub const NAME: &str = "guardian";
 
-/// A priority above that of all usual processes.
-const FIRST: i32 = -15;
+/// A nice value that takes precedence over ordinary processes.
+const NICE_VALUE: i32 = -15;
 
-/// How long it sleeps at most: its timer stands still while the machine is suspended.
-const NAP: Duration = Duration::from_secs(1);
+/// Upper bound on one sleep, because the `poll` timeout does not advance while the machine is suspended.
+const MAX_SLEEP: Duration = Duration::from_secs(1);
 
-/// How long it goes on to kill what left the group: a process may start another one before it ends.
-const GONE_WITHIN: Duration = Duration::from_secs(1);
+/// How long to keep killing processes that left the group, which may fork before they die.
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// At least so long before it has to kill, it begins to look for what left the group.
-const SEARCH_LEAD: Duration = Duration::from_millis(50);
+/// The scan for processes that left the group starts at least this long before the deadline.
+const MIN_SCAN_LEAD_TIME: Duration = Duration::from_millis(50);
 
-/// What a watchdog has to end, and how.
+/// Identifies the command to the watchdog, and says how to stop it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Target {
     pub group: i32,
-    /// When the system started the group's leader; nothing once the leader has ended, so that its number may be another's.
-    pub began: Option<u64>,
-    /// In the environment of the command's processes. It finds those that left the group.
+    /// The group leader's start time. `None` once the leader has been reaped and its PID may be reused.
+    #[serde(rename = "began")]
+    pub leader_start: Option<u64>,
+    /// The marker in the command's environment, used to find processes that left the group.
     pub mark: String,
-    /// What asks the command to stop.
+    /// The signal for a graceful stop.
     pub signal: i32,
-    /// The time from then until it is killed.
+    /// The time between that signal and SIGKILL.
     pub grace: Duration,
-    /// The lock, if the watchdog has to speak JSON.
+    /// The lock's key if events are to be written as JSON, `None` for plain text.
     pub key: Option<String>,
 }
 
-/// The tool's way to its watchdog.
+/// The handle through which `run` controls its watchdog process.
 pub struct Watchdog {
     process: Child,
-    orders: Option<ChildStdin>,
-    /// The pipe in which it says what it did.
+    control: Option<ChildStdin>,
+    /// The pipe on which the watchdog reports when it killed the command.
     reports: Option<ChildStdout>,
 }
 
 impl Watchdog {
-    /// Starts one. It is out of reach of what a terminal sends.
+    /// Spawns a watchdog in its own process group, where signals from the terminal do not reach it.
     pub fn start() -> std::io::Result<Self> {
         let mut process = self_command()
             .arg(NAME)
@@ -81,196 +82,203 @@ impl Watchdog {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let (orders, reports) = (process.stdin.take(), process.stdout.take());
-        Ok(Self { process, orders, reports })
+        let control = process.stdin.take();
+        let reports = process.stdout.take();
+        Ok(Self { process, control, reports })
     }
 
     pub fn pid(&self) -> Pid {
         Pid::from_raw(i32::try_from(self.process.id()).unwrap_or(i32::MAX))
     }
 
-    /// Names the command.
-    pub fn guard(&mut self, target: &Target) {
-        self.order(format!("guard {}", json!(target)));
+    pub fn set_target(&mut self, target: &Target) {
+        self.send(format!("guard {}", json!(target)));
     }
 
-    /// Whatever happens, the command is killed then, unless a later moment is named before.
-    pub fn until(&mut self, moment: Moment) {
-        self.order(format!("until {}", moment.as_nanos()));
+    /// Makes the watchdog kill the command at `moment`, unless a new deadline arrives first.
+    pub fn set_deadline(&mut self, moment: Moment) {
+        self.send(format!("until {}", moment.as_nanos()));
     }
 
-    /// There is nothing more to guard.
-    pub fn gone(&mut self) {
-        self.order("gone".to_owned());
-        self.orders = None;
+    /// Tells the watchdog to exit without killing anything.
+    pub fn disarm(&mut self) {
+        self.send("gone".to_owned());
+        self.control = None;
     }
 
-    /// When it killed the command, if it did. To be asked once the command is gone.
+    /// When the watchdog killed the command, if it did. Call this only after the command has exited.
     pub fn killed_at(&mut self) -> Option<Moment> {
         let reports = self.reports.take()?;
         let mut bytes = [0; 64];
-        let ready = poll(&mut [PollFd::new(&reports, PollFlags::IN)], Some(&timespec(ENDED_WITHIN)));
+        let ready = poll(&mut [PollFd::new(&reports, PollFlags::IN)], Some(&timespec(EXIT_TIMEOUT)));
         let length = if matches!(ready, Ok(1..)) { rustix::io::read(&reports, &mut bytes).ok()? } else { 0 };
-        let told = std::str::from_utf8(bytes.get(..length)?).ok()?;
-        told.strip_prefix("killed ")?.trim_end().parse().ok().map(Duration::from_nanos)
+        let report = std::str::from_utf8(bytes.get(..length)?).ok()?;
+        report.strip_prefix("killed ")?.trim_end().parse().ok().map(Duration::from_nanos)
     }
 
-    fn order(&mut self, order: String) {
-        let sent = self.orders.as_mut().map(|orders| orders.write_all(format!("{order}\n").as_bytes()));
+    fn send(&mut self, message: String) {
+        let sent = self.control.as_mut().map(|control| control.write_all(format!("{message}\n").as_bytes()));
         if !matches!(sent, Some(Ok(()))) {
-            self.orders = None;
+            self.control = None;
         }
     }
 }
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        // One that was not told that all are gone sees its pipe end, and kills who is left.
-        self.orders = None;
-        // Fetched here, which takes a millisecond: the first process of a container may not fetch orphans.
+        // Unless it was disarmed, the watchdog reacts to end of file by killing the remaining processes.
+        self.control = None;
+        // Reap it here, which takes about a millisecond, because PID 1 of a container may not reap orphans.
         let started = Instant::now();
-        while matches!(self.process.try_wait(), Ok(None)) && started.elapsed() < ENDED_WITHIN {
+        while matches!(self.process.try_wait(), Ok(None)) && started.elapsed() < EXIT_TIMEOUT {
             std::thread::sleep(Duration::from_micros(250));
         }
     }
 }
 
-/// What a watchdog has been told.
+/// The watchdog's state, built from the lines that `run` sends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Orders {
+struct State {
     target: Option<Target>,
-    until: Option<Moment>,
-    gone: bool,
+    deadline: Option<Moment>,
+    disarmed: bool,
 }
 
-impl Orders {
-    /// Takes one line in. What it does not understand changes nothing.
-    fn take(&mut self, line: &str) {
+impl State {
+    /// Applies one line. Unknown messages and malformed deadlines are ignored, and an invalid target clears
+    /// the target.
+    fn apply(&mut self, line: &str) {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("guard", target) => {
-                // Numbers below 2 name all processes, or the first one.
+                // Signalling group 0 or 1 would hit the watchdog's own group or every process.
                 self.target = serde_json::from_str(target).ok().filter(|target: &Target| target.group > 1);
             }
             ("until", moment) => {
-                self.until = moment.parse().ok().map(Duration::from_nanos).or(self.until);
+                self.deadline = moment.parse().ok().map(Duration::from_nanos).or(self.deadline);
             }
-            ("gone", _) => self.gone = true,
+            ("gone", _) => self.disarmed = true,
             _ => {}
         }
     }
 }
 
-/// Guards, until it is told that there is nothing more to guard.
-pub fn guard() -> u8 {
-    // A signal for all processes of this name is meant for the tool, which ends its command first.
+/// The watchdog's main function. Runs until it is disarmed, the deadline passes or the pipe closes.
+pub fn run() -> u8 {
+    // A signal sent by name, as with `pkill redquorum`, is meant for `run`, which stops its command first.
     let _ = SigSet::all().thread_block();
-    // It sleeps until it has to be the first, also beside a command that was given little of the processor. Only an
-    // administrator may ask for that.
-    let _ = rustix::process::setpriority_process(None, FIRST);
-    let mut told = Orders::default();
-    let mut search = None;
-    let (mut line, mut bytes) = (Vec::new(), [0; 256]);
+    // The watchdog mostly sleeps, but must run promptly at the deadline even on a busy machine. Raising the
+    // priority needs privileges, so failure is ignored.
+    let _ = rustix::process::setpriority_process(None, NICE_VALUE);
+    let mut state = State::default();
+    let mut scan = None;
+    let mut line = Vec::new();
+    let mut bytes = [0; 256];
     loop {
-        if let (Some(target), Some(until)) = (&told.target, told.until)
-            && now() >= until
+        if let (Some(target), Some(deadline)) = (&state.target, state.deadline)
+            && now() >= deadline
         {
-            if let Some(gone) = target.kill(search.take()) {
-                // The tool tells of it when it goes on.
-                let _ = writeln!(std::io::stdout(), "killed {}", gone.as_nanos());
+            if let Some(last_kill) = target.kill(scan.take()) {
+                // `run` reports this time when it resumes.
+                let _ = writeln!(std::io::stdout(), "killed {}", last_kill.as_nanos());
                 let text =
                     "redquorum was paused, and its watchdog killed the command before the lock could end";
-                target.say(&Event::GuardianKilled, text);
+                target.report(&Event::GuardianKilled, text);
             }
             return exit::LOST;
         }
-        let mut nap = NAP;
-        if let (Some(target), Some(until)) = (&told.target, told.until) {
-            let (left, before) = (until.saturating_sub(now()), target.grace.max(SEARCH_LEAD));
-            if search.is_none() && left <= before {
-                search = Some(target.search());
+        let mut timeout = MAX_SLEEP;
+        if let (Some(target), Some(deadline)) = (&state.target, state.deadline) {
+            let left = deadline.saturating_sub(now());
+            let lead_time = target.grace.max(MIN_SCAN_LEAD_TIME);
+            if scan.is_none() && left <= lead_time {
+                scan = Some(target.scan());
             }
-            nap = nap.min(if search.is_some() { left } else { left - before });
+            timeout = timeout.min(if scan.is_some() { left } else { left - lead_time });
         }
-        let ready = poll(&mut [PollFd::new(&std::io::stdin(), PollFlags::IN)], Some(&timespec(nap)));
+        let ready = poll(&mut [PollFd::new(&std::io::stdin(), PollFlags::IN)], Some(&timespec(timeout)));
         if !matches!(ready, Ok(1..)) {
             continue;
         }
-        // Past the buffer of the standard library, which `poll` would know nothing of.
+        // Bypass the standard library's buffer, whose contents `poll` cannot see.
         let length = rustix::io::read(std::io::stdin(), &mut bytes).unwrap_or(0);
         if length == 0 {
             break;
         }
-        // The lock was probably extended.
-        search = None;
+        // The deadline has probably moved, which makes the scan stale.
+        scan = None;
         for byte in bytes.iter().take(length) {
             match byte {
-                b'\n' => told.take(&String::from_utf8_lossy(&std::mem::take(&mut line))),
+                b'\n' => state.apply(&String::from_utf8_lossy(&std::mem::take(&mut line))),
                 byte => line.push(*byte),
             }
         }
-        if told.gone {
+        if state.disarmed {
             return exit::OK;
         }
     }
-    if let Some(target) = &told.target {
-        target.orphaned(told.until);
+    if let Some(target) = &state.target {
+        target.stop_orphan(state.deadline);
     }
     exit::LOST
 }
 
 impl Target {
-    /// The tool has gone without a word, and no longer extends the lock.
-    fn orphaned(&self, until: Option<Moment>) {
-        let search = self.search();
-        let asked = now() + self.grace;
-        let until = until.map_or(asked, |until| until.min(asked));
+    /// Stops the command after `run` has died and no longer renews the lock: the stop signal first, then
+    /// SIGKILL.
+    fn stop_orphan(&self, deadline: Option<Moment>) {
+        let scan = self.scan();
+        let grace_end = now() + self.grace;
+        let deadline = deadline.map_or(grace_end, |deadline| deadline.min(grace_end));
         if self.signal(None) {
             self.signal(Signal::try_from(self.signal).unwrap_or(Signal::SIGTERM));
             self.signal(Signal::SIGCONT);
-            self.say(&Event::ToolKilled, "redquorum was killed; its command is asked to stop");
+            self.report(&Event::ToolKilled, "redquorum was killed; its command is asked to stop");
         }
-        while now() < until && self.signal(None) {
+        while now() < deadline && self.signal(None) {
             std::thread::sleep(POLL_INTERVAL);
         }
-        self.kill(Some(search));
+        self.kill(Some(scan));
     }
 
-    /// Looks for what left the group. It has a thread of its own, because a busy system may take long to show its processes. The
-    /// group is killed in time all the same.
-    fn search(&self) -> Receiver<Marked> {
-        let (found, search) = mpsc::channel();
-        let (mark, group) = (self.mark.clone(), self.group());
-        // Without a thread it is looked for after the group is killed.
+    /// Starts a scan for processes that left the group. It runs on its own thread, so that a slow `/proc` on
+    /// a busy system cannot delay killing the group.
+    fn scan(&self) -> Receiver<Marked> {
+        let (found, scan) = mpsc::channel();
+        let mark = self.mark.clone();
+        let group = self.group();
+        // If no thread can be spawned, `kill` still scans after it has killed the group.
         let _ = std::thread::Builder::new().spawn(move || found.send(Marked::find(&mark, group)));
-        search
+        scan
     }
 
-    /// Kills the command: its group, and what left the group as daemons do. When the last of it was there, if anything was.
-    fn kill(&self, search: Option<Receiver<Marked>>) -> Option<Moment> {
+    /// Kills the group and the processes that left it. Returns the time of the last kill, or `None` if
+    /// nothing was running.
+    fn kill(&self, scan: Option<Receiver<Marked>>) -> Option<Moment> {
         let mut killed = Vec::new();
-        let was_group = self.signal(Signal::SIGKILL);
-        let found = search.and_then(|search| search.recv_timeout(GONE_WITHIN).ok());
-        let was_found = found.is_some_and(|found| found.kill(&mut killed));
-        let mut gone = (was_group || was_found).then(now);
-        // A process may have started another one before it was killed.
+        let killed_group = self.signal(Signal::SIGKILL);
+        let found = scan.and_then(|scan| scan.recv_timeout(KILL_TIMEOUT).ok());
+        let killed_daemons = found.is_some_and(|found| found.kill(&mut killed));
+        let mut last_kill = (killed_group || killed_daemons).then(now);
+        // Repeat the scan, since a process may have forked before it was killed.
         let started = Instant::now();
-        while Marked::find(&self.mark, self.group()).kill(&mut killed) && started.elapsed() < GONE_WITHIN {
-            gone = Some(now());
+        while Marked::find(&self.mark, self.group()).kill(&mut killed) && started.elapsed() < KILL_TIMEOUT {
+            last_kill = Some(now());
         }
-        gone
+        last_kill
     }
 
-    /// Sends a signal to the group, or none. Whether a process of it is left: its number may have passed to a stranger.
+    /// Signals the group, or only probes it if `signal` is `None`. Returns false if the group is empty or its
+    /// ID has been reused.
     fn signal(&self, signal: impl Into<Option<Signal>>) -> bool {
-        !is_pid_reused(self.group(), self.began) && killpg(self.group(), signal).is_ok()
+        !is_pid_reused(self.group(), self.leader_start) && killpg(self.group(), signal).is_ok()
     }
 
     fn group(&self) -> Pid {
         Pid::from_raw(self.group)
     }
 
-    /// Its standard error is the tool's, and may not be read.
-    fn say(&self, event: &Event, text: &str) {
+    /// Reports an event without blocking: stderr is shared with `run`, and may be a pipe that nobody reads.
+    fn report(&self, event: &Event, text: &str) {
         match &self.key {
             Some(key) => stderr::event(event, Some(key), text),
             None => stderr::enqueue(format!("redquorum: {}\n", escape_controls(text)).as_bytes()),
@@ -292,26 +300,29 @@ pub fn no_watchdog_message(error: &std::io::Error) -> String {
 mod tests {
     use super::*;
 
-    /// A watchdog knows what it was told last, and nothing that it did not understand.
+    /// Later messages override earlier ones, and malformed lines are ignored.
     #[test]
-    fn orders_are_taken_in() {
+    fn state_reflects_the_latest_valid_messages() {
         let target = |group| Target {
             group,
-            began: Some(7),
+            leader_start: Some(7),
             mark: "4C4CBB5B".to_owned(),
             signal: 2,
             grace: Duration::from_nanos(5_000),
             key: Some("two\nlines".to_owned()),
         };
-        let mut told = Orders::default();
+        let mut state = State::default();
         let named = format!("guard {}", json!(target(i32::MAX)));
         for line in [&named, "until 100", "until x", "nonsense", "", "until 200"] {
-            told.take(line);
+            state.apply(line);
         }
-        let expected =
-            Orders { target: Some(target(i32::MAX)), until: Some(Duration::from_nanos(200)), gone: false };
-        assert_eq!(told, expected);
-        told.take(&format!("guard {}", json!(target(1))));
-        assert_eq!(told.target, None, "that would be everybody");
+        let expected = State {
+            target: Some(target(i32::MAX)),
+            deadline: Some(Duration::from_nanos(200)),
+            disarmed: false,
+        };
+        assert_eq!(state, expected);
+        state.apply(&format!("guard {}", json!(target(1))));
+        assert_eq!(state.target, None, "that would be everybody");
     }
 }

@@ -1,6 +1,7 @@
-//! How `watch` looks, on a terminal of any size.
+//! Renders the `watch` screen for any terminal size.
 //!
-//! If there is no room for all, the events go first, then the frames, then the nodes: the last line has how many of them vote.
+//! When space is short, the events are dropped first, then the borders, then the nodes. The footer always
+//! shows how many nodes vote.
 
 use std::time::Duration;
 
@@ -16,17 +17,17 @@ use crate::client::nodes::{state, vote, votes};
 use crate::output::format::time;
 use crate::output::style::Tone;
 
-/// A narrower terminal has no frames, and fewer columns.
-const NARROW: u16 = 60;
+/// Below this width there are no borders and fewer columns.
+const MIN_FULL_WIDTH: u16 = 60;
 
-/// A frame, and the names of the columns.
-const FRAME: usize = 3;
+/// Lines taken by a table's top and bottom border and its header.
+const FRAME_LINES: usize = 3;
 
-/// Fewer events are not worth a frame.
-const LEAST_EVENTS: usize = 3;
+/// Borders are drawn only if this many lines remain for events.
+const MIN_EVENT_LINES: usize = 3;
 
-/// Fewer locks are not shown for the sake of the nodes.
-const LEAST_LOCKS: usize = 5;
+/// The node table is dropped if it would leave room for fewer locks than this.
+const MIN_LOCK_LINES: usize = 5;
 
 fn style(tone: Tone) -> Style {
     match tone {
@@ -39,7 +40,7 @@ fn style(tone: Tone) -> Style {
     }
 }
 
-/// How many lines each part gets, frames included.
+/// The height of each section, including its borders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Plan {
     framed: bool,
@@ -49,27 +50,26 @@ struct Plan {
 }
 
 impl Plan {
-    /// For so many lines, nodes and locks.
+    /// Divides `lines` among the sections, given the numbers of nodes and locks.
     fn new(lines: usize, is_narrow: bool, nodes: usize, locks: usize) -> Self {
-        let framed = |count: usize| if count == 0 { 0 } else { count + FRAME };
+        let framed = |count: usize| if count == 0 { 0 } else { count + FRAME_LINES };
         let wanted = framed(nodes) + framed(locks);
-        if !is_narrow && wanted + LEAST_EVENTS + 2 <= lines {
+        if !is_narrow && wanted + MIN_EVENT_LINES + 2 <= lines {
             return Self { framed: true, nodes: framed(nodes), locks: framed(locks), events: lines - wanted };
         }
-        // Without frames each part still has the names of its columns.
+        // Without borders, each table still needs a header line.
         let headed = |count: usize| if count == 0 { 0 } else { count + 1 };
         let left = lines.saturating_sub(headed(nodes));
-        let nodes = if left >= headed(locks).min(LEAST_LOCKS + 1) { headed(nodes) } else { 0 };
+        let nodes = if left >= headed(locks).min(MIN_LOCK_LINES + 1) { headed(nodes) } else { 0 };
         let locks = headed(locks).min(lines - nodes);
         Self { framed: false, nodes, locks, events: lines - nodes - locks }
     }
 }
 
-/// Draws everything.
 pub fn draw(frame: &mut Frame, model: &Model, since: Duration) {
     let area = frame.area();
     let lines = usize::from(area.height.saturating_sub(1));
-    let is_narrow = area.width < NARROW;
+    let is_narrow = area.width < MIN_FULL_WIDTH;
     let plan = Plan::new(lines, is_narrow, model.nodes.len(), model.locks.len());
     let length = |lines: usize| Constraint::Length(u16::try_from(lines).unwrap_or(u16::MAX));
     let parts = [length(plan.nodes), length(plan.locks), length(plan.events), Constraint::Length(1)];
@@ -104,13 +104,14 @@ fn framed(title: &str) -> Block<'static> {
         .padding(Padding::horizontal(1))
 }
 
-/// A table whose columns are as wide as what is in them. One gets what is left, and is cut if that is too little.
+/// A table whose columns fit their contents, except for the `flexible` one, which is truncated to the
+/// remaining width.
 struct Columns {
     head: Vec<&'static str>,
     rows: Vec<Vec<(Tone, String)>>,
     flexible: usize,
-    /// How a text of the flexible column is cut to this width.
-    cut: fn(&str, usize) -> String,
+    /// Truncates a cell of the flexible column to the given width.
+    truncate: fn(&str, usize) -> String,
 }
 
 impl Columns {
@@ -121,16 +122,16 @@ impl Columns {
             cells.chain([length(self.head[index])]).max().unwrap_or_default()
         };
         let mut widths: Vec<_> = (0..self.head.len()).map(column).collect();
-        // The frame and its padding, and the gaps between the columns.
+        // Subtract the border, its padding and the gaps between columns.
         let edges = if title.is_some() { 4 } else { 0 };
-        let gap = if at.width < NARROW { 1 } else { 2 };
+        let gap = if at.width < MIN_FULL_WIDTH { 1 } else { 2 };
         let room = usize::from(at.width).saturating_sub(edges + usize::from(gap) * (widths.len() - 1));
         let others = widths.iter().sum::<usize>() - widths[self.flexible];
         let flexible = widths[self.flexible].min(room.saturating_sub(others));
         widths[self.flexible] = flexible;
         for (_, text) in self.rows.iter_mut().filter_map(|row| row.get_mut(self.flexible)) {
             if length(text) > flexible {
-                *text = (self.cut)(text, flexible);
+                *text = (self.truncate)(text, flexible);
             }
         }
         let rows = self.rows.into_iter().map(|row| {
@@ -144,16 +145,16 @@ impl Columns {
     }
 }
 
-/// The beginning of a text.
-fn beginning(text: &str, width: usize) -> String {
+/// Truncates `text` to `width` characters, ending in an ellipsis.
+fn truncate_end(text: &str, width: usize) -> String {
     text.chars().take(width.saturating_sub(1)).chain(['…']).take(width).collect()
 }
 
-/// Both ends of a text: names of locks often differ at their end.
-fn both_ends(text: &str, width: usize) -> String {
+/// Truncates the middle of `text`, because lock names often differ only at the end.
+fn truncate_middle(text: &str, width: usize) -> String {
     let end = width.saturating_sub(1) / 2;
     let skipped = text.chars().count().saturating_sub(end);
-    beginning(text, width - end).chars().chain(text.chars().skip(skipped)).collect()
+    truncate_end(text, width - end).chars().chain(text.chars().skip(skipped)).collect()
 }
 
 fn nodes(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow: bool) {
@@ -172,14 +173,14 @@ fn nodes(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow:
     });
     let head = ["", "node", "state", "vote", "server", "answers"];
     let head = head[..if is_narrow { 3 } else { 6 }].to_vec();
-    let columns = Columns { head, rows: rows.collect(), flexible: 2, cut: beginning };
+    let columns = Columns { head, rows: rows.collect(), flexible: 2, truncate: truncate_end };
     columns.show(frame, at, is_framed.then_some("nodes"));
 }
 
 fn locks(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow: bool) {
-    let room = usize::from(at.height).saturating_sub(if is_framed { FRAME } else { 1 });
+    let room = usize::from(at.height).saturating_sub(if is_framed { FRAME_LINES } else { 1 });
     let total = model.locks.len();
-    // One line says how many do not fit.
+    // Reserve a line for the number of hidden locks.
     let shown = if total > room { room.saturating_sub(1) } else { total };
     let above = model.above.min(total - shown);
     let widest = usize::from(at.width) / 2;
@@ -187,7 +188,9 @@ fn locks(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow:
         let (holder, tone) = match (lock.state, &lock.who) {
             (State::Unknown, _) => ("not known".to_owned(), Tone::Bad),
             (_, Some(_)) if is_narrow => ("held".to_owned(), Tone::Good),
-            (_, Some(holder)) if holder.chars().count() > widest => (beginning(holder, widest), Tone::Good),
+            (_, Some(holder)) if holder.chars().count() > widest => {
+                (truncate_end(holder, widest), Tone::Good)
+            }
             (_, Some(holder)) => (holder.clone(), Tone::Good),
             (_, None) => ("free".to_owned(), Tone::Faint),
         };
@@ -202,7 +205,8 @@ fn locks(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow:
     };
     let mut rows: Vec<Vec<_>> = model.locks.iter().skip(above).take(shown).map(row).collect();
     if shown < total {
-        let (before, after) = (above, total - shown - above);
+        let before = above;
+        let after = total - shown - above;
         let more = match (before, after) {
             (0, after) => format!("+{after} more"),
             (before, 0) => format!("+{before} above"),
@@ -214,7 +218,7 @@ fn locks(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow:
         true => vec!["lock", "", "left"],
         false => vec!["lock", "holder", "remaining", "waiting"],
     };
-    let columns = Columns { head, rows, flexible: 0, cut: both_ends };
+    let columns = Columns { head, rows, flexible: 0, truncate: truncate_middle };
     columns.show(frame, at, is_framed.then_some("locks"));
 }
 
@@ -240,7 +244,7 @@ mod tests {
 
     use super::*;
 
-    /// What a terminal of this size shows of fifteen locks, without nodes.
+    /// Renders fifteen locks and no nodes at the given size and scroll offset.
     fn screen(width: u16, height: u16, above: usize) -> Vec<String> {
         let lock = |number: usize| Lock {
             key: format!("lock-{number}"),
@@ -259,16 +263,18 @@ mod tests {
         cells.chunks(usize::from(width)).map(|row| row.iter().map(|cell| cell.symbol()).collect()).collect()
     }
 
-    /// A name that does not fit shows both its ends, if there is room for them.
     #[test]
     fn long_names_are_cut_in_the_middle() {
-        assert_eq!(both_ends("reports:nightly:berlin", 11), "repor…erlin");
-        assert_eq!(both_ends("reports:nightly:berlin", 8), "repo…lin");
-        assert_eq!((both_ends("reports", 1), both_ends("reports", 0)), ("…".to_owned(), String::new()));
-        assert_eq!(beginning("down: no answer", 6), "down:…");
+        assert_eq!(truncate_middle("reports:nightly:berlin", 11), "repor…erlin");
+        assert_eq!(truncate_middle("reports:nightly:berlin", 8), "repo…lin");
+        assert_eq!(
+            (truncate_middle("reports", 1), truncate_middle("reports", 0)),
+            ("…".to_owned(), String::new())
+        );
+        assert_eq!(truncate_end("down: no answer", 6), "down:…");
     }
 
-    /// What does not fit is counted, and can be scrolled to. No size is too small.
+    /// Hidden locks are counted and can be scrolled to, and tiny terminals cause no panic.
     #[test]
     fn locks_that_do_not_fit_are_counted() {
         let small = screen(30, 8, 0);
@@ -281,11 +287,12 @@ mod tests {
         }
     }
 
-    /// The locks come first, then the nodes, then the events.
+    /// Locks have priority over nodes, and nodes over events.
     #[test]
     fn a_small_terminal_leaves_out_events_first() {
         let plan = |lines, nodes, locks| Plan::new(lines, false, nodes, locks);
-        let (usual, full) = (plan(23, 5, 1), plan(23, 5, 15));
+        let usual = plan(23, 5, 1);
+        let full = plan(23, 5, 15);
         assert_eq!(usual, Plan { framed: true, nodes: 8, locks: 4, events: 11 });
         assert_eq!(full, Plan { framed: false, nodes: 6, locks: 16, events: 1 });
         assert_eq!(plan(23, 5, 40), Plan { framed: false, nodes: 6, locks: 17, events: 0 });

@@ -41,19 +41,19 @@ pub struct Args {
     pub keys: Vec<String>,
 }
 
-/// How soon the thread that waits for keys notices the end of the watch.
-const KEY: Duration = Duration::from_millis(100);
+/// How often the input thread checks whether `watch` has ended.
+const INPUT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What was typed.
+/// A terminal input event.
 #[derive(Debug, PartialEq, Eq)]
-enum Typed {
-    End,
+enum Input {
+    Quit,
     Resized,
-    /// By so many locks, down or up.
+    /// Scroll by this many locks. Positive is down.
     Scroll(isize),
 }
 
-/// A page of locks.
+/// The number of locks scrolled by Page Up and Page Down.
 const PAGE: isize = 10;
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
@@ -68,8 +68,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     }
     let mut log = args.events.as_deref().map(Log::open).transpose()?;
     let mut terminal = ratatui::try_init()?;
-    let _restored = Restored;
-    let mut typed = keys()?;
+    let _terminal_guard = TerminalGuard;
+    let mut input = keys()?;
     let mut model = Model::default();
     let began = Instant::now();
     let mut ticks = tokio::time::interval(args.every.max(Duration::from_millis(20)));
@@ -77,10 +77,10 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     loop {
         tokio::select! {
             biased;
-            typed = typed.recv() => match typed {
-                None | Some(Typed::End) => break,
-                Some(Typed::Resized) => {}
-                Some(Typed::Scroll(by)) => model.scroll(by),
+            input = input.recv() => match input {
+                None | Some(Input::Quit) => break,
+                Some(Input::Resized) => {}
+                Some(Input::Scroll(by)) => model.scroll(by),
             },
             _ = ticks.tick() => {
                 let locks = try_join_all(args.keys.iter().map(|key| rows(&redlock, key))).await?.concat();
@@ -96,7 +96,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     Ok(exit::OK)
 }
 
-/// A lock, or a semaphore with its permits.
+/// Fetches the table rows for a key: the lock itself, followed by any held or unknown permits of its
+/// semaphore.
 async fn rows(redlock: &redquorum::Redlock, key: &str) -> Result<Vec<Lock>, Failure> {
     let (lock, permits) = tokio::try_join!(LockView::fetch(redlock, key), Permits::fetch(redlock, key))?;
     let mut first = Lock::of(key, &lock);
@@ -113,7 +114,7 @@ async fn rows(redlock: &redquorum::Redlock, key: &str) -> Result<Vec<Lock>, Fail
     Ok([first].into_iter().chain(slots).collect())
 }
 
-/// The file of `--events`: one line of JSON for each.
+/// The `--events` file, with one JSON line per event.
 struct Log(File);
 
 impl Log {
@@ -123,52 +124,53 @@ impl Log {
         Ok(Self(file.map_err(cannot)?))
     }
 
-    /// Takes the events with the newest first. What finds no room is lost: the watch goes on.
+    /// Appends `events`, which are given newest first, in chronological order. A write error does not end the
+    /// watch.
     fn write<'a>(&mut self, events: impl DoubleEndedIterator<Item = &'a model::Event>) {
         let lines: String = events.rev().map(model::Event::json_line).collect();
         let _ = self.0.write_all(lines.as_bytes());
     }
 }
 
-/// Gives the terminal back as it was, however the watch ends.
-struct Restored;
+/// Restores the terminal on drop, including on errors and panics.
+struct TerminalGuard;
 
-impl Drop for Restored {
+impl Drop for TerminalGuard {
     fn drop(&mut self) {
-        // Its words about a failure would go to standard error, which may be closed.
+        // `ratatui::restore` would print a failure to stderr, which may be closed.
         let _ = ratatui::try_restore();
     }
 }
 
-/// Waits for keys on a thread of its own, since reading them blocks.
-fn keys() -> std::io::Result<mpsc::Receiver<Typed>> {
+/// Reads terminal input on a separate thread, because reading blocks.
+fn keys() -> std::io::Result<mpsc::Receiver<Input>> {
     let (sender, receiver) = mpsc::channel(8);
     std::thread::Builder::new().spawn(move || {
         while !sender.is_closed() {
-            let typed = match event::poll(KEY) {
+            let input = match event::poll(INPUT_POLL_INTERVAL) {
                 Ok(false) => continue,
                 Ok(true) => event::read(),
                 Err(_) => return,
             };
-            let meant = match typed {
+            let action = match input {
                 Ok(Event::Key(key)) if key.kind == KeyEventKind::Press => {
                     let interrupted =
                         key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL);
                     match key.code {
-                        KeyCode::Char('q') | KeyCode::Esc => Typed::End,
-                        _ if interrupted => Typed::End,
-                        KeyCode::Down | KeyCode::Char('j') => Typed::Scroll(1),
-                        KeyCode::Up | KeyCode::Char('k') => Typed::Scroll(-1),
-                        KeyCode::PageDown | KeyCode::Char(' ') => Typed::Scroll(PAGE),
-                        KeyCode::PageUp => Typed::Scroll(-PAGE),
+                        KeyCode::Char('q') | KeyCode::Esc => Input::Quit,
+                        _ if interrupted => Input::Quit,
+                        KeyCode::Down | KeyCode::Char('j') => Input::Scroll(1),
+                        KeyCode::Up | KeyCode::Char('k') => Input::Scroll(-1),
+                        KeyCode::PageDown | KeyCode::Char(' ') => Input::Scroll(PAGE),
+                        KeyCode::PageUp => Input::Scroll(-PAGE),
                         _ => continue,
                     }
                 }
-                Ok(Event::Resize(..)) => Typed::Resized,
+                Ok(Event::Resize(..)) => Input::Resized,
                 Ok(_) => continue,
                 Err(_) => return,
             };
-            if sender.blocking_send(meant).is_err() {
+            if sender.blocking_send(action).is_err() {
                 return;
             }
         }

@@ -1,4 +1,4 @@
-//! What `watch` knows: the last look at nodes and locks, and what has changed since the one before.
+//! The state of `watch`: the latest snapshot of nodes and locks, and the changes between snapshots.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,27 +11,26 @@ use crate::output::format::{sanitize, time, timestamp};
 use crate::output::json;
 use crate::output::style::Tone;
 
-/// Older events are forgotten.
-const EVENTS: usize = 200;
+const MAX_EVENTS: usize = 200;
 
-/// Everything that is shown.
 #[derive(Default)]
 pub struct Model {
     pub nodes: Vec<NodeStatus>,
     pub locks: Vec<Lock>,
     /// The newest first.
     pub events: VecDeque<Event>,
-    /// How many locks are above the first one that is shown.
+    /// The scroll offset: how many locks are hidden above the table.
     pub above: usize,
 }
 
-/// A lock as it was at the last look.
+/// A snapshot of one lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
     pub key: String,
     pub state: State,
     pub holder: Option<String>,
-    /// The holder by its metadata. Successive holders may have the same, so it does not show a change.
+    /// The holder's metadata, for display. Successive holders may share it, so changes are detected with
+    /// `holder`.
     pub who: Option<String>,
     pub remaining: Option<Expiry>,
     pub waiting: u32,
@@ -39,25 +38,23 @@ pub struct Lock {
     pub nodes: usize,
 }
 
-/// Something that has changed.
+/// A change between two snapshots.
 pub struct Event {
-    /// In UTC, as logs have it.
+    /// An RFC 3339 timestamp in UTC.
     pub at: String,
     pub tone: Tone,
-    /// The node or the lock.
     pub of: Subject,
     pub text: String,
 }
 
-/// What an event is about.
 pub enum Subject {
-    /// By its place in the list, with its address.
+    /// The node's number, counted from 1, and its address.
     Node(usize, String),
     Lock(String),
 }
 
 impl Event {
-    /// The time of day.
+    /// The `HH:MM:SS` part of the timestamp.
     pub fn clock(&self) -> &str {
         self.at.get(11..19).unwrap_or_default()
     }
@@ -69,7 +66,6 @@ impl Event {
         }
     }
 
-    /// For machines.
     pub fn json_line(&self) -> String {
         let (node, key) = match &self.of {
             Subject::Node(number, _) => (Some(format!("n{number}")), None),
@@ -93,14 +89,14 @@ impl Lock {
         }
     }
 
-    /// Whether enough nodes answered for the rest to be known.
+    /// Whether enough nodes replied to determine the lock's state.
     pub fn is_known(&self) -> bool {
         self.state != State::Unknown
     }
 }
 
 impl Model {
-    /// Takes a new look in, and notes what has changed: so many events.
+    /// Replaces the snapshot, records the changes as events, and returns how many were added.
     pub fn update(&mut self, nodes: Vec<NodeStatus>, locks: Vec<Lock>) -> usize {
         let mut events = Vec::new();
         for ((before, after), number) in self.nodes.iter().zip(&nodes).zip(1..) {
@@ -109,7 +105,7 @@ impl Model {
                 let (text, tone) = state(after);
                 events.push((tone, of(), text));
             }
-            // What is left of a restart delay changes all the time, and is no event.
+            // Compare only the variant: the remaining restart delay changes on every refresh.
             if std::mem::discriminant(&before.vote) != std::mem::discriminant(&after.vote) {
                 let (text, tone) = vote(after);
                 events.push((tone, of(), format!("vote {text}")));
@@ -129,12 +125,11 @@ impl Model {
         for (tone, of, text) in events {
             self.events.push_front(Event { at: at.clone(), tone, of, text });
         }
-        self.events.truncate(EVENTS);
+        self.events.truncate(MAX_EVENTS);
         (self.nodes, self.locks) = (nodes, locks);
-        count.min(EVENTS)
+        count.min(MAX_EVENTS)
     }
 
-    /// Shows other locks.
     pub fn scroll(&mut self, by: isize) {
         self.above = self.above.saturating_add_signed(by).min(self.locks.len().saturating_sub(1));
     }
@@ -143,7 +138,8 @@ impl Model {
 fn changes(before: &Lock, after: &Lock) -> impl Iterator<Item = (Tone, String)> {
     let known = match (before.is_known(), after.is_known()) {
         (true, false) => {
-            let (answered, nodes) = (after.answered, after.nodes);
+            let answered = after.answered;
+            let nodes = after.nodes;
             Some((Tone::Bad, format!("is not known: {answered} of {nodes} nodes answer")))
         }
         (false, true) => Some((Tone::Good, "is known again".to_owned())),
@@ -155,7 +151,7 @@ fn changes(before: &Lock, after: &Lock) -> impl Iterator<Item = (Tone, String)> 
         (None, Some(holder)) => (Tone::Good, format!("is held by {holder}")),
         (Some(last), Some(holder)) => (Tone::Good, format!("went from {last} to {holder}")),
     });
-    // An extension: more is left than before, though time went by.
+    // The remaining TTL can only grow through an extension.
     let longer = |(before, after): (Duration, Duration)| after > before + Duration::from_millis(100);
     let ttls = match (before.remaining, after.remaining) {
         (Some(Expiry::In(before)), Some(Expiry::In(after))) => Some((before, after)),
@@ -188,7 +184,7 @@ mod tests {
         changes(before, after).map(|(_, text)| text).collect()
     }
 
-    /// What changes between two looks is an event; time going by is none.
+    /// Changes of holder, queue and availability are events, but a TTL that counts down is not.
     #[test]
     fn changes_are_events() {
         let held = lock(Some("a"), 5_000, 0, 3);

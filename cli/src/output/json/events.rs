@@ -1,4 +1,4 @@
-//! What goes to standard error with `--json`, one event a line.
+//! The events that `--json` writes to stderr, one per line.
 
 use redquorum::{Outcome, Report};
 use schemars::JsonSchema;
@@ -107,7 +107,7 @@ pub(super) struct Envelope<'a> {
 }
 
 impl Event {
-    /// One line of JSON, with the present time.
+    /// Serialises the event as one line of JSON, with the current time.
     pub fn line(&self, key: Option<&str>, message: &str) -> String {
         format!("{}\n", json!(Envelope { time: timestamp(), key, message, event: self }))
     }

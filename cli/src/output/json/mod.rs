@@ -2,12 +2,12 @@
 //!
 //! After a change, run `redquorum schema > docs/cli.schema.json`.
 
+mod bench;
 mod events;
-mod load;
 mod results;
 mod schema;
 
+pub use bench::*;
 pub use events::Event;
-pub use load::*;
 pub use results::*;
 pub use schema::schema;

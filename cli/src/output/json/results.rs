@@ -240,62 +240,6 @@ pub struct Check {
     pub why: &'static str,
 }
 
-/// The result of `bench`.
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "bench")]
-pub struct Bench {
-    pub nodes: Vec<Node>,
-    pub needed: usize,
-    pub one_client: Uncontended,
-    pub one_node_slowed: Option<Uncontended>,
-    pub slowed_by_ms: f64,
-    /// The node that was slowed, such as n3.
-    pub slowed_node: Option<String>,
-    pub contended: Contended,
-    /// From the rounds of `one_client`.
-    pub what_if: Option<super::load::WhatIf>,
-}
-
-/// One client without contention.
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "client")]
-pub struct Uncontended {
-    pub quorum: Series,
-    pub release: Series,
-    pub nodes: Vec<Series>,
-    pub failed: u64,
-    pub last_error: Option<String>,
-}
-
-/// Several clients that contend for one lock.
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "contended")]
-pub struct Contended {
-    pub contenders: u32,
-    pub per_second: f64,
-    pub fairness: f64,
-    pub shares: Vec<u64>,
-    pub wait: Series,
-    pub hand_over: Series,
-    pub failed: u64,
-}
-
-/// Latencies. A percentile is null if there are too few samples.
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "series")]
-pub struct Series {
-    pub name: String,
-    pub count: usize,
-    pub missing: u64,
-    pub min_ms: f64,
-    pub max_ms: f64,
-    pub mean_ms: f64,
-    pub p50_ms: Option<f64>,
-    pub p90_ms: Option<f64>,
-    pub p99_ms: Option<f64>,
-    pub p99_9_ms: Option<f64>,
-}
-
 /// The result of `acquire`, `extend` or `release`.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "step")]

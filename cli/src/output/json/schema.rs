@@ -4,13 +4,13 @@ use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use serde_json::{Value, json};
 
+use super::bench::{Bench, BenchRate};
 use super::events::{Envelope, Event};
-use super::load::BenchRate;
-use super::results::{Bench, Check, Doctor, List, Nodes, Revoke, Setting, Status, Step};
+use super::results::{Check, Doctor, List, Nodes, Revoke, Setting, Status, Step};
 
 /// One definition for each command, and one named `event_NAME` for each event.
 pub fn schema() -> Value {
-    // The width of a Rust number is no part of the interface.
+    // The width of a Rust number type is not part of the interface.
     let plain_numbers = RecursiveTransform(|schema: &mut schemars::Schema| {
         for keyword in ["format", "minimum", "maximum"] {
             schema.remove(keyword);
