@@ -46,7 +46,7 @@ bench-peers: ## Compare with other Redlock clients and with etcd; QUICK and SECO
 bench-scripts: ## Measure what each operation costs a server, in each supported version
 	@scripts/servers.sh matrix >/dev/null
 	@cargo test --quiet --workspace --all-features --test lua -- --ignored --nocapture --test-threads 1 \
-		what_operations_cost what_a_dead_crowd_costs
+		operation_costs_are_measured skipping_a_full_queue
 
 .PHONY: bench-docs
 bench-docs: bench-peers ## Run that comparison, and refresh docs/benchmarks.md and its plots
@@ -61,7 +61,7 @@ mutants: ## Run cargo-mutants on src/protocol, or on FILES='src/runtime/**'; SHA
 .PHONY: mutants-lua
 mutants-lua: ## Run mutation tests of the Lua scripts
 	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo test --workspace --all-features --test lua \
-		every_change_is_noticed -- --ignored --nocapture
+		every_script_mutant_is_caught -- --ignored --nocapture
 
 .PHONY: advisories
 advisories: ## Check the dependencies for security advisories

@@ -29,7 +29,7 @@ tests() {
 }
 
 # A storm needs about a minute to inject every kind of fault.
-step_storm() { REDQUORUM_STORM_SECONDS=$(scaled 3600 90) tests --test torture -- --ignored long_storm; }
+step_storm() { REDQUORUM_STORM_SECONDS=$(scaled 3600 90) tests --test torture -- --ignored long_torture_run; }
 step_reconfiguration() { REDQUORUM_STORM_SECONDS=$(scaled 600 90) tests --test torture -- --ignored nodes_change; }
 step_sentinel() { REDQUORUM_STORM_SECONDS=$(scaled 600 30) tests --test torture -- --ignored sentinel_group; }
 step_failover() { tests --test servers -- --ignored failover::; }
@@ -51,9 +51,9 @@ step_servers() {
 }
 step_no_scripts() {
     REDQUORUM_NO_SCRIPTS_CYCLES=$(scaled 1000 30) REDQUORUM_NO_SCRIPTS_KEPT=$(scaled 100 20) \
-        tests --test servers -- locks_do_without_scripts
+        tests --test servers -- locks_work_without_scripts
 }
-step_signals() { REDQUORUM_STRANGERS=$(scaled 1000 20) tests --test cli -- children_of_others a_number_that_is_given; }
+step_signals() { REDQUORUM_STRANGERS=$(scaled 1000 20) tests --test cli -- inherited_children a_reused_pid; }
 step_hostile() { REDQUORUM_HOSTILE_SECONDS=$(scaled 60 2) tests --test hostile --; }
 step_lua() { tests --test lua -- --ignored crowd::; }
 step_config_files() { REDQUORUM_FUZZ=$(scaled 1000000 20000) tests --bin redquorum -- any_file; }

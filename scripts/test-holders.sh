@@ -24,7 +24,7 @@ once() {
     local name=$1 server=$2 run=$3
     # One that needs no random moment, and many servers of its own, is left to the ordinary run.
     REDQUORUM_REDIS_SERVER=$server REDQUORUM_RANDOM_MOMENTS=1 RUST_TEST_THREADS=12 "$program" "${cases[@]}" \
-        --skip news_of_a_flush --skip pushes_are_handed_over >"$logs/$name-$run.log" 2>&1 ||
+        --skip a_flush_notification --skip pushes_are_delivered >"$logs/$name-$run.log" 2>&1 ||
         mv "$logs/$name-$run.log" "$logs/$name-$run.FAILED"
 }
 

@@ -406,7 +406,7 @@ mod tests {
 
     /// Invariant: a server keeps nothing of a connection that has ended.
     #[test]
-    fn ended_connections_are_forgotten() {
+    fn closed_connections_leave_no_state() {
         let clock = Clock::Tokio(tokio::time::Instant::now());
         let server = Server::new("n1", clock.clone());
         let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock, CleanupChannel::channel().0);

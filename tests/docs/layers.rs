@@ -67,7 +67,7 @@ fn imports(text: &str) -> Vec<(usize, &str)> {
 
 /// Invariant: imports go downwards only.
 #[test]
-fn each_layer_imports_only_from_those_before_it() {
+fn layers_import_only_from_lower_layers() {
     let root = harness::top().join("src");
     let (mut judged, mut upward) = (0, Vec::new());
     for (path, layer) in files(&root, None) {
@@ -92,7 +92,7 @@ fn each_layer_imports_only_from_those_before_it() {
 
 /// Invariant: every folder and file of the library has its layer.
 #[test]
-fn each_part_has_its_layer() {
+fn every_module_belongs_to_a_layer() {
     let root = harness::top().join("src");
     let known = |name: &str| row(name).is_some() || ["lib", "docs", "macros", "bin"].contains(&name);
     for (path, layer) in files(&root, None) {
@@ -102,7 +102,7 @@ fn each_part_has_its_layer() {
 
 /// The imports that the reader has to find, and text that it has to ignore.
 #[test]
-fn imports_are_read() {
+fn the_import_parser_finds_imports_and_ignores_other_text() {
     let text = "//! [`crate::client`]\nuse crate::node::{self, Node};\nlet x = crate::metrics::a(crate::Lost);\n\
                 // crate::blocking\n#[cfg(feature = \"testing\")]\nuse crate::registry::X;\n#[cfg(test)]\nmod tests {\n\
                 use crate::client::Y;\n";

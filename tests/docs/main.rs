@@ -116,7 +116,7 @@ fn all(found: Vec<(PathBuf, String)>, is_right: impl Fn(&str) -> bool) {
 
 /// Every link within the project leads to a file that is there, and to a heading in it.
 #[test]
-fn links_lead_somewhere() {
+fn internal_links_resolve() {
     let pages = pages();
     let links = found(r"(?m)(?:\]\(|^\[[^\]]+\]: )([^)\s]+)", Page::prose);
     let mut wrong = Vec::new();
@@ -147,7 +147,7 @@ fn links_lead_somewhere() {
 
 /// A link by a name has that name's target on the same page.
 #[test]
-fn names_of_links_are_given() {
+fn reference_links_are_defined() {
     let name = regex(r"\[[^\]\[]+\]\[([^\]]+)\]");
     let mut wrong = Vec::new();
     for page in pages() {
@@ -162,7 +162,7 @@ fn names_of_links_are_given() {
 
 /// Links between the pages that rustdoc shows lead somewhere there as well: each goes by a name that `src/docs.rs` knows.
 #[test]
-fn rustdoc_knows_the_links_between_pages() {
+fn links_between_pages_resolve_in_rustdoc() {
     let known = fs::read_to_string(top().join("src/docs.rs")).expect("the module");
     let links = found(r"(?m)^\[([^\]]+)\]: [a-z]+\.md", |page| page.text.clone());
     all(links, |name| known.contains(&format!("/// [{name}]: crate::docs::")));
@@ -178,7 +178,7 @@ fn rustdoc_knows_the_links_between_pages() {
 
 /// A table has no gap: after an empty line, the next rows would not belong to it.
 #[test]
-fn tables_are_whole() {
+fn tables_contain_no_blank_lines() {
     let mut wrong = Vec::new();
     for page in pages() {
         let prose = page.prose();
@@ -205,7 +205,7 @@ fn examples_hide_no_lines() {
 
 /// Every `make` command has its target.
 #[test]
-fn targets_exist() {
+fn documented_make_targets_exist() {
     let makefile = fs::read_to_string(top().join("Makefile")).expect("the Makefile");
     let named = found(r"(?:`|(?m:^))(?:[A-Z]+=\S+ )*make ([a-z][a-z-]*)", |page| page.text.clone());
     all(named, |target| makefile.contains(&format!("\n{target}: ")));
@@ -213,7 +213,7 @@ fn targets_exist() {
 
 /// Every file and folder of the project that a page names is there.
 #[test]
-fn files_exist() {
+fn documented_paths_exist() {
     let named =
         found(r"`((?:src|cli|tests|docs|benches|examples|scripts|\.ci)/[^`\s*]*)`", |page| page.text.clone());
     all(named, |file| top().join(file).exists());
@@ -221,7 +221,7 @@ fn files_exist() {
 
 /// Every program of tests, example, package and feature that a command names is there.
 #[test]
-fn commands_name_what_is_there() {
+fn documented_cargo_targets_and_features_exist() {
     let packages = ["", "cli", "tests", "tests/protocol", "tests/harness"]
         .map(|folder| top().join(folder).join("Cargo.toml"));
     let manifests = packages.map(|manifest| fs::read_to_string(manifest).expect("a manifest"));
@@ -239,7 +239,7 @@ fn commands_name_what_is_there() {
 
 /// A name with as many underscores as those of tests have is the name of something in the sources.
 #[test]
-fn tests_exist() {
+fn documented_test_names_exist() {
     let extensions = ["rs", "lua", "sh", "toml", "yml", "py"];
     let folders = ["src", "cli", "tests", "benches", "examples", "scripts"];
     let sources: Vec<_> = folders.iter().flat_map(|folder| files(folder, &extensions)).collect();

@@ -83,7 +83,7 @@ async fn wake_ups_delete_no_keys() {
 
 /// A flood of wake-ups, many or large, costs no held lock and no connection, and the client's memory does not grow.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_wake_ups_costs_no_lock() {
+async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
     let _alone = MEMORY.lock().await;
     let cluster = Cluster::start(3);
     let redlock = client(&cluster).await;

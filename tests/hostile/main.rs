@@ -299,7 +299,7 @@ fn traps() -> Vec<(&'static str, Vec<u8>)> {
 
 /// One node that answers anything, at any stage, costs its own vote at most.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_liar_costs_one_vote() {
+async fn one_malicious_node_costs_at_most_one_vote() {
     panics();
     let cluster = Cluster::start(3);
     let liar = Liar::start(&cluster[0], 1).await;
@@ -322,7 +322,7 @@ async fn one_liar_costs_one_vote() {
 /// With lies from all nodes, nothing hangs and nothing panics. Once they are honest again, all is well: keys that were
 /// lost or left behind through the lies end with their TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn liars_everywhere_are_survived() {
+async fn the_client_recovers_after_all_nodes_misbehave() {
     panics();
     let cluster = Cluster::start(3);
     let mut liars = Vec::new();
@@ -361,7 +361,7 @@ static MEMORY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Each of the traps, in place of any of the first replies, ends the connection or is taken as a normal answer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn traps_catch_nobody() {
+async fn crafted_replies_are_handled_or_close_the_connection() {
     let _alone = MEMORY.lock().await;
     panics();
     let cluster = Cluster::start(1);
@@ -389,7 +389,7 @@ async fn traps_catch_nobody() {
 /// every answer would belong to another call. There is one exception: if no call is under way when a reply too many comes,
 /// it is thrown away, and the connection is in step again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_out_of_step_is_given_up() {
+async fn a_connection_with_out_of_sync_replies_is_closed() {
     for slip in [Vec::new(), b":7\r\n:7\r\n".to_vec()] {
         let lost = slip.is_empty();
         let cluster = Cluster::start(1);
@@ -447,7 +447,7 @@ async fn a_connection_out_of_step_is_given_up() {
 
 /// A reply without end is given up at the limit for silence, and its memory is freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_endless_reply_is_given_up() {
+async fn an_endless_reply_times_out_and_is_freed() {
     let _alone = MEMORY.lock().await;
     let cluster = Cluster::start(3);
     let liar = Liar::start(&cluster[0], 9).await;

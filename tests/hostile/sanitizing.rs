@@ -100,7 +100,7 @@ async fn say(logs: &LogCapture, redlock: &Redlock, key: &str) {
 /// The client shows and logs no control character from a server, and no password that a server repeats. No server can
 /// make a line begin in the client's output.
 #[tokio::test]
-async fn no_harmful_word_comes_out() {
+async fn server_text_cannot_leak_passwords_or_control_characters() {
     let (logs, listening) = LogCapture::start();
     let server = Server::builder().args(["--requirepass", SECRET]).start();
     let liar = Liar::start(&server, 33).await;

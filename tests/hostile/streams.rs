@@ -56,7 +56,7 @@ async fn streaming(begin: &'static [u8], again: &'static [u8]) -> String {
 /// Two of five nodes send without end, from the first byte on. The locks on the other three are as good as always, and
 /// the client takes at most 64 MiB more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_without_end_are_bounded() {
+async fn endless_streams_use_bounded_memory() {
     let _alone = MEMORY.lock().await;
     let cluster = Cluster::start(3);
     for (what, begin, again) in STREAMS {
@@ -86,7 +86,7 @@ async fn streams_without_end_are_bounded() {
 /// An answer that is too large, in place of any reply, ends the connection, and the reason is told. A string that is
 /// too long does not end it: the string is cut.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_too_much_is_told() {
+async fn an_oversized_reply_closes_the_connection_with_a_reason() {
     let cluster = Cluster::start(1);
     let liar = Liar::start(&cluster[0], 21).await;
     for place in [0, 3, 40] {
@@ -108,7 +108,7 @@ async fn what_was_too_much_is_told() {
 /// any other. At most two connections end for it, if the server closes them instead of sending such a value, and the
 /// client's other locks stay held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_value_is_a_holder() {
+async fn an_oversized_value_counts_as_a_holder() {
     let _alone = MEMORY.lock().await;
     let cluster = Cluster::start(3);
     for (length, ended) in [("20000000", 0), ("50000000", 2)] {

@@ -56,7 +56,7 @@ fn owed(mut notices: mpsc::UnboundedReceiver<Notice>) -> usize {
 /// A call is sent while the node's task takes its last calls and ends. It is refused, or answered once. Its cleanup is
 /// settled or owed, once. Nothing is left inside.
 #[test]
-fn each_call_is_answered_once_though_its_node_ends() {
+fn each_call_gets_one_reply_when_its_node_stops() {
     crate::every_order(|| {
         let (node, mut inbox, _cleanups, notices) = connected();
         let mailbox = Mailbox::new();
@@ -81,7 +81,7 @@ fn each_call_is_answered_once_though_its_node_ends() {
 
 /// The same if the task is dropped with its runtime, and takes no calls at all.
 #[test]
-fn each_call_is_answered_once_though_its_node_is_dropped() {
+fn each_call_gets_one_reply_when_its_node_is_dropped() {
     crate::every_order(|| {
         let (node, inbox, _cleanups, notices) = connected();
         let mailbox = Mailbox::new();
@@ -98,7 +98,7 @@ fn each_call_is_answered_once_though_its_node_is_dropped() {
 
 /// There is room for one call, and two callers come at once. One of them is let in, and the room is given back.
 #[test]
-fn no_more_are_let_in_than_there_is_room_for() {
+fn admission_never_exceeds_the_capacity() {
     crate::every_order(|| {
         let (node, mut inbox, _cleanups, _notices) = connected_with(1);
         let set = || {
@@ -122,7 +122,7 @@ fn no_more_are_let_in_than_there_is_room_for() {
 
 /// A release finds that a client waits, and its hand-over follows. A client that closes finds nothing idle in between.
 #[test]
-fn nothing_is_idle_before_the_hand_over() {
+fn a_client_is_not_idle_between_release_and_hand_over() {
     crate::every_order(|| {
         let (node, mut inbox, _cleanups, _notices) = connected();
         node.send(release(&Mailbox::new())).expect("admitted");
@@ -148,7 +148,7 @@ fn nothing_is_idle_before_the_hand_over() {
 
 /// Two callers at once: each is counted, and the room is given back.
 #[test]
-fn what_is_inside_is_counted_rightly() {
+fn concurrent_calls_are_counted_correctly() {
     crate::every_order_of_three(|| {
         let (node, mut inbox, _cleanups, _notices) = connected();
         let callers = [(); 2].map(|()| {
@@ -167,7 +167,7 @@ fn what_is_inside_is_counted_rightly() {
 /// A client that closes looks at calls, then at cleanups on their way, then at the cleanups that are kept. While a cleanup goes
 /// from one to the next, it never finds all of them idle.
 #[test]
-fn nothing_is_idle_while_a_cleanup_changes_hands() {
+fn a_client_is_not_idle_while_a_cleanup_moves_between_queues() {
     crate::every_order_of_three(|| {
         let (node, mut inbox, cleanups, mut notices) = connected();
         let kept = Arc::new(AtomicUsize::new(0));
@@ -199,7 +199,7 @@ fn nothing_is_idle_while_a_cleanup_changes_hands() {
 
 /// A node can be used while it is connected and speaks. The janitor hears of each time at which that begins.
 #[test]
-fn each_return_of_a_node_is_told() {
+fn the_janitor_is_notified_whenever_a_node_recovers() {
     crate::every_order(|| {
         let (node, mut inbox, _cleanups, mut notices) = connected();
         let is_usable = |node: &Node| {

@@ -13,7 +13,7 @@ use crate::protocol::time::Instant;
 
 /// Two holders wait for their ends, one second apart. Each is woken in time, in whatever order they come.
 #[test]
-fn each_holder_is_woken_at_its_moment() {
+fn each_holder_is_woken_at_its_deadline() {
     crate::every_order_of_three(|| {
         NOW.set(BEGIN);
         let timer = Arc::new(Timer::new(Alarm::new()));

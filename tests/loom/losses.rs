@@ -49,7 +49,7 @@ fn held_since(now: Instant) -> Lease {
 /// The end of validity comes while an extension is confirmed. Either the holder is told of the loss, and the extension
 /// revives nothing; or it is not told, and may act on.
 #[test]
-fn a_loss_that_was_told_is_not_revived() {
+fn a_reported_loss_is_not_undone_by_an_extension() {
     crate::every_order(|| {
         let watched = Arc::new(Watched::default());
         watched.tell(&held_since(at(0)));
@@ -72,7 +72,7 @@ fn a_loss_that_was_told_is_not_revived() {
 
 /// The guard is released while its validity ends: both say that it is over, and the first reason stands for everyone.
 #[test]
-fn all_hear_the_same_reason() {
+fn all_observers_see_the_same_loss_reason() {
     crate::every_order_of_three(|| {
         let watched = Arc::new(Watched::default());
         watched.tell(&held_since(at(0)));

@@ -34,7 +34,7 @@ fn spawn_grant(mailbox: &Arc<Mailbox>, node: usize) -> thread::JoinHandle<()> {
 
 /// A driver that sleeps through the first of two grants is woken by the second.
 #[test]
-fn the_deciding_grant_wakes() {
+fn the_deciding_grant_wakes_the_driver() {
     crate::every_order_of_three(|| {
         let mailbox = Mailbox::new();
         let nodes = [0, 1].map(|node| spawn_grant(&mailbox, node));
@@ -53,7 +53,7 @@ fn the_deciding_grant_wakes() {
 
 /// A driver that waits hears each of two nodes once, and is not left asleep.
 #[test]
-fn each_answer_is_heard_once() {
+fn each_reply_is_delivered_once() {
     crate::every_order_of_three(|| {
         let mailbox = Mailbox::new();
         let nodes = [0, 1].map(|node| spawn_grant(&mailbox, node));
@@ -73,7 +73,7 @@ fn each_answer_is_heard_once() {
 
 /// A waiter that looks for answers and signals hears both, and is not left asleep.
 #[test]
-fn each_signal_is_heard() {
+fn no_reply_or_signal_is_missed() {
     crate::every_order_of_three(|| {
         let mailbox = Mailbox::new();
         let node = spawn_grant(&mailbox, 0);
@@ -96,7 +96,7 @@ fn each_signal_is_heard() {
 
 /// A driver that only waits for answers, and leaves them there, is not left asleep.
 #[test]
-fn an_answer_that_is_left_there_wakes() {
+fn an_unconsumed_reply_wakes_the_driver() {
     crate::every_order(|| {
         let mailbox = Mailbox::new();
         let node = spawn_grant(&mailbox, 0);
@@ -110,7 +110,7 @@ fn an_answer_that_is_left_there_wakes() {
 
 /// A node gives its vote to a waiter while the waiter leaves. Either the waiter hears of it, or the vote is passed on.
 #[test]
-fn a_vote_is_heard_or_passed_on() {
+fn a_vote_reaches_a_leaving_waiter_or_is_passed_on() {
     crate::every_order(|| {
         let (cleanups, mut notices) = CleanupChannel::channel();
         let wakeups = Wakeups::new(ClientId::default(), Clock, cleanups);
@@ -133,7 +133,7 @@ fn a_vote_is_heard_or_passed_on() {
 
 /// An executor may poll a waiter as soon as it is woken, on the same thread. So a wake-up is delivered without the lock.
 #[test]
-fn a_waiter_may_come_back_at_once() {
+fn a_waiter_may_be_polled_from_its_waker() {
     struct Back(Arc<Wakeups>);
     impl Wake for Back {
         fn wake(self: Arc<Self>) {
@@ -156,7 +156,7 @@ fn a_waiter_may_come_back_at_once() {
 
 /// A waiter may have to wait for its turn to enter a queue. The task that gives the turns hears of that.
 #[test]
-fn a_waiter_without_a_turn_is_told_of() {
+fn the_enqueue_pacer_is_notified_of_a_new_waiter() {
     crate::every_order(|| {
         let wakeups = Wakeups::new(ClientId::default(), Clock, CleanupChannel::channel().0);
         let (shared, owner) = (wakeups.clone(), Owner::from_bytes([1; 16]));
@@ -175,7 +175,7 @@ fn a_waiter_without_a_turn_is_told_of() {
 
 /// A key is contended from a wait or a hand-over until a release finds no waiter. Every thread sees that.
 #[test]
-fn contended_keys_come_and_go() {
+fn contention_state_is_visible_to_all_threads() {
     crate::every_order(|| {
         let (keys, key, node) = (Arc::new(ContendedKeys::default()), Key::new(*b"k"), NodeId::new(0));
         let contains = || {
@@ -195,7 +195,7 @@ fn contended_keys_come_and_go() {
 
 /// A thread that waits for a future is woken, also if that comes before it sleeps.
 #[test]
-fn a_thread_that_waits_is_woken() {
+fn a_blocked_thread_misses_no_wake_up() {
     crate::every_order_of_three(|| {
         let signal = Arc::new(Waking::default());
         let wakers = [(); 2].map(|()| {

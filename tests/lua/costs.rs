@@ -224,7 +224,7 @@ fn programs() -> Vec<(String, PathBuf)> {
 
 #[test]
 #[ignore = "measures: make bench-scripts"]
-fn what_operations_cost_a_server() {
+fn operation_costs_are_measured_on_the_server() {
     let programs = programs();
     let mut names = Vec::new();
     let mut rows = BTreeMap::<&str, Vec<String>>::new();

@@ -173,7 +173,7 @@ fn pass_over(crowd: Crowd, size: u64) -> Figures {
 /// However many dead entries stand before a waiter, no script passes over more than [`MAX_SKIPPED_ENTRIES`] of them, and the waiter
 /// gets its turn.
 #[test]
-fn a_dead_crowd_is_passed_over_in_parts() {
+fn dead_waiters_are_skipped_in_bounded_batches() {
     for crowd in [Crowd::Silent, Crowd::Deaf] {
         pass_over(crowd, 12 * MAX_SKIPPED_ENTRIES + 7);
     }
@@ -183,7 +183,7 @@ fn a_dead_crowd_is_passed_over_in_parts() {
 /// than 2 ms, and no `PING` takes more than 10 ms.
 #[test]
 #[ignore = "measures: make bench-scripts"]
-fn what_a_dead_crowd_costs_a_server() {
+fn skipping_a_full_queue_of_dead_waiters_stays_fast() {
     for crowd in [Crowd::Silent, Crowd::Deaf] {
         let Figures { middle, longest, ping } = pass_over(crowd, harness::soak_size(99_900));
         println!(
@@ -226,13 +226,13 @@ fn looks_after(clients: u64) -> u64 {
 
 /// The looks of clients that left are not kept. Only those of waiting clients are.
 #[test]
-fn last_looks_are_as_many_as_clients_that_wait() {
+fn poll_times_are_kept_only_for_waiting_clients() {
     assert_eq!(looks_after(1_000), 1);
 }
 
 /// The same after a hundred thousand clients.
 #[test]
 #[ignore = "half a minute"]
-fn last_looks_after_a_hundred_thousand_clients() {
+fn poll_times_stay_bounded_after_100_000_clients() {
     assert_eq!(looks_after(harness::soak_size(100_000)), 1);
 }

@@ -82,7 +82,7 @@ fn load(bench: &mut Bench, scripts: &BTreeSet<Vec<u8>>) -> Digests {
 
 /// In every history, the scripts' answers and the data on the server are those that `Store` computes.
 #[test]
-fn scripts_do_what_the_store_does() {
+fn scripts_match_the_in_memory_store() {
     let server = Server::start();
     let mut bench = Bench::new(&server);
     let histories = histories(&server);
@@ -106,16 +106,16 @@ const KNOWN: [(&str, &str); 1] = [
     ("hand_over.lua", "if look and now - tonumber(string.sub(look, 2, 14)) <= 3000000 then"),
 ];
 
-/// Tries a tenth of the changes of [`every_change_is_noticed`].
+/// Tries a tenth of the changes of [`every_script_mutant_is_caught`].
 #[test]
-fn a_tenth_of_all_changes_is_noticed() {
+fn a_sample_of_script_mutants_is_caught() {
     notice(10);
 }
 
 /// Every small change of a script is noticed, except those that make no difference.
 #[test]
 #[ignore = "some minutes"]
-fn every_change_is_noticed() {
+fn every_script_mutant_is_caught() {
     notice(1);
 }
 

@@ -304,7 +304,7 @@ impl Changer<'_> {
 
 /// The changes are the ones that a person would make by hand.
 #[test]
-fn changes_are_small_and_complete() {
+fn the_mutator_produces_the_expected_small_changes() {
     let script = "-- no code: 1 < 2\nif a and b <= 3000 then\n    return call('SET', k, 'PX', -1)\nelse\n    f(x - 2)\nend\n";
     let changes = changes(script);
     let found = |from: &str, to: &str| {

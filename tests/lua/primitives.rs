@@ -86,7 +86,7 @@ fn in_hours(mut reply: Reply) -> Reply {
 }
 
 #[test]
-fn scripts_reply_as_the_store_does() {
+fn primitive_scripts_match_the_in_memory_store() {
     let (server, mut store, mut random) = (Server::start(), Store::default(), StdRng::seed_from_u64(0));
     let (key, mut hour) = (Key::new(*b"k"), 500_000);
     for step in 0..5_000 {
@@ -113,7 +113,7 @@ fn scripts_reply_as_the_store_does() {
 
 /// On some servers keys expire during a script.
 #[test]
-fn nothing_is_confirmed_for_a_key_that_expires_meanwhile() {
+fn a_key_that_expires_during_a_script_is_not_confirmed() {
     let server = Server::start();
     for action in [ReaderAction::Extend { ttl: ttl(2) }, ReaderAction::Claim { ttl: ttl(2), gate: None }] {
         for key in ["k", READERS] {
@@ -128,7 +128,7 @@ fn nothing_is_confirmed_for_a_key_that_expires_meanwhile() {
 }
 
 #[test]
-fn nobody_joins_readers_whose_set_is_full_or_evicted() {
+fn a_full_or_evicted_reader_set_admits_no_readers() {
     let server = Server::start();
     execute(&server, &claim(1), 1, [""; 2]);
     let fill = "for i = 2, tonumber(ARGV[1]) do redis.call('ZADD', KEYS[1], 3600000, i) end";
@@ -142,7 +142,7 @@ fn nobody_joins_readers_whose_set_is_full_or_evicted() {
 }
 
 #[test]
-fn a_count_and_its_ttl_never_fall() {
+fn a_count_and_its_ttl_never_decrease() {
     let (server, mut store) = (Server::start(), Store::default());
     let call = |request| Operation::Auxiliary { key: Key::new(*b"count"), request };
     for (count, hours, highest, longest) in [(2, 1, "2", 1), (1, 3, "2", 3), (10, 0, "10", 3)] {

@@ -96,7 +96,7 @@ fn comparable(mut reply: Reply, scene: Scene) -> Reply {
 }
 
 #[test]
-fn queues_for_turns_behave_as_the_store_does() {
+fn semaphore_and_writer_queues_match_the_in_memory_store() {
     let server = Server::start();
     let mut connection = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
     let mut listener = connection.as_pubsub();

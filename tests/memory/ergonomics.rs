@@ -77,7 +77,7 @@ fn a_retention_with_a_capital_m_is_read_as_minutes() {
 }
 
 #[test]
-fn durations_are_read_as_people_write_them() {
+fn common_duration_formats_are_parsed() {
     for text in
         ["90", "90s", "1m30s", "1m 30s", "1.5m", "1.5M", " 90 seconds\r", ".025h", "90000ms", "90000000µs"]
     {

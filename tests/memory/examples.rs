@@ -54,7 +54,7 @@ fn shows(name: &str, lines: &[&str]) {
 
 /// A lock is held, refused to others, and free again.
 #[test]
-fn basic_shows_a_lock() {
+fn basic_acquires_and_releases_a_lock() {
     shows("basic", &["held for another 9.", "is held by another", "held again, by the votes of: "]);
 }
 
@@ -110,13 +110,13 @@ fn rw_lock_shares_and_excludes() {
 
 /// A closing client ends work and waits, and leaves nothing open.
 #[test]
-fn shutdown_leaves_nothing_open() {
+fn shutdown_leaves_no_pending_work() {
     shows("shutdown", &["nothing left open", "the task that waited: the client is closed"]);
 }
 
 /// Each request gets the status that fits: done, locked, or no quorum. The service ends in an orderly way.
 #[test]
-fn axum_answers_with_statuses() {
+fn axum_maps_lock_errors_to_http_statuses() {
     let lines = [
         "one: HTTP/1.1 200 OK",
         "HTTP/1.1 423 Locked, retry-after: 1",

@@ -8,7 +8,7 @@ use redquorum::*;
 
 /// Every public type can be stored anywhere and sent to any thread.
 #[test]
-fn all_types_go_from_thread_to_thread() {
+fn public_types_are_send_and_sync() {
     fn check<T: Send + Sync + Unpin + Debug + 'static>() {}
     check::<Redlock>();
     check::<RedlockBuilder>();
@@ -72,7 +72,7 @@ fn all_futures_may_be_spawned() {
 
 /// Every error can go through channels, boxes and threads, can be stored, and is small enough to be returned by value.
 #[test]
-fn errors_travel_and_are_small() {
+fn errors_are_thread_safe_and_small() {
     fn check<T: Error + Send + Sync + Unpin + Clone + Display + 'static>() -> usize {
         size_of::<T>()
     }

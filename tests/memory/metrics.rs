@@ -26,7 +26,7 @@ fn shown(text: &str) -> Vec<String> {
 /// Uses locks with everything that is counted: contention, a wait in the queue, a loss, a lost reply, a young node. Then it
 /// compares the counts. No metric has a name that is not documented, and every documented one is counted.
 #[tokio::test(start_paused = true)]
-async fn all_is_counted_under_its_documented_name() {
+async fn metrics_are_recorded_under_their_documented_names() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _counting = metrics::set_default_local_recorder(&recorder);
     let metrics = recorder.handle();
@@ -124,7 +124,7 @@ async fn all_is_counted_under_its_documented_name() {
 
 /// What a client leaves to the TTL is no longer pending: the gauge is shared by all clients of the process.
 #[tokio::test(start_paused = true)]
-async fn a_client_that_is_gone_owes_nothing() {
+async fn a_dropped_client_leaves_no_pending_cleanups_in_the_gauge() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _counting = metrics::set_default_local_recorder(&recorder);
     let metrics = recorder.handle();
@@ -170,7 +170,7 @@ async fn the_kind_labels_a_lock_from_acquire_to_release() {
 
 /// What the alerts rely on: failure counters exist before the first failure, and a removed node is no longer listed.
 #[tokio::test(start_paused = true)]
-async fn alerts_have_their_baseline() {
+async fn metrics_used_by_alerts_exist_from_the_start() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _counting = metrics::set_default_local_recorder(&recorder);
     let cluster = MemoryCluster::new(4);

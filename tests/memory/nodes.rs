@@ -7,7 +7,7 @@ use redquorum::testing::MemoryCluster;
 
 /// A client of a part of the nodes goes by their clock, too. Its locks end when their keys do.
 #[tokio::test(start_paused = true)]
-async fn a_part_of_the_nodes_has_their_clock() {
+async fn a_client_of_a_node_subset_shares_the_cluster_clock() {
     let cluster = MemoryCluster::new(4);
     let redlock = Redlock::builder().nodes(&cluster.nodes()[..3]).without_restart_delay();
     let redlock = redlock.ttl(Duration::from_secs(5)).build().await.expect("nodes");
@@ -22,7 +22,7 @@ async fn a_part_of_the_nodes_has_their_clock() {
 
 /// A fencing token is as long as one from real nodes. A column that is too narrow for it fails in tests already.
 #[tokio::test(start_paused = true)]
-async fn tokens_are_as_long_as_real_ones() {
+async fn in_memory_tokens_have_as_many_digits_as_real_ones() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().build().await.expect("nodes");
 

@@ -106,7 +106,7 @@ fn command(input: &[u8]) -> Option<(String, usize)> {
 
 /// Rule 2: if a set was refused in one form, it is not sent in the other form after its own release.
 #[tokio::test]
-async fn no_second_form_follows_a_release() {
+async fn a_refused_set_is_not_retried_after_its_release() {
     let mut server = Refusing::start().await;
     let builder = Redlock::builder().node(server.url.as_str()).without_restart_delay().without_wait_queue();
     let redlock = builder.build().await.expect("a node");
@@ -130,7 +130,7 @@ async fn no_second_form_follows_a_release() {
 
 /// A node in memory that does not answer is suspect before its connection is given up. It is used again once it answers.
 #[tokio::test(start_paused = true)]
-async fn silent_nodes_in_memory_are_suspect() {
+async fn unresponsive_in_memory_nodes_become_suspect() {
     let reply_timeout = Duration::from_millis(200);
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().reply_timeout(reply_timeout).build().await.expect("nodes");

@@ -139,7 +139,7 @@ async fn the_builder_takes_lists_as_text() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn metadata_is_shown_as_typed_and_can_follow_the_parts() {
+async fn metadata_is_shown_verbatim_and_survives_a_resume() {
     let (_cluster, redlock) = start().await;
     let mut parts =
         redlock.lock("k").metadata("नमस्ते \"é\"\u{202e}").await.unwrap().into_parts().await.unwrap();

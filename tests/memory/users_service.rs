@@ -75,7 +75,7 @@ async fn service(cluster: &MemoryCluster, printing: Duration) -> Invoices {
 
 /// Each number is given once, and none is left out, even if many ask at the same time.
 #[tokio::test(start_paused = true)]
-async fn each_number_once() {
+async fn numbers_are_issued_once_and_without_gaps() {
     let cluster = MemoryCluster::new(3);
     let invoices = service(&cluster, PRINTING).await;
 
@@ -102,7 +102,7 @@ async fn a_hung_minority_is_not_noticed() {
 /// Without a majority of nodes, customers are told so within their longest waiting time, whatever is wrong with the
 /// nodes. When the fault is over, the service works again.
 #[tokio::test(start_paused = true)]
-async fn without_a_majority_it_is_unavailable() {
+async fn the_service_is_unavailable_without_a_majority() {
     for fault in [MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::crash] {
         let cluster = MemoryCluster::new(3);
         let invoices = service(&cluster, PRINTING).await;
@@ -121,7 +121,7 @@ async fn without_a_majority_it_is_unavailable() {
 
 /// The service tells a lock that others hold from an outage.
 #[tokio::test(start_paused = true)]
-async fn while_another_process_is_at_it_it_is_busy() {
+async fn contention_is_reported_as_busy() {
     let cluster = MemoryCluster::new(3);
     let invoices = service(&cluster, PRINTING).await;
     let another = cluster.builder().build().await.expect("nodes in memory");
@@ -153,7 +153,7 @@ async fn nothing_is_written_without_the_lock() {
 
 /// If a node forgets everything in the middle of the work, no other client gets the lock, and the work goes on.
 #[tokio::test(start_paused = true)]
-async fn a_wiped_node_lets_nobody_in() {
+async fn a_wiped_node_allows_no_second_holder() {
     let cluster = MemoryCluster::new(3);
     let (invoices, others) = (service(&cluster, PRINTING).await, service(&cluster, PRINTING).await);
     let wiping = async {
@@ -172,7 +172,7 @@ async fn a_wiped_node_lets_nobody_in() {
 
 /// A machine that was suspended for an hour does not go on with an old lock.
 #[tokio::test]
-async fn a_suspended_machine_is_interrupted() {
+async fn work_is_interrupted_after_a_system_suspend() {
     let clock = ManualClock::new();
     let cluster = MemoryCluster::with_clock(3, clock.clone());
     // Printing uses tokio's clock, and the lock uses the other one.
@@ -189,7 +189,7 @@ async fn a_suspended_machine_is_interrupted() {
 
 /// Whatever went wrong, no key stays on the nodes in the end.
 #[tokio::test(start_paused = true)]
-async fn nothing_stays_on_the_nodes() {
+async fn no_key_remains_after_any_fault() {
     let cluster = MemoryCluster::new(3);
     let invoices = service(&cluster, PRINTING).await;
     let hanging = async {

@@ -34,7 +34,7 @@ fn user(cluster: &Cluster, rules: &[&str]) {
 
 /// A server that does not know HELLO is spoken to in the old protocol.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_hello_the_old_protocol_serves() {
+async fn the_client_falls_back_to_resp2_without_hello() {
     use clients::undelayed::client;
     let cluster = Cluster::start_with(3, |_| {
         Server::builder().args(["--rename-command", "HELLO", "", "--requirepass", "p@ss/w:rd %"])
@@ -53,7 +53,7 @@ async fn without_hello_the_old_protocol_serves() {
 
 /// A plain lock needs only SET, scripts, and the commands that the scripts call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_with_few_rights_is_enough() {
+async fn a_plain_lock_needs_few_permissions() {
     use clients::undelayed::builder;
     let cluster = Cluster::start(3);
     for rules in [
@@ -78,7 +78,7 @@ async fn a_user_with_few_rights_is_enough() {
 /// A user who may not use the server's own compare-and-delete releases by script. An attempt right behind the release finds the
 /// lock free.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_free_behind_its_release() {
+async fn a_lock_released_by_script_is_free_for_the_next_attempt() {
     let cluster = Cluster::start(3);
     let mut rules = vec!["~*", "&*", "+@all"];
     rules.extend(["-delex", "-delifeq"].iter().filter(|rule| knows(&cluster[0], rule)));
@@ -97,7 +97,7 @@ async fn a_lock_is_free_behind_its_release() {
 /// The error names the missing right, and nothing else fails. The test uses a key outside the user's pattern, and commands
 /// that the user may not run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn missing_rights_are_named() {
+async fn errors_name_missing_permissions() {
     let cluster = Cluster::start(3);
     user(&cluster, &["~app:*", "+@all"]);
     let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
@@ -133,7 +133,7 @@ async fn missing_rights_are_named() {
 /// Releasing a lock needs no right to its queue. A user without the commands of sorted sets and hashes frees the lock at
 /// once, although others wait. The same is true if another type of data has the queue's name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_line_out_of_reach_keeps_no_lock() {
+async fn release_works_without_access_to_the_queue() {
     use clients::undelayed::{builder, client};
     let cluster = Cluster::start(3);
     user(&cluster, &["~*", "&*", "+@all", "-@sortedset", "-@hash"]);
@@ -171,7 +171,7 @@ fn knows(server: &Server, rule: &str) -> bool {
 
 /// Scripts that a server forgot are sent again, in every operation that needs them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn forgotten_scripts_are_sent_again() {
+async fn flushed_scripts_are_sent_again() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let flush = || cluster.command(&["SCRIPT", "FLUSH"]);
@@ -191,7 +191,7 @@ async fn forgotten_scripts_are_sent_again() {
 
 /// Addresses may have Unix sockets, database numbers and users, and one client may mix them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_kind_of_address_serves() {
+async fn every_kind_of_address_works() {
     use clients::undelayed::client;
     let cluster = Cluster::start(3);
     user(&cluster, &["~*", "+@all"]);
@@ -216,7 +216,7 @@ async fn every_kind_of_address_serves() {
 
 /// The `redis` crate's connection info can be an address too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connection_info_is_an_address() {
+async fn connection_info_is_accepted_as_an_address() {
     use redis::IntoConnectionInfo;
     let cluster = Cluster::start(3);
     let infos = cluster.iter().map(|server| server.url().into_connection_info().expect("a url"));
@@ -245,7 +245,7 @@ pub fn documented_rules() -> Vec<String> {
 /// The documented rights are enough for everything, also for the restart delay and the queue. No server refuses a command,
 /// and no node reports a missing right. Every command that a script calls is among them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_documented_rights_are_enough() {
+async fn the_documented_permissions_are_enough() {
     let cluster = Cluster::start(3);
     let mut rules = documented_rules();
     rules.extend(
@@ -547,7 +547,7 @@ fn refused(server: &Server, user: &str) -> BTreeSet<String> {
 /// The documented rights are the least possible. Each is really used. Without it, exactly that is lost which the
 /// documentation names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_documented_right_is_needed_for_what_is_documented() {
+async fn each_documented_permission_is_needed_for_its_stated_feature() {
     use clients::undelayed::builder;
     let cluster = Cluster::start_with(3, |_| Server::builder().aof().args(["--acllog-max-len", "100000"]));
     let documented = documented_rules();
@@ -621,7 +621,7 @@ async fn each_documented_right_is_needed_for_what_is_documented() {
 /// If the user may not give a queue an end, no part of the queue is written. So a client that waited without success
 /// leaves no key without an end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_may_not_be_given_an_end_is_not_written() {
+async fn no_queue_key_is_written_without_permission_to_expire_it() {
     use clients::undelayed::builder;
     let cluster = Cluster::just_started(3);
     let rules = documented_rules();

@@ -111,7 +111,7 @@ async fn each_counter_has_its_own_outcome() {
 
 /// Without the scripts or `MGET`, from the start or from some moment on, single commands serve.
 #[tokio::test]
-async fn a_refused_batch_falls_back() {
+async fn a_refused_batch_falls_back_to_single_commands() {
     for fault in [&["SCRIPT", "FLUSH"][..], &["ACL", "SETUSER", "default", "-mget"]] {
         let cluster = Cluster::start(1);
         let earlier = connect(cluster[0].url()).await;

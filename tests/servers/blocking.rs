@@ -80,19 +80,19 @@ fn are_served_in_turn(redlock: &Redlock) {
 
 /// Threads that contend are served one at a time, first come, first served.
 #[test]
-fn threads_are_served_in_turn() {
+fn threads_acquire_in_arrival_order() {
     are_served_in_turn(&memory().1);
 }
 
 /// The same on real servers.
 #[test]
-fn threads_are_served_in_turn_by_servers() {
+fn threads_acquire_in_arrival_order_on_real_servers() {
     are_served_in_turn(&on_servers(&Cluster::start(3)));
 }
 
 /// Many threads and clients try again and again without a queue. Two never hold the lock at once.
 #[test]
-fn never_two_at_a_time_on_servers() {
+fn threads_never_hold_a_lock_together_on_real_servers() {
     let cluster = Cluster::start(3);
     let clients = [on_servers(&cluster), on_servers(&cluster)];
     let (inside, held) = (AtomicUsize::new(0), AtomicUsize::new(0));
@@ -119,7 +119,7 @@ fn never_two_at_a_time_on_servers() {
 
 /// A wait ends at its limit, and says who held the lock.
 #[test]
-fn waits_no_longer_than_it_was_told() {
+fn a_wait_ends_at_its_limit() {
     let (_cluster, redlock) = memory();
     let _held = redlock.acquire(KEY).expect("it is free");
 
@@ -150,7 +150,7 @@ fn a_guard_dropped_on_another_thread_releases() {
 /// Calls work inside an async runtime of either kind, any number of times within one poll of a task, with timers too.
 /// The client can be dropped there as well.
 #[test]
-fn works_inside_a_runtime() {
+fn blocking_calls_work_inside_a_runtime() {
     let kinds = [tokio::runtime::Builder::new_current_thread(), tokio::runtime::Builder::new_multi_thread()];
     for mut kind in kinds {
         let runtime = kind.enable_all().build().expect("a runtime");
@@ -182,7 +182,7 @@ fn works_inside_a_runtime() {
 
 /// A lock that is kept alive is held beyond its TTL, although no thread of the caller does anything.
 #[test]
-fn a_kept_lock_outlives_its_ttl() {
+fn a_renewed_lock_outlives_its_ttl() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().ttl(ms(300)).build_blocking().expect("nodes in memory");
     let guard = redlock.lock(KEY).keep_alive().acquire().expect("it is free");
@@ -196,7 +196,7 @@ fn a_kept_lock_outlives_its_ttl() {
 
 /// Invariant (rule 8): with all nodes hung, a holder that waits for the loss is told by the end of validity.
 #[test]
-fn told_by_the_end_of_validity() {
+fn loss_is_reported_by_the_end_of_validity() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().ttl(ms(300)).build_blocking().expect("nodes in memory");
     let guard = redlock.acquire(KEY).expect("it is free");
@@ -212,7 +212,7 @@ fn told_by_the_end_of_validity() {
 /// If the lock is lost in the middle of the work, the guard tells the work. The work runs to its end, and the call
 /// returns an error, not the result.
 #[test]
-fn work_is_told_of_a_loss() {
+fn scoped_work_is_notified_of_a_loss() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().ttl(ms(300)).build_blocking().expect("nodes in memory");
     let mut told = None;
@@ -235,7 +235,7 @@ fn work_is_told_of_a_loss() {
 
 /// The work's result is returned, and the lock is released by then.
 #[test]
-fn work_comes_back_and_the_lock_is_free() {
+fn scoped_work_returns_its_result_after_the_release() {
     let (cluster, redlock) = memory();
 
     let result: Result<u32, &str> = redlock.with_lock(KEY, |_| Err("disk full")).expect("it was held");
@@ -319,7 +319,7 @@ fn the_last_guard_outlives_its_client_and_is_waited_for() {
 
 /// The end of a client waits only a short time for a node that does not answer. The other nodes are free by then.
 #[test]
-fn the_end_waits_half_a_second_for_a_silent_node() {
+fn dropping_a_client_waits_only_briefly_for_an_unresponsive_node() {
     let cluster = Cluster::start(3);
     let redlock = on_servers(&cluster);
     let guard = redlock.acquire(KEY).expect("it is free");
@@ -336,7 +336,7 @@ fn the_end_waits_half_a_second_for_a_silent_node() {
 
 /// A program that simply ends leaves no lock behind. The client used one thread.
 #[test]
-fn a_script_leaves_nothing_behind() {
+fn a_program_that_exits_leaves_no_lock() {
     let cluster = Cluster::start(3);
 
     let ended = Command::new(std::env::current_exe().expect("this test"))
@@ -376,7 +376,7 @@ fn threads() -> usize {
 
 /// Wrong settings and unreachable nodes give the same errors as in the async interface.
 #[test]
-fn building_tells_what_is_wrong() {
+fn build_errors_match_the_async_api() {
     assert!(matches!(Redlock::builder().build_blocking(), Err(BuildError::NoNodes)));
 
     let cluster = MemoryCluster::new(3);
@@ -393,7 +393,7 @@ fn building_tells_what_is_wrong() {
 
 /// Extend and release tell a lost lock from a held one.
 #[test]
-fn guards_tell_what_became_of_the_lock() {
+fn extend_and_release_report_a_lost_lock() {
     let (cluster, redlock) = memory();
     let mut guard = redlock.lock(KEY).ttl(ms(5_000)).acquire().expect("it is free");
     guard.extend(ms(10_000)).expect("still held");
@@ -411,7 +411,7 @@ fn guards_tell_what_became_of_the_lock() {
 
 /// Fencing tokens rise from thread to thread.
 #[test]
-fn tokens_rise() {
+fn fencing_tokens_increase_across_threads() {
     let (_cluster, redlock) = memory();
     let token = || {
         let guard = redlock.lock(KEY).fenced().acquire().expect("in turn");
@@ -424,7 +424,7 @@ fn tokens_rise() {
 
 /// A lock goes from one interface to the other and back, and is held all the time.
 #[test]
-fn a_lock_goes_from_face_to_face() {
+fn a_lock_moves_between_the_async_and_blocking_apis() {
     let (cluster, redlock) = memory();
     let guard = redlock.acquire(KEY).expect("it is free");
     let owner = cluster.node(0).holder(KEY);
@@ -445,7 +445,7 @@ fn a_lock_goes_from_face_to_face() {
 
 /// The client's settings apply to requests of either kind, and each request can change them.
 #[test]
-fn requests_can_do_without_keeping() {
+fn requests_can_override_the_clients_renewal_setting() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().ttl(ms(300)).keep_alive().build_blocking().expect("nodes in memory");
 
@@ -491,7 +491,7 @@ fn waits_follow_the_clients_clock() {
 
 /// Types that threads share can be shared.
 #[test]
-fn all_of_it_goes_from_thread_to_thread() {
+fn blocking_types_are_send_and_sync() {
     fn check<T: Send + Sync + Unpin + 'static>() {}
     check::<Redlock>();
     check::<LockGuard>();

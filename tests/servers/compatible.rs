@@ -102,21 +102,21 @@ async fn dragonfly_gets_a_marker_and_no_empty_listing() {
 }
 
 #[tokio::test]
-async fn acl_without_dangerous_commands() {
+async fn locks_work_with_an_acl_that_denies_dangerous_commands() {
     let cluster = Cluster::start(3);
     cluster.command(&["ACL", "SETUSER", "default", "+@all", "-@dangerous"]);
     suite(&cluster.urls(), Supports { uptime: false, ..ALL }).await;
 }
 
 #[tokio::test]
-async fn kvrocks() {
+async fn locks_work_on_kvrocks() {
     let Some(server) = Kvrocks::start() else { return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)") };
     wake_ups_shift_no_reply(&server.url()).await;
     suite(&[server.url()], ALL).await;
 }
 
 #[tokio::test]
-async fn messages_as_arrays() {
+async fn wake_ups_sent_as_arrays_do_not_shift_replies() {
     wake_ups_shift_no_reply(&StandIn::start(&[MessagesAsArrays]).url()).await;
 }
 
@@ -173,7 +173,7 @@ async fn one_wrong_clock_exhausts_no_tokens() {
 
 /// A redirect is explained as a sharded cluster.
 #[tokio::test]
-async fn a_sharded_cluster_is_named() {
+async fn a_redirect_is_explained_as_a_sharded_cluster() {
     let ports = [(); 2].map(|()| harness::Port::reserve().expect("a port"));
     if !Server::start().version().at_least((7, 0), (7, 2)) {
         return harness::skip("needs cluster-port (Redis 7.0)");

@@ -103,7 +103,7 @@ async fn providers_fail_clearly_and_keep_their_secret() {
 }
 
 #[tokio::test]
-async fn own_roots_and_client_certificates() {
+async fn custom_roots_and_client_certificates_work() {
     if !Server::supports_tls() {
         return harness::skip("needs a server with TLS");
     }

@@ -281,21 +281,21 @@ async fn measured<T>(
 /// A crowd of 1 000 moves with about three scripts for each waiter. Beside other tests, answers come late, and four times
 /// as many are allowed. A storm takes twenty times as many.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_moves_without_a_storm() {
+async fn a_crowd_changes_queue_node_with_few_requests() {
     crowd(1_000, 5, 4).await;
 }
 
 /// The same with 20 000 waiters: at most three scripts for each waiter and ten for each client, within five seconds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes a minute and the whole machine; part of make soak"]
-async fn a_large_crowd_moves_without_a_storm() {
+async fn a_large_crowd_changes_queue_node_with_few_requests() {
     crowd(harness::soak_size(20_000), 5, 1).await;
 }
 
 /// The first in the queue tries once a second to claim a key without an end, whether the queue's node has the key or
 /// not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_without_an_end_is_asked_for_once_a_second() {
+async fn a_key_without_a_ttl_is_polled_once_a_second() {
     tokio::join!(endless_lock(true), endless_lock(false));
 }
 

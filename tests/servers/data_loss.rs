@@ -92,7 +92,7 @@ async fn asked_without_pause(rival: &Redlock, since: Instant) -> (Duration, u32,
 /// All nodes forget at the same moment, in one of several ways. Another client, which was connected all the time, asks every
 /// millisecond. It is refused from its first try until the restart delay is over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_forget_together_stand_aside_at_once() {
+async fn nodes_that_lose_data_together_stop_voting_at_once() {
     let cluster = Cluster::just_started(3);
     aged(&cluster, DELAY).await;
     let rival = client(&cluster).await;
@@ -117,7 +117,7 @@ async fn nodes_that_forget_together_stand_aside_at_once() {
 /// All nodes are flushed while the only client that knows them is stopped. The next client finds no marker, and does not take
 /// them for new nodes.
 #[test]
-fn a_flush_behind_a_stopped_client_is_noticed() {
+fn a_flush_while_no_client_runs_is_detected() {
     // A runtime that is not polled stands still like a stopped process.
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (stopped, running) = (runtime(), runtime());
@@ -143,7 +143,7 @@ fn a_flush_behind_a_stopped_client_is_noticed() {
 /// A replica takes its primary's place while the only client that knows them is stopped. It was up for long, and has a copy of
 /// the marker, but it lacks the newest lock. The next client sees that no other client left its script there.
 #[test]
-fn a_promotion_behind_a_stopped_client_is_noticed() {
+fn a_promotion_while_no_client_runs_is_detected() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (stopped, running) = (runtime(), runtime());
     let longer = 5 * TTL;
@@ -179,7 +179,7 @@ fn a_promotion_behind_a_stopped_client_is_noticed() {
 /// The promised figure: attempts in every millisecond from 0 to 5 s after a FLUSHALL of all nodes, and no grant before the
 /// restart delay is over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_try_in_five_seconds_after_a_flush_succeeds() {
+async fn no_attempt_succeeds_within_five_seconds_of_a_flush() {
     let (ttl, delay) = (Duration::from_secs(5), Duration::from_millis(5_052));
     let cluster = Cluster::just_started(5);
     aged(&cluster, delay).await;
@@ -198,7 +198,7 @@ async fn no_try_in_five_seconds_after_a_flush_succeeds() {
 /// On one connection, the client handles the message about a flush before the answer to a later SET. There are many attempts
 /// around a flush, and none that began after it is granted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn news_of_a_flush_overtakes_no_answer() {
+async fn a_flush_notification_is_handled_before_later_replies() {
     const TRIES: usize = 30;
     const SHORT: Duration = Duration::from_millis(40);
     let clusters: Vec<_> = (0..5).map(|_| Cluster::just_started(1)).collect();
@@ -237,7 +237,7 @@ async fn news_of_a_flush_overtakes_no_answer() {
 /// The library relies on this order from the server and the `redis` crate: a push that was sent before an answer is handed
 /// over before it. This is true also between the answers to commands that were sent together.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pushes_are_handed_over_before_later_answers() {
+async fn pushes_are_delivered_before_later_replies() {
     const TRIES: u64 = 5_000;
     let server = Server::builder().just_started().start();
     let pushes = Arc::<AtomicU64>::default();
@@ -277,7 +277,7 @@ async fn pushes_are_handed_over_before_later_answers() {
 /// Without the rights for these checks, locks still work. A flush is noticed at the next look, and a restarted durable node
 /// votes when its uptime is long enough.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rights_that_are_missing_are_done_without() {
+async fn locks_work_without_the_permissions_for_loss_detection() {
     let server = Server::builder().just_started().aof().start();
     let rights = "~* &* +@all -client +client|setname -hget -hincrby -hkeys";
     let user = ["ACL", "SETUSER", "app", "on", ">pw"].into_iter().chain(rights.split(' '));
@@ -315,7 +315,7 @@ async fn paused_without_pushes() -> (Cluster, Redlock) {
 /// A client stood still for longer than the time of two looks, and its servers send no messages by themselves (RESP2). It
 /// looks at a node before it counts that node's grant.
 #[tokio::test]
-async fn a_grant_counts_only_with_a_fresh_look() {
+async fn a_grant_counts_only_after_a_recent_probe() {
     let (cluster, redlock) = paused_without_pushes().await;
     cluster.command(&["FLUSHALL"]);
 
@@ -327,7 +327,7 @@ async fn a_grant_counts_only_with_a_fresh_look() {
 /// The same without a flush: the look comes first, and then the grants count. A client is not refused only because it stood
 /// still.
 #[tokio::test]
-async fn who_stood_still_looks_first_and_then_counts() {
+async fn a_paused_client_probes_before_counting_grants() {
     let (_cluster, redlock) = paused_without_pushes().await;
 
     redlock.try_acquire("k").await.expect("nothing was forgotten").release().await.expect("released");
@@ -430,7 +430,7 @@ async fn refused_until(rival: &Redlock, deadline: Instant) {
 /// counts, but may lack a lock. The client does not take it for a restarted durable node, and its grants do not count at
 /// first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_promoted_replica_behind_the_address_stands_aside() {
+async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
     let (primary, replica) =
         (Server::builder().just_started().aof().start(), Server::builder().aof().start());
     let address = VirtualAddress::of(&primary, false);
@@ -456,7 +456,7 @@ async fn a_promoted_replica_behind_the_address_stands_aside() {
 /// An administrator moves a durable node to a new server: as its replica, which is then promoted. All of that happens between
 /// two looks of the client. The new server is no restart of the old one, and may lack a lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_moves_by_replication_stands_aside() {
+async fn a_node_migrated_by_replication_does_not_vote_at_once() {
     let primary = Server::builder().just_started().aof().args(["--repl-diskless-sync-delay", "0"]).start();
     let address = VirtualAddress::of(&primary, false);
     aged(std::slice::from_ref(&primary), DELAY).await;
@@ -487,7 +487,7 @@ async fn a_node_that_moves_by_replication_stands_aside() {
 /// A node has lost locks in a way that shows only to clients which knew it before. Once they have noticed, a new client does
 /// not count its vote either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn newcomers_learn_of_losses_that_others_noticed() {
+async fn new_clients_learn_of_data_loss_that_others_detected() {
     type Forget = fn(&Server, &Server, &VirtualAddress);
     let forget: [(&str, Forget); 3] = [
         ("other data in its place", |node, _, _| drop(node.command(&["SWAPDB", "0", "1"]))),
@@ -549,7 +549,7 @@ async fn newcomers_learn_of_losses_that_others_noticed() {
 /// Many clients notice a loss within a round trip of each other, and each would renew the marker. They settle on one at once.
 /// Otherwise they would keep each other from counting the node's vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_settles_on_one_marker() {
+async fn concurrent_clients_agree_on_one_marker() {
     let node = Server::builder().just_started().start();
     let proxy = Proxy::start(&node);
     proxy.requests(Mode::Delay(ms(20)));
@@ -585,7 +585,7 @@ async fn a_crowd_settles_on_one_marker() {
 /// The clock of one node is set ahead, so its keys end early, and its marker seems older than it is. The clients that noticed
 /// give it a new one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn newcomers_learn_of_a_clock_that_was_set() {
+async fn new_clients_learn_of_a_node_clock_jump() {
     let Some((clock, cluster)) = with_movable_clocks(1) else { return };
     let build = || delayed(cluster.urls()).ttl(4 * TTL);
     let known = counting(3 * SOON, build).await;
@@ -652,7 +652,7 @@ async fn an_older_state_of_a_durable_node_is_noticed() {
 /// A durable node refuses to count the looks, for instance because it is full. So the count that the client remembers is from an
 /// earlier time. An older state has the same count, and the client does not take that for a proof.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_count_from_earlier_looks_proves_nothing() {
+async fn a_stale_probe_counter_does_not_prove_durability() {
     let server = Server::builder().just_started().aof().start();
     let redlock = counting(3 * SOON, || delayed([server.url()]).ttl(4 * TTL)).await;
     let copy = server.command(&["DUMP", "redquorum:beat"]);
@@ -674,7 +674,7 @@ async fn a_count_from_earlier_looks_proves_nothing() {
 /// All scripts of the nodes are deleted while clients are connected. They leave their own again. So a later flush that none of
 /// them notices is seen by the next client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_sign_is_left_again() {
+async fn a_flushed_canary_script_is_reloaded() {
     let cluster = Cluster::just_started(1);
     let _redlock = client(&cluster).await;
     let scripts = || cluster[0].info("memory", "number_of_cached_scripts").expect("a number");
@@ -709,7 +709,7 @@ fn with_movable_clocks(movable: usize) -> Option<(TempPath, Cluster)> {
 /// The clocks of all nodes are ahead by a minute at once. So the client's own clock must have stood still: its locks end,
 /// and the nodes keep their votes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clock_that_stood_still_ends_what_is_held() {
+async fn a_paused_client_clock_ends_held_locks() {
     let Some((clock, cluster)) = with_movable_clocks(3) else { return };
     aged(&cluster, 8 * TTL).await;
     let redlock = counting(SOON, || delayed(cluster.urls()).ttl(8 * TTL)).await;
@@ -728,7 +728,7 @@ async fn a_clock_that_stood_still_ends_what_is_held() {
 
 /// If only one node's clock jumps, its grants do not count at first, and held locks stay held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_clock_that_jumps_alone_is_the_nodes() {
+async fn a_clock_jump_on_one_node_suspends_only_its_vote() {
     let Some((clock, cluster)) = with_movable_clocks(1) else { return };
     aged(&cluster, 8 * TTL).await;
     let redlock = counting(SOON, || delayed(cluster.urls()).ttl(8 * TTL)).await;
@@ -747,7 +747,7 @@ async fn one_clock_that_jumps_alone_is_the_nodes() {
 /// A node's clock is set ahead, so it does not vote. The client is given the same nodes with another user. What it knows of them
 /// stays, and that node still does not vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_password_gives_no_vote_back() {
+async fn changing_credentials_does_not_restore_a_vote() {
     let Some((clock, cluster)) = with_movable_clocks(1) else { return };
     cluster.command(&["ACL", "SETUSER", "app", "on", ">pw", "+@all", "~*", "&*"]);
     aged(&cluster, 8 * TTL).await;
@@ -798,7 +798,7 @@ async fn servers_that_alternate_behind_one_connection_have_no_vote() {
 /// A marker without a date, or from its node's future, is replaced once. It keeps the node's vote from a client for one
 /// restart delay, and not from each new client again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_marker_without_a_date_is_replaced() {
+async fn a_marker_without_a_timestamp_is_replaced() {
     let cluster = Cluster::just_started(3);
     let year_2100 = format!("{}:4102444800000000", "ab".repeat(16));
     let markers = ["no marker", &year_2100, &"x".repeat(100_000)];

@@ -80,7 +80,7 @@ async fn until_all_vote(redlock: &Redlock) {
 
 /// The first lock on new servers waits for the restart delay. After that, closed connections cost no request.
 #[tokio::test]
-async fn on_new_servers_and_after_a_reconnect() {
+async fn defaults_work_on_new_servers_and_after_a_reconnect() {
     let cluster = Cluster::just_started(5);
     let redlock = connect(cluster.urls()).await;
     assert!(matches!(redlock.try_acquire("k").await, Err(AcquireError::NodesTooYoung { .. })));
@@ -101,7 +101,7 @@ async fn on_new_servers_and_after_a_reconnect() {
 
 /// A restarted minority costs nothing. A restarted majority delays new locks until the forgotten ones have ended.
 #[tokio::test]
-async fn after_a_restart() {
+async fn defaults_work_after_a_restart() {
     let cluster = Cluster::start(5);
     let redlock = connect(cluster.urls()).await;
     until_all_vote(&redlock).await;
@@ -118,7 +118,7 @@ async fn after_a_restart() {
 
 /// Neither idle time nor a pause that outlasts the validity of a probe costs a request.
 #[tokio::test]
-async fn after_an_idle_period() {
+async fn defaults_work_after_an_idle_period() {
     let cluster = Cluster::start(5);
     let redlock = connect(cluster.urls()).await;
     tokio::time::sleep(ms(11_000)).await;
@@ -129,7 +129,7 @@ async fn after_an_idle_period() {
 }
 
 #[tokio::test]
-async fn on_a_slow_link() {
+async fn defaults_work_on_a_slow_link() {
     let cluster = Cluster::start(5);
     let proxies = cluster.proxies();
     for proxy in &proxies {

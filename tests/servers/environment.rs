@@ -14,7 +14,7 @@ const KEY: &str = "surrounded";
 /// If a right is taken away while a client runs, the operations that need it fail in time, and the error names the
 /// right. Once it is given back, they work again, without a new client. At one node alone, its loss changes nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rights_may_come_and_go() {
+async fn permissions_can_be_revoked_and_restored_at_runtime() {
     let cluster = Cluster::start(3);
     cluster.command(&["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
     let redlock =
@@ -56,7 +56,7 @@ async fn rights_may_come_and_go() {
 /// If the password is changed, the client cannot connect. The error says why, without the password. When the old one is
 /// set again, the client connects by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn passwords_may_change() {
+async fn the_client_reconnects_once_its_password_is_valid_again() {
     let cluster = Cluster::start(3);
     cluster.command(&["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
     let redlock = connected(builder(cluster.urls_as("app", "s3cret"))).await;
@@ -80,7 +80,7 @@ async fn passwords_may_change() {
 
 /// Two clients take two locks in opposite orders. They wait for each other only until the limits of their waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_locks_in_opposite_orders_end_by_the_wait() {
+async fn locking_in_opposite_orders_times_out() {
     let cluster = Cluster::start(3);
     let (one, two) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let (a, b) = (one.acquire("a").await.expect("free"), two.acquire("b").await.expect("free"));
@@ -134,7 +134,7 @@ async fn child_without_descriptors() {
 
 /// A process without a free descriptor is told that no node can be reached, and goes on once it has some.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn out_of_descriptors_for_a_moment() {
+async fn the_client_recovers_from_file_descriptor_exhaustion() {
     let cluster = Cluster::start(3);
     let mut command = Command::new(std::env::current_exe().expect("this program"));
     command.args(["--exact", "environment::child_without_descriptors", "--nocapture"]);
@@ -178,7 +178,7 @@ fn drip(server: &Server) -> u16 {
 
 /// A network that delivers bytes one by one makes the client slow, and has no other effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bytes_may_come_one_by_one() {
+async fn replies_may_arrive_one_byte_at_a_time() {
     let cluster = Cluster::start(3);
     let urls: Vec<_> = cluster.iter().map(|server| format!("redis://127.0.0.1:{}", drip(server))).collect();
     let patient = builder(urls).connect_timeout(SOON).reply_timeout(Duration::from_secs(2));

@@ -316,7 +316,7 @@ fn close(expected: &Holder, real: &Holder) -> bool {
 /// For every sequence of operations, foreign writes and script flushes, both nodes give the same answers and keep the
 /// same data.
 #[test]
-fn memory_and_server_answer_alike() {
+fn in_memory_node_matches_a_real_server() {
     let server = Server::start();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let node = runtime

@@ -98,7 +98,7 @@ async fn tokens_rise_while_nodes_are_wiped_in_turn() {
 /// Tokens rise while nodes are away in turn, so that their counters fall behind. The counter of each node that grants
 /// is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_rise_while_nodes_are_away_in_turn() {
+async fn tokens_rise_while_nodes_are_down_in_turn() {
     let cluster = Cluster::start(3);
     // From the second holder on, all clocks are behind, so that only the counters make tokens rise.
     let right = client(cluster.urls()).await;
@@ -146,7 +146,7 @@ async fn a_wrong_clock_moves_tokens_by_ten_seconds() {
 /// Close to 2^53, the acquire and each node's answer say that tokens are used up, and the attempt leaves no key. The
 /// same lock can still be acquired without a token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn counters_at_their_end_are_an_error() {
+async fn exhausted_counters_are_an_error() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let set = |number| cluster.iter().for_each(|server| server.set_fencing_counter(COUNTER, number));
@@ -180,7 +180,7 @@ async fn counters_at_their_end_are_an_error() {
 /// If one node's counter is set to any number, it costs at most that node's vote. Tokens go on, and no other node's
 /// counter is raised by it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_nodes_number_spends_no_tokens() {
+async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
     let cluster = Cluster::start(5);
     let redlock = client(cluster.urls()).await;
     let mut last = token(&redlock, "k").await;
@@ -233,7 +233,7 @@ async fn parts_with_a_forged_token_are_refused() {
 /// If other data of any type has a counter's name, no fenced lock can be acquired, and the error says so. A lock that
 /// is already held stays held for its validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_counter_is_no_holder() {
+async fn foreign_data_in_a_counter_key_blocks_only_new_fenced_locks() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     for foreign in [&["SET", COUNTER, "no counter"][..], &["RPUSH", COUNTER, "no counter"]] {
@@ -305,7 +305,7 @@ async fn counters_are_kept_for_their_retention() {
 /// Extensions keep the counter for as long as the lock is held, both by hand and when it is kept alive. They also bring
 /// a lost counter back, whether the lock's key was lost too or not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn extensions_carry_the_counter_along() {
+async fn extensions_renew_and_restore_the_counter() {
     let cluster = Cluster::start(3);
     // Long enough for a machine that builds.
     let ttl = ms(1_200);
@@ -374,7 +374,7 @@ async fn unfenced_holders_leave_counters_alone() {
 
 /// With contention, fenced and unfenced holders mixed and waiting in the queue, fenced tokens rise.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_rise_through_the_line() {
+async fn tokens_rise_across_queued_waiters() {
     let cluster = Cluster::start(3);
     let seen = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let mut tasks = Vec::new();
@@ -421,7 +421,7 @@ async fn a_resumed_lock_keeps_its_token() {
 /// Without fencing, no key is left on the servers. With fencing, one counter for each name is left. It expires, and has
 /// the prefix and the hash tag of the key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_left_is_one_counter_a_name_that_expires() {
+async fn fencing_leaves_one_expiring_counter_per_key() {
     let cluster = Cluster::start(3);
     let redlock = builder(cluster.urls()).prefix("app:").build().await.expect("nodes");
     let names: Vec<_> =

@@ -95,7 +95,7 @@ fn servers_of_a_cluster_are_independent() {
 
 /// The harness reads exactly what the server holds.
 #[test]
-fn a_server_shows_what_it_holds() {
+fn the_harness_reads_a_servers_data() {
     let server = Server::builder().just_started().start();
     server.command(&["SET", "lease", "owner", "PX", "60000"]);
     server.command(&["SET", "marker", "id"]);
@@ -135,7 +135,7 @@ async fn a_server_counts_connections_and_commands() {
 
 /// A test can remove all users and connections, and the harness still has access.
 #[test]
-fn the_harness_gets_in_whatever_a_test_forbids() {
+fn the_harness_keeps_access_when_users_are_removed() {
     let server = Server::builder().just_started().args(["--requirepass", "p@ss:w/rd %"]).start();
 
     let refused = redis::Client::open(server.url()).and_then(|client| client.get_connection());
@@ -165,7 +165,7 @@ fn a_server_answers_on_its_unix_socket() {
 /// A restart keeps port and arguments, and loses all data. With the append-only file the data stays, also after a crash. A
 /// wipe deletes the data in any case.
 #[test]
-fn memory_survives_only_where_it_is_to() {
+fn data_survives_a_restart_only_with_persistence() {
     let cluster = Cluster::start_with(2, |i| {
         if i == 0 { Server::builder().just_started() } else { Server::builder().aof() }
     });
@@ -234,7 +234,7 @@ async fn a_frozen_server_executes_late() {
 
 /// The version tells Redis from Valkey and old from new.
 #[test]
-fn a_server_tells_its_version() {
+fn a_server_reports_its_version() {
     let version = Server::builder().just_started().start().version();
 
     assert!(version.at_least((6, 2), (7, 2)), "{version:?}");
@@ -303,7 +303,7 @@ fn holds_servers_until_killed() {
 
 /// `no_key` waits for the last node. If a key stays, the error names it.
 #[tokio::test]
-async fn no_key_waits_and_tells() {
+async fn no_key_waits_and_names_a_remaining_key() {
     let cluster = Cluster::just_started(3);
     cluster[2].command(&["SET", "key", "owner", "PX", "100"]);
     cluster[0].kill9();
@@ -325,7 +325,7 @@ async fn no_key_waits_and_tells() {
 
 /// A copy of a server's directory brings the older state back, even if the server was writing during the copy.
 #[test]
-fn a_copy_brings_an_older_state_back() {
+fn restoring_a_copy_rolls_the_data_back() {
     let server = Server::builder().just_started().aof().start();
     let folder = tempfile::tempdir().expect("a folder");
     let copy = folder.path().join("copy");
@@ -340,7 +340,7 @@ fn a_copy_brings_an_older_state_back() {
 
 /// A proxy can lead new connections to another server. Open ones stay.
 #[tokio::test]
-async fn a_proxy_leads_to_another_server() {
+async fn a_proxy_can_redirect_new_connections() {
     let (one, other) = (Server::builder().just_started().start(), Server::start());
     other.command(&["SET", "key", "other"]);
     let proxy = Proxy::start(&one);
@@ -355,7 +355,7 @@ async fn a_proxy_leads_to_another_server() {
 
 /// A proxy without orders changes nothing, and counts the bytes.
 #[tokio::test]
-async fn a_proxy_passes() {
+async fn a_proxy_forwards_and_counts_bytes() {
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = dial(proxy.port());
@@ -389,7 +389,7 @@ fn a_proxy_passes_large_values() {
 
 /// A delay applies once per round trip, not once per request, for requests and for replies.
 #[test]
-fn a_proxy_delays_without_narrowing() {
+fn a_proxy_adds_latency_without_limiting_throughput() {
     const DELAY: Duration = Duration::from_millis(50);
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
@@ -466,7 +466,7 @@ async fn dropped_replies_belong_to_executed_commands() {
 /// A black hole accepts connections and does not answer, on old connections and on new ones. When it ends, all held bytes
 /// arrive.
 #[tokio::test]
-async fn a_black_hole_keeps_silent_and_lets_go() {
+async fn a_black_hole_holds_traffic_until_it_ends() {
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut old = established(&proxy);
@@ -507,7 +507,7 @@ async fn held_replies_arrive_late() {
 
 /// A reset tears all connections off on both sides, and new ones work.
 #[tokio::test]
-async fn a_reset_tears_connections_off() {
+async fn a_reset_closes_all_connections() {
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut clients: Vec<_> = (0..3).map(|_| established(&proxy)).collect();
@@ -559,7 +559,7 @@ fn a_slow_connect_delays_the_first_reply_alone() {
 
 /// Exactly the next n replies are swallowed. Earlier ones pass, and a later one resets the connection.
 #[test]
-fn the_next_replies_are_dropped_and_no_more() {
+fn exactly_the_requested_number_of_replies_is_dropped() {
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = established(&proxy);
@@ -599,7 +599,7 @@ fn pushes_are_not_counted_as_replies() {
 
 /// If the server behind a proxy dies, the proxy's connections close. Later ones end at once.
 #[test]
-fn a_dead_server_shows_through_the_proxy() {
+fn a_dead_server_closes_the_proxys_connections() {
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = established(&proxy);
@@ -683,7 +683,7 @@ fn the_framer_finds_the_end_of_every_reply() {
 
 /// Bytes that are not replies neither stop nor confuse the framer.
 #[test]
-fn the_framer_bears_garbage() {
+fn the_framer_tolerates_garbage() {
     for garbage in [
         "*99999999999999999999\r\n",
         "%9223372036854775807\r\n",

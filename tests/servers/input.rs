@@ -25,7 +25,7 @@ impl Untouched {
 
 /// No node, or more than a lock can have.
 #[tokio::test]
-async fn a_number_of_nodes_that_is_no_lock() {
+async fn zero_or_too_many_nodes_are_refused() {
     let none = Redlock::builder().build().await;
     assert!(matches!(none, Err(BuildError::NoNodes)), "{none:?}");
     assert!(none.unwrap_err().to_string().contains("at least one"));
@@ -40,7 +40,7 @@ async fn a_number_of_nodes_that_is_no_lock() {
 
 /// The same server twice would vote twice. Another database or user does not make it another server.
 #[tokio::test]
-async fn the_same_address_twice() {
+async fn duplicate_addresses_are_refused() {
     let (untouched, url) = Untouched::start();
     let before = untouched.0.total_connections_received();
     let port = untouched.0.port();
@@ -60,7 +60,7 @@ async fn the_same_address_twice() {
 
 /// Malformed addresses are named by their position.
 #[tokio::test]
-async fn malformed_addresses() {
+async fn malformed_addresses_are_reported_by_position() {
     let (untouched, url) = Untouched::start();
     let before = untouched.0.total_connections_received();
     let malformed = [
@@ -87,7 +87,7 @@ async fn malformed_addresses() {
 
 /// A TTL of zero, of less than a millisecond, within the drift allowance, or beyond the maximum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn absurd_ttls() {
+async fn out_of_range_ttls_are_refused() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("held").await.expect("acquired");
@@ -152,7 +152,7 @@ async fn endless_waits_work() {
 
 /// Timeouts that contradict the TTL, with both numbers in the error.
 #[tokio::test]
-async fn timeouts_that_contradict_the_ttl() {
+async fn timeouts_that_contradict_the_ttl_are_refused() {
     let (untouched, url) = Untouched::start();
     let before = untouched.0.total_connections_received();
     let base = || Redlock::builder().node(&url).ttl(ms(1_000));
@@ -187,7 +187,7 @@ async fn timeouts_that_contradict_the_ttl() {
 
 /// A client that is built without a runtime returns an error that says so, and does not panic.
 #[test]
-fn no_runtime() {
+fn building_without_a_runtime_is_an_error() {
     let mut building = Box::pin(builder(["redis://127.0.0.1:1"]).build());
 
     let polled = building.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));

@@ -82,7 +82,7 @@ fn sets(server: &Server) -> bool {
 /// without scripts, an extension sets exactly the life that it asks for. A lease never asks for less than the rest of its
 /// validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_operation_shortens_the_life_of_a_key() {
+async fn no_operation_shortens_a_keys_ttl() {
     let server = Server::start();
     for (name, denied) in
         [("all", &[][..]), ("blind", &["pttl"]), ("mute", &["pexpire"]), ("none", &["pttl", "pexpire"])]
@@ -107,7 +107,7 @@ async fn no_operation_shortens_the_life_of_a_key() {
 /// An answer that confirms is true: the key lives as long as asked. Only a vote may end sooner, since no client relies
 /// on it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_confirmed_lives_for_as_long_as_was_asked() {
+async fn a_confirmed_key_has_the_requested_ttl() {
     let server = Server::start();
     for (name, denied, able) in [
         ("all", &[][..], true),
@@ -156,7 +156,7 @@ async fn what_is_confirmed_lives_for_as_long_as_was_asked() {
 /// A lock with a TTL of a second is extended to a minute. After that the renewal task never leaves a key with a shorter
 /// life than the holder believes, even if the client may not read the lives of keys. No other client gets the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_keeper_shortens_no_key() {
+async fn renewal_never_shortens_a_keys_ttl() {
     let cluster = Cluster::start(3);
     let rival = client(cluster.urls()).await;
     for denied in [&[][..], &["pttl"]] {
@@ -188,7 +188,7 @@ async fn a_keeper_shortens_no_key() {
 /// An extension never asks for less than the rest of the validity, so that even a server which shortens lives does no
 /// harm. The test reads the lives from the commands that a server received.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn extensions_ask_for_what_is_left() {
+async fn extensions_request_at_least_the_remaining_validity() {
     let cluster = Cluster::start(1);
     let redlock = builder(cluster.urls()).ttl(ms(1_000)).max_ttl(LONG).build().await.expect("a node");
     let mut guard = redlock.acquire(KEY).await.expect("free");
@@ -301,7 +301,7 @@ fn natures(server: &Server) -> impl Iterator<Item = Nature> {
 /// value, for the life that was asked for. An extension that does not confirm says that the key is absent, or that the
 /// result is unknown.
 #[test]
-fn a_key_that_ends_while_a_script_runs_is_not_confirmed() {
+fn a_key_that_expires_during_a_script_is_not_confirmed() {
     let server = Server::start();
     let (owner, client, life) = (owner_text(), "CD".repeat(16), LONG.as_millis().to_string());
     let (line, lives) = ("{k}:redquorum:line", "{k}:redquorum:lives");
@@ -347,7 +347,7 @@ fn a_key_that_ends_while_a_script_runs_is_not_confirmed() {
 /// The life of a fencing counter may end at any point of a script. After a confirmed claim, raise or extension, there
 /// is a counter at the token or above, for its whole retention.
 #[test]
-fn a_counter_that_ends_while_a_script_runs_is_set_again() {
+fn a_counter_that_expires_during_a_script_is_set_again() {
     let server = Server::start();
     let (owner, life) = (owner_text(), LONG.as_millis().to_string());
     let keys = [KEY, COUNTER];
@@ -385,7 +385,7 @@ fn a_counter_that_ends_while_a_script_runs_is_set_again() {
 /// The life of a queue may end at any point of a script. A waiter that is told its place is still in the queue, and
 /// every remaining part of the queue has an end.
 #[test]
-fn a_line_that_ends_while_a_script_runs_is_entered_again() {
+fn a_queue_that_expires_during_a_script_is_rejoined() {
     let server = Server::start();
     let (owner, client) = (owner_text(), "CD".repeat(16));
     let (line, lives) = ("{k}:redquorum:line", "{k}:redquorum:lives");

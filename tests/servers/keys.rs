@@ -127,7 +127,7 @@ async fn keys_of_any_bytes_make_the_round_trip() {
 
 /// The rules for keys: an empty key, one above 64 KiB and the client's own keys are refused before anything is sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_outside_the_policy_are_refused_unsent() {
+async fn invalid_keys_are_refused_before_sending() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let before = lock_commands(&cluster[0]);

@@ -61,14 +61,14 @@ async fn life(kind: &str, redlock: Redlock, other: Redlock, key: String) {
 /// A set that a frozen node executes when it goes on is deleted again within a second, however long its lock was held
 /// since, and however the lock ended. The free lock can then be had with another node down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_ghost_after_a_long_freeze_is_cleared() {
+async fn a_late_set_on_a_thawed_node_is_cleaned_up() {
     ghosts_are_cleared(10).await;
 }
 
 /// The same, with as many as are promised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a figure, for a quiet machine"]
-async fn fifty_ghosts_of_each_kind_are_cleared() {
+async fn fifty_late_sets_of_each_kind_are_cleaned_up() {
     ghosts_are_cleared(harness::soak_size(50)).await;
 }
 
@@ -132,7 +132,7 @@ async fn leave_a_set_unanswered(cluster: &Cluster, redlock: &Redlock, ttl: Durat
 /// Once a node says that it has forgotten the earlier connection, one answer settles the debt. It does not matter how long
 /// the key could live.
 #[tokio::test]
-async fn a_node_that_goes_on_is_owed_nothing() {
+async fn one_reply_completes_a_cleanup_once_the_old_connection_is_closed() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     leave_a_set_unanswered(&cluster, &redlock, Duration::from_secs(60)).await;

@@ -55,7 +55,7 @@ impl Change {
 /// Each change of a node causes one warning. A restart causes another one, for the connection that it ends. The
 /// remaining time is said only if it is known.
 #[tokio::test]
-async fn one_change_is_one_warning() {
+async fn each_node_state_change_logs_one_warning() {
     let flushes: [&[&str]; 4] =
         [&["FLUSHALL"], &["FLUSHDB"], &["FLUSHALL", "ASYNC"], &["DEL", "redquorum:node"]];
     let changes = flushes.map(Change::Command).into_iter().chain([Change::Restart, Change::Crash]);
@@ -147,7 +147,7 @@ impl Leaves {
 /// If a server closes connections without an answer, the hint about TLS is given only if the server has never answered
 /// this client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_goes_away_gets_no_hint() {
+async fn a_previously_working_server_gets_no_tls_hint() {
     let server = Server::start();
     let (left, never) = (Leaves::in_front_of(&server), Leaves::in_front_of(&server));
     never.leave();
@@ -174,7 +174,7 @@ async fn a_server_that_goes_away_gets_no_hint() {
 /// Each documented right that is missing is logged once, with what is lost, however many connections there are. With
 /// all rights there is no such line.
 #[tokio::test]
-async fn each_missing_right_is_said_once() {
+async fn each_missing_permission_is_logged_once() {
     let server = Server::start();
     let documented = crate::access::documented_rules();
     let rights: Vec<_> = documented.iter().filter_map(|rule| rule.strip_prefix('+')).collect();

@@ -15,14 +15,14 @@ fn rejected(server: &Server) -> u64 {
 /// client. The client names the node, and locks go on without it. Every client is back within two seconds after there is
 /// room.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_full_of_clients_is_left_in_peace() {
+async fn a_node_at_maxclients_is_retried_with_backoff() {
     full_of_clients(5, Duration::from_secs(15)).await;
 }
 
 /// The same with as many clients as a service would have processes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a minute"]
-async fn a_minute_full_of_clients() {
+async fn a_node_at_maxclients_is_retried_with_backoff_by_many_clients() {
     full_of_clients(20, Duration::from_secs(harness::soak_size::<u64>(60).max(10))).await;
 }
 
@@ -62,7 +62,7 @@ async fn full_of_clients(number: u64, time: Duration) {
 /// An error that cannot be an answer to HELLO causes no second connection, whatever its text. After an error that can
 /// be one, the client tries the old protocol once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_brings_no_second_connection() {
+async fn only_a_possible_hello_error_causes_a_second_connection() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("redis://{}", listener.local_addr().expect("bound"));

@@ -61,7 +61,7 @@ fn is_shown(holder: Option<&str>, value: &Option<String>) -> bool {
 /// Over nodes of all versions, a lock works as over nodes of one: acquired, refused with the holder's name, extended,
 /// kept, fenced and released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_lock_lives_on_all_lines() {
+async fn a_lock_works_across_mixed_server_versions() {
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, 5);
     let (one, other) = tokio::join!(client(cluster.urls()), client(cluster.urls()));
@@ -107,7 +107,7 @@ async fn one_lock_lives_on_all_lines() {
 /// A node of any version can keep the queue for a key. The waiters get the lock in the order in which they came, each
 /// as soon as the last holder has released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_line_keeps_lines_alike() {
+async fn the_queue_works_on_every_server_version() {
     const WAITERS: usize = 4;
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, 5);
@@ -197,7 +197,7 @@ async fn a_refusal_names_the_holder_where_some_nodes_cannot() {
 /// A node may become an older or a newer server while a client runs. The client finds out again what the server can do.
 /// A held lock stays held, no caller notices, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_becomes_another_server_under_a_running_client() {
+async fn a_node_may_change_version_under_a_running_client() {
     use clients::undelayed::builder;
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, 3);
@@ -297,7 +297,7 @@ async fn refusal_names(holder: &Redlock, other: &Redlock, index: usize) -> bool 
 /// A call of a script by its digest may arrive late, when the node has lost its scripts. On every version, the script
 /// is then sent again as text, and does its work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_digest_at_a_node_without_scripts_is_sent_again() {
+async fn a_late_evalsha_after_a_script_flush_is_resent_as_eval() {
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, 5);
     let proxies = cluster.proxies();

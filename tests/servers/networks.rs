@@ -34,7 +34,7 @@ fn runtimes() -> [tokio::runtime::Runtime; 2] {
 
 /// Distant new nodes connect, grant, extend, hand over and release, with the restart delay on.
 #[tokio::test]
-async fn distant_nodes_grant() {
+async fn locks_work_on_distant_nodes() {
     let at = async |round_trip: u64| {
         let cluster = Cluster::start(3);
         let proxies = distant(&cluster, &[round_trip; 3]);
@@ -77,7 +77,7 @@ async fn renewal_survives_a_slowdown() {
 
 /// Replies that arrived while the runtime was blocked are read before a timeout is declared.
 #[tokio::test]
-async fn arrived_replies_are_no_timeout() {
+async fn replies_received_while_blocked_do_not_time_out() {
     let cluster = Cluster::start(1);
     let proxies = cluster.proxies();
     let redlock = all_up(defaults([proxies[0].url()]).reply_timeout(ms(1_000))).await;

@@ -134,7 +134,7 @@ async fn clean(cluster: &Cluster) {
 /// If a server has its own commands for it, locks work without scripts: they are taken, extended, kept, waited for and
 /// released. Waiters are served in no order. No key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn locks_do_without_scripts() {
+async fn locks_work_without_scripts() {
     let (cycles, kept) = numbers();
     let Some(program) = server_where(has_set_ifeq) else {
         return harness::skip("needs Redis 8.4 or Valkey 8.1");
@@ -204,7 +204,7 @@ async fn refused_before_a_set(cluster: &Cluster, redlock: &Redlock) {
 
 /// If the server has no such commands, a lock is refused before the first SET, and the error names the missing right.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_could_not_be_released_is_not_set() {
+async fn a_lock_that_could_not_be_released_is_refused_before_set() {
     let Some(program) = server_where(|version| !has_set_ifeq(version)) else {
         return harness::skip("needs a server without SET IFEQ");
     };
@@ -220,7 +220,7 @@ async fn what_could_not_be_released_is_not_set() {
 
 /// One node without scripts takes part as far as it can. Its missing rights change nothing for the other nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_node_without_scripts_is_one_of_three() {
+async fn one_node_without_scripts_does_not_affect_the_others() {
     let cluster = servers(&server_binary(), Refused::Forbidden);
     let mut urls = urls(&cluster, Refused::Forbidden);
     urls[1] = cluster[1].url();

@@ -83,7 +83,7 @@ async fn tokens_rise_though_the_granting_nodes_are_behind() {
 
 /// If a client's clock is years ahead, tokens are at most ten seconds ahead of the latest clock of all nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_foremost_node_holds_a_client_back() {
+async fn the_most_advanced_node_clock_bounds_the_token() {
     let Some((_clock, cluster)) = with_late_clocks(3, 0..2) else { return };
     let years = 10 * 365 * 86_400 * 1_000_000;
     let ahead = connected(builder(cluster.urls()).wall_clock_off(years)).await;

@@ -169,7 +169,7 @@ fn rival_misses(rival: &redquorum::Redlock) -> bool {
 
 /// If most nodes do not answer, a release is unconfirmed after one reply timeout. It is settled once they answer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_release_that_too_few_confirm_says_so() {
+async fn a_release_without_a_quorum_of_replies_is_unconfirmed() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
@@ -190,7 +190,7 @@ async fn a_release_that_too_few_confirm_says_so() {
 
 /// Closing waits for guards and open requests, leaves no key and no connection, and says whether all was settled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn close_settles_what_is_open() {
+async fn close_waits_for_guards_and_pending_requests() {
     let cluster = Cluster::start(3);
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url)).await;

@@ -149,7 +149,7 @@ async fn a_listing_has_every_lock_with_its_details_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn the_new_commands_work_on_kvrocks() {
+async fn primitive_commands_work_on_kvrocks() {
     use clients::undelayed::client;
     let Some(server) = harness::Kvrocks::start() else {
         return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)");

@@ -208,7 +208,7 @@ async fn hand_overs_survive_killed_connections_and_flushed_scripts() {
 
 /// After kill -9 of a holder, the first in the queue has the lock as soon as its keys expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_holder_is_outlived_by_its_ttl_only() {
+async fn a_killed_holders_lock_passes_on_at_expiry() {
     let cluster = Cluster::start(5);
     let redlock = client(cluster.urls()).await;
     let holder = Process::start(&cluster, "holds");
@@ -229,7 +229,7 @@ async fn a_killed_holder_is_outlived_by_its_ttl_only() {
 /// A live waiter stands behind waiters of a stopped process. It waits for one failed hand-over and a look. Behind a
 /// thousand waiters of a killed process, it does not wait longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stopped_and_killed_processes_are_passed_over() {
+async fn waiters_of_stopped_and_killed_processes_are_skipped() {
     for (waiters, signal) in [(5, rustix::process::Signal::STOP), (1_000, rustix::process::Signal::KILL)] {
         let cluster = Cluster::start(5);
         let redlock = client(cluster.urls()).await;
@@ -258,7 +258,7 @@ async fn stopped_and_killed_processes_are_passed_over() {
 
 /// If an ACL forbids channels, waiters look by themselves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn forbidden_channels_are_made_up_for() {
+async fn waiters_poll_if_channels_are_forbidden() {
     let cluster = Cluster::start(3);
     for server in cluster.iter() {
         server.command(&["ACL", "SETUSER", "deaf", "on", ">secret", "~*", "resetchannels", "+@all"]);
@@ -281,7 +281,7 @@ async fn forbidden_channels_are_made_up_for() {
 
 /// The queue's node is killed and comes back at any time. That costs seconds at most, and there are never two holders.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lines_node_may_die_and_come_back() {
+async fn the_queue_node_may_die_and_come_back() {
     let cluster = Cluster::start(3);
     let (one, two) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let holder = held_on_all(&one, KEY).await;
@@ -311,7 +311,7 @@ async fn the_lines_node_may_die_and_come_back() {
 /// A node whose clock stands still keeps no queue. No entry would ever end there, so a waiter that hangs would block
 /// the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_clock_stands_still_keeps_no_line() {
+async fn a_node_with_a_frozen_clock_hosts_no_queue() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     let folder = tempfile::tempdir().expect("a folder");
     let clock = |index: usize| folder.path().join(index.to_string());
@@ -369,7 +369,7 @@ async fn grants_follow_the_order_of_arrival() {
 
 /// Without the newer protocol, waiters cannot be woken, and get their turns by looking.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_old_protocol_looks_instead() {
+async fn waiters_poll_over_resp2() {
     let cluster = Cluster::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
     let (one, two) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let holder = held_on_all(&one, KEY).await;

@@ -44,7 +44,7 @@ async fn asks(redlock: &Redlock, servers: &[Server]) {
 
 /// The quorum is counted over the configured nodes, never over the reachable ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unreachable_nodes_count() {
+async fn the_quorum_includes_unreachable_nodes_in_its_total() {
     let cluster = Cluster::start(5);
     let holes: Vec<_> = cluster[2..].iter().map(Proxy::start).collect();
     holes.iter().for_each(Proxy::black_hole);
@@ -69,7 +69,7 @@ async fn unreachable_nodes_count() {
 
 /// Half of the nodes is no quorum, one more is: for even numbers too, and for a single node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_is_not_enough_and_one_more_is() {
+async fn a_quorum_needs_more_than_half_of_the_nodes() {
     let cluster = Cluster::start(4);
     let dead: Vec<_> = (0..3).map(|_| dead(&cluster[0])).collect();
 
@@ -156,7 +156,7 @@ async fn seven_nodes_need_four() {
 
 /// Many contended cycles over seven nodes, some of them down, end without a hang.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn contended_cycles_over_seven_nodes_end() {
+async fn contended_cycles_over_seven_nodes_do_not_hang() {
     let rounds = if cfg!(debug_assertions) { 50 } else { 500 };
     let cluster = Arc::new(Cluster::start(4));
     let dead: Arc<Vec<_>> = Arc::new((0..3).map(|_| dead(&cluster[0])).collect());
@@ -185,7 +185,7 @@ async fn contended_cycles_over_seven_nodes_end() {
 
 /// While a client holds a quorum, another one that reaches other nodes first does not get the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_client_is_refused_and_told_by_whom() {
+async fn a_second_client_is_refused_with_the_holders_name() {
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.try_acquire("k").await.expect("acquired");

@@ -26,7 +26,7 @@ async fn both(cluster: &Cluster) -> Redlock {
 /// A client with both lists excludes clients with either list, in any order. Two clients that are two steps apart are two
 /// holders.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neighbouring_steps_exclude_each_other() {
+async fn clients_one_step_apart_exclude_each_other() {
     let cluster = Cluster::start(5);
     let (before, joint, after) = (only(&cluster, OLD).await, both(&cluster).await, only(&cluster, NEW).await);
 
@@ -46,7 +46,7 @@ async fn neighbouring_steps_exclude_each_other() {
 
 /// A node in both lists is asked once. The status says which list each node is in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stays_is_asked_once() {
+async fn a_node_in_both_lists_gets_one_request() {
     let cluster = Cluster::start(5);
     let joint = both(&cluster).await;
 
@@ -61,7 +61,7 @@ async fn a_node_that_stays_is_asked_once() {
 
 /// One list without a majority is enough for a refusal, and for a loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_list_is_needed() {
+async fn a_majority_of_each_list_is_needed() {
     let cluster = Cluster::start(5);
     let joint = both(&cluster).await;
     let mut guard = joint.try_acquire("k").await.expect("acquired");
@@ -81,7 +81,7 @@ async fn each_list_is_needed() {
 
 /// Clients that are one step apart wait for each other's locks, and not in vain.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neighbours_wait_for_each_other() {
+async fn clients_one_step_apart_wait_for_each_other() {
     let cluster = Cluster::start(5);
     let (before, joint, after) = (only(&cluster, OLD).await, both(&cluster).await, only(&cluster, NEW).await);
     for (holder, waiter) in [(&before, &joint), (&joint, &before), (&joint, &after), (&after, &joint)] {
@@ -102,7 +102,7 @@ async fn neighbours_wait_for_each_other() {
 /// A client with both lists hands over to clients with only the next one, whose queue is on other nodes. So none of them waits in
 /// vain, although the first client wants the lock again at once, each time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_lists_queue_is_told_of_releases() {
+async fn releases_wake_waiters_in_the_next_lists_queue() {
     let cluster = Cluster::start(5);
     let (joint, after) = (both(&cluster).await, only(&cluster, NEW).await);
     clients::all_vote(&joint).await;
@@ -128,7 +128,7 @@ async fn the_next_lists_queue_is_told_of_releases() {
 /// The small case of a change: another machine with an empty disk takes a node's place under its name. The restart delay
 /// covers this, so no client needs another list.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_machine_that_takes_a_nodes_name_makes_no_second_holder() {
+async fn replacing_a_node_under_the_same_name_allows_no_second_holder() {
     let cluster = Cluster::start(4);
     let proxies: Vec<Proxy> = cluster[..3].iter().map(Proxy::start).collect();
     let client = || {

@@ -26,7 +26,7 @@ async fn kept(redlock: &Redlock, key: &str) -> LockGuard {
 /// A quorum has a kept lock's key at every look, over several TTLs. After the release the key is gone, and no more requests
 /// are sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kept_lock_is_on_a_quorum_all_the_time() {
+async fn a_renewed_lock_is_always_on_a_quorum() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = kept(&redlock, "k").await;
@@ -65,7 +65,7 @@ async fn close_returns_after_it_has_ended_renewed_locks() {
 
 /// After an outage that lost the lock, the same client takes and keeps the same lock again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_that_was_lost_is_kept_again() {
+async fn a_lost_lock_can_be_acquired_and_renewed_again() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = kept(&redlock, "k").await;
@@ -85,7 +85,7 @@ async fn a_lock_that_was_lost_is_kept_again() {
 
 /// A node that lost the key is healed by the next extension. If two nodes lost it, the next extension tells the holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn eviction_is_healed_or_told() {
+async fn renewal_repairs_an_eviction_or_reports_the_loss() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = kept(&redlock, "k").await;
@@ -110,7 +110,7 @@ async fn eviction_is_healed_or_told() {
 
 /// Acquires of kept locks are dropped at random moments, while replies are on the way. Nothing keeps these locks alive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dropped_acquires_are_kept_by_nobody() {
+async fn dropped_acquires_are_not_renewed() {
     let cluster = Cluster::start(3);
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url).collect()).await;
@@ -135,7 +135,7 @@ async fn dropped_acquires_are_kept_by_nobody() {
 
 /// The caller gets the work's own error in time, although no node answers the release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn own_error_comes_through_a_black_hole() {
+async fn the_works_error_is_returned_when_no_node_replies() {
     let cluster = Cluster::start(3);
     let proxies = cluster.proxies();
     let reply = ms(50);
@@ -191,7 +191,7 @@ async fn keys_with_a_brace_are_released_in_cluster_mode() {
 /// A server in cluster mode takes only one slot in a command. The client learns this from INFO or from a refusal, and sends
 /// a command for each key. The locks are kept all the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn servers_in_cluster_mode_are_asked_key_by_key() {
+async fn servers_in_cluster_mode_get_one_command_per_key() {
     let cluster = in_cluster_mode().await;
     let server = &cluster[0];
     for hidden in [false, true] {
@@ -215,7 +215,7 @@ async fn servers_in_cluster_mode_are_asked_key_by_key() {
 
 /// If the user may no longer touch one key, the extensions of the others still work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forbidden_key_stands_alone() {
+async fn a_forbidden_key_does_not_affect_other_renewals() {
     let cluster = Cluster::start(1);
     let server = &cluster[0];
     server.command(&["ACL", "SETUSER", "me", "on", ">pw", "+@all", "~*", "&*"]);
@@ -321,7 +321,7 @@ fn in_time(Told { early, after_rival }: Told, share: usize) -> bool {
 /// By the time another client holds the lock, a holder that is cut off from all nodes sees the loss. How early it is told is
 /// tested under paused time, in `memory/runtime/loss.rs`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holders_are_told_before_the_next_grant() {
+async fn holders_see_the_loss_before_the_next_grant() {
     let cluster = Cluster::start(5);
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url).collect()).await;
@@ -346,7 +346,7 @@ async fn holders_are_told_before_the_next_grant() {
 /// On an idle machine, 99 % of 1,000 holders are woken before their validity ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
-async fn a_thousand_holders_are_told_in_time() {
+async fn a_thousand_holders_are_notified_before_expiry() {
     let locks = harness::soak_size::<usize>(1_000).max(200);
     assert!(in_time(lose(locks).await, locks / 100));
 }
@@ -383,14 +383,14 @@ mod in_memory {
 
     /// Keeps thousands of locks, and none is lost.
     #[tokio::test(start_paused = true)]
-    async fn thousands_of_locks_are_kept() {
+    async fn thousands_of_locks_are_renewed() {
         keep(if cfg!(debug_assertions) { 5_000 } else { 20_000 }, Duration::from_secs(4)).await;
     }
 
     /// The same in real time, with 100 000 locks and TTLs of 10 s.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "full size"]
-    async fn a_hundred_thousand_locks_are_kept() {
+    async fn a_hundred_thousand_locks_are_renewed() {
         keep(harness::soak_size(100_000), Duration::from_secs(10)).await;
     }
 }

@@ -42,7 +42,7 @@ async fn aged(cluster: &Cluster) {
 /// If a node becomes another's replica, only its own vote is lost. Clients can be built meanwhile. After its promotion
 /// it gets a marker of its own and votes again, for clients that saw it as a replica and for others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_leaves_its_primary_the_vote() {
+async fn a_node_that_becomes_a_replica_loses_only_its_own_vote() {
     let cluster = Cluster::start(3);
     aged(&cluster).await;
     let marker = |server: &Server| server.get("redquorum:node");
@@ -89,7 +89,7 @@ async fn the_first_replica_costs_no_vote() {
 /// If a name leads to another server of the list, only the name's own vote is lost. Clients can be built as long as the
 /// other servers are a quorum. Otherwise the error says why not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_that_leads_to_another_node_costs_its_own_vote_alone() {
+async fn a_name_that_resolves_to_another_node_loses_only_its_own_vote() {
     let cluster = Cluster::start(4);
     aged(&cluster).await;
     let mut urls = cluster.urls();
@@ -116,7 +116,7 @@ async fn a_name_that_leads_to_another_node_costs_its_own_vote_alone() {
 /// If a name leads to another server of the list, that server confirms a held lock once. So after the holder has lost
 /// another node, its lock ends before the next client gets it. And no such host takes over another client's lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_server_under_two_names_keeps_no_lock_alive() {
+async fn a_duplicate_server_confirms_an_extension_only_once() {
     let cluster = Cluster::start(3);
     let proxies = cluster.proxies();
     let misled = builder(proxies.iter().map(Proxy::url)).ttl(TTL).build().await.expect("nodes");
@@ -144,7 +144,7 @@ async fn one_server_under_two_names_keeps_no_lock_alive() {
 /// After a planned failover behind one name, a running client finds the new primary. The old one is still there, as a
 /// replica, so no connection ends by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_demoted_primary_is_left() {
+async fn the_client_leaves_a_demoted_primary() {
     use clients::fixed_timeout::undelayed::builder;
     let (cluster, next) = (Cluster::start(3), Server::start());
     let name = Proxy::start(&cluster[0]);

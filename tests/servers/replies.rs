@@ -195,7 +195,7 @@ async fn a_set_executed_after_the_thaw_is_undone() {
 
 /// If a node was already known to be silent, the release is not skipped: it is a debt, and reaches the node once it answers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_release_owed_to_a_silent_node_is_paid() {
+async fn a_pending_release_reaches_a_node_that_recovers() {
     // Three stages: silent but still trusted, suspect, and with the connection given up.
     for held_for in [ms(0), ms(700), ms(1_600)] {
         let cluster = Cluster::start(3);
@@ -309,7 +309,7 @@ async fn guards_of_panicking_and_aborted_tasks_release() {
 /// Calls that are sent together each get their own answer: granted, held by a named client, or an error. If a server forgot
 /// its scripts, only the calls that need one are sent again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_sent_together_find_their_own_answers() {
+async fn pipelined_commands_get_their_own_replies() {
     const KEYS: usize = 120;
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;

@@ -83,7 +83,7 @@ async fn second_holder(cluster: &Cluster, rival: impl Fn() -> RedlockBuilder) ->
 /// A node that was restarted empty does not vote for a second holder while the first may hold the lock. Afterwards it votes
 /// again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wiped_node_makes_no_second_holder() {
+async fn a_wiped_node_allows_no_second_holder() {
     let cluster = Cluster::just_started(3);
 
     let refused = second_holder(&cluster, || delayed(cluster.urls())).await;
@@ -97,7 +97,7 @@ async fn a_wiped_node_makes_no_second_holder() {
 /// The same without the restart delay: two clients hold the lock. This shows why the delay is there, and that the test above
 /// can fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_guard_there_would_be_two() {
+async fn without_the_restart_delay_a_wiped_node_allows_two_holders() {
     let cluster = Cluster::just_started(3);
 
     let granted = second_holder(&cluster, || delayed(cluster.urls()).without_restart_delay()).await;
@@ -108,7 +108,7 @@ async fn without_the_guard_there_would_be_two() {
 /// New nodes do not vote until the restart delay ends. A client that tries once is told at once how long that takes. A
 /// client that may wait sleeps until then, and sends no needless requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acquire_sleeps_until_the_guard_ends() {
+async fn acquire_sleeps_until_the_restart_delay_ends() {
     let started = Instant::now();
     let cluster = Cluster::just_started(3);
     let redlock = client(&cluster).await;
@@ -143,7 +143,7 @@ async fn acquire_sleeps_until_the_guard_ends() {
 
 /// Nodes that were up long before their first use vote at once, for the first client and for the next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_long_up_vote_at_once() {
+async fn nodes_with_a_long_uptime_vote_at_once() {
     let cluster = Cluster::just_started(3);
     aged(&cluster).await;
 
@@ -178,7 +178,7 @@ async fn flushed_nodes_are_not_taken_for_new() {
 /// Each client leaves a script on a node that has its own marker. So the next one notices a flush, also after the server
 /// forgot its scripts. A replica gets none, since its marker may be another node's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sign_is_left_beside_a_nodes_own_marker() {
+async fn a_canary_script_is_loaded_only_on_nodes_with_their_own_marker() {
     let cluster = marked().await;
     let sign = redis::Script::new("return 'redquorum:node 0 '");
     cluster.iter().for_each(|server| drop(server.command(&["SCRIPT", "FLUSH"])));
@@ -199,7 +199,7 @@ async fn a_sign_is_left_beside_a_nodes_own_marker() {
 
 /// A node that lost its marker is marked anew well within the connect timeout, however short that is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_marker_does_not_outlast_the_connect_timeout() {
+async fn a_lost_marker_is_rewritten_within_the_connect_timeout() {
     let cluster = marked().await;
     cluster[0].command(&["DEL", "redquorum:node"]);
 
@@ -278,7 +278,7 @@ async fn only_durable_nodes_vote_after_a_restart() {
 /// A node that becomes a replica does not vote, whether it takes writes or not. After its promotion it has to wait for the
 /// restart delay, and then votes again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_do_not_vote_and_promoted_ones_are_guarded() {
+async fn replicas_do_not_vote_and_promotion_starts_the_restart_delay() {
     let cluster = Cluster::just_started(3);
     let redlock = client(&cluster).await;
     until(&redlock, SOON, "all count", all_count).await;
@@ -326,7 +326,7 @@ async fn promotions_are_noticed_by_fenced_grants() {
 
 /// A young node that still has the key counts for extensions like any other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn guarded_nodes_count_for_extensions() {
+async fn nodes_in_their_restart_delay_count_for_extensions() {
     // Such a node may have lost the last second, for all that the client knows. So it is young after each restart. An orderly
     // one keeps the key for certain.
     let cluster = Cluster::start_with(3, |_| {
@@ -423,7 +423,7 @@ async fn one_server_has_one_vote() {
 
 /// The client's status shows what the servers tell of themselves, in readable words.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_tell_what_they_are() {
+async fn node_status_shows_server_info() {
     let cluster = Cluster::start_with(2, |_| {
         Server::builder().just_started().args([
             "--maxmemory-policy",

@@ -44,7 +44,7 @@ async fn exercise(logs: &LogCapture, redlock: &Redlock) {
 ///
 /// The test uses one thread, so that it gets all log lines of the client's tasks.
 #[tokio::test]
-async fn passwords_never_show() {
+async fn passwords_never_appear_in_output() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
     let counting = metrics::set_default_local_recorder(&recorder);
     let metrics = recorder.handle();

@@ -36,7 +36,7 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
 /// A node that refuses costs its own vote. If a quorum of nodes refuses, that is an outage: the error names the cause, and
 /// the grants of the others are undone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_are_named_and_undone() {
+async fn refusals_are_reported_and_partial_grants_undone() {
     use clients::fixed_timeout::undelayed::client;
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
@@ -141,7 +141,7 @@ async fn save_until(server: &Server, status: &str) {
 /// If one node evicts a key, the next extensions put it back. If a quorum evicts it, the lock is lost. The next extension
 /// finds that out, and the other nodes never confirm it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn eviction_is_healed_or_found() {
+async fn an_eviction_is_repaired_or_detected() {
     use clients::fixed_timeout::undelayed::client;
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
@@ -187,7 +187,7 @@ fn evict(server: &Server) {
 /// A node comes back empty, like a replica that never saw the key. The holder keeps its quorum, no other client gets one,
 /// and the holder's extensions heal the node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_node_in_place_of_a_full_one() {
+async fn a_node_that_comes_back_empty_is_repaired_by_the_holder() {
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
@@ -311,7 +311,7 @@ async fn a_busy_server_delays_nobody() {
 
 /// A node in cluster mode does not vote, and the report says why. The client does not follow its redirect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cluster_mode_is_a_refusal() {
+async fn a_node_in_cluster_mode_refuses_with_a_reason() {
     let plain = Cluster::start(2);
     let (without_slots, elsewhere) = (cluster_mode(), cluster_mode());
     let nodes = [plain[0].url(), plain[1].url(), without_slots.url()];
@@ -356,7 +356,7 @@ fn without_holders(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 
 /// A held lock is never granted again, not even by a server that reports a version whose `SET … NX GET` it does not have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_version_is_no_proof_of_an_answer() {
+async fn a_misreported_version_never_grants_a_held_lock() {
     let cluster = Cluster::start(1);
     let url = format!("redis://127.0.0.1:{}", crate::no_scripts::proxy(&cluster[0], without_holders));
     for in_queue in [true, false] {

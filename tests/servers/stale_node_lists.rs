@@ -52,7 +52,7 @@ async fn working(cluster: &Cluster, list: [usize; 3], builder: RedlockBuilder) -
 /// A client with the old list is refused while all others have the new one. The error says which lists are in use. Clients
 /// that the others exclude start at once, however their addresses are written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_was_left_behind_is_refused() {
+async fn a_client_with_an_outdated_list_is_refused() {
     let cluster = Cluster::start(4);
     let working = working(&cluster, NEW, nodes(&cluster, NEW)).await;
 
@@ -86,7 +86,7 @@ async fn a_client_that_was_left_behind_is_refused() {
 
 /// After all clients were stopped, one forgotten client with the old list does not keep those with the new list away.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forgotten_client_keeps_none_away() {
+async fn one_outdated_client_does_not_block_the_new_list() {
     let cluster = Cluster::start(4);
     let forgotten = working(&cluster, OLD, nodes(&cluster, OLD)).await;
     let changing = working(&cluster, OLD, both(&cluster)).await;
@@ -102,7 +102,7 @@ async fn a_forgotten_client_keeps_none_away() {
 
 /// One node that tells anything keeps no client away. Nor does a record that was lost, or one that is no record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_node_keeps_no_client_away() {
+async fn one_nodes_list_record_cannot_block_a_client() {
     let cluster = Arc::new(Cluster::start(4));
     let _working = working(&cluster, NEW, nodes(&cluster, NEW)).await;
     let over = Arc::new(AtomicBool::new(false));
@@ -142,7 +142,7 @@ async fn one_node_keeps_no_client_away() {
 
 /// A user without the rights for the record takes locks as before, and leaves none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_right_there_is_no_record() {
+async fn locks_work_without_permission_for_the_list_record() {
     let cluster = Cluster::start(3);
     for server in cluster.iter() {
         let rules = ["on", ">secret", "~*", "&*", "+@all", "-zadd", "-zrevrange"];

@@ -77,13 +77,13 @@ async fn starved_work_is_told(others: impl FnMut()) {
 /// On a runtime with one thread, work may block the thread for longer than its lock lasts. The caller is told so, and
 /// gets the work's output.
 #[tokio::test(flavor = "current_thread")]
-async fn work_that_starves_its_only_thread_is_told() {
+async fn work_that_blocks_its_only_thread_reports_the_loss() {
     starved_work_is_told(|| {}).await;
 }
 
 /// The same on a runtime of many threads, if all of them are blocked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn work_that_starves_all_threads_is_told() {
+async fn work_that_blocks_all_threads_reports_the_loss() {
     // More tasks than there are threads, each for longer than the lock lasts, so that all threads are blocked.
     let others = || (0..8).for_each(|_| drop(tokio::spawn(async { thread::sleep(STARVED) })));
     starved_work_is_told(others).await;
@@ -91,7 +91,7 @@ async fn work_that_starves_all_threads_is_told() {
 
 /// The blocking interface returns the same error. Here the lock ends at its maximum hold.
 #[test]
-fn both_faces_say_the_same() {
+fn the_blocking_api_reports_the_same_loss() {
     let cluster = Cluster::start(3);
     let redlock = builder(cluster.urls()).ttl(TTL).build_blocking().expect("nodes");
 

@@ -29,7 +29,7 @@ fn trusting_that_of(other: &Server, server: &Server) -> ConnectionInfo {
 
 /// Nodes with TLS work like any other, also together with plain ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn locks_over_tls() {
+async fn locks_work_over_tls() {
     if !tls_is_there() {
         return;
     }
@@ -50,7 +50,7 @@ async fn locks_over_tls() {
 /// A plain connection to a TLS port, TLS to a plain port, and a certificate of an unknown authority. The error comes in
 /// time, and names the cause for each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mismatched_ports_are_told_apart() {
+async fn tls_mismatches_are_reported_with_their_cause() {
     if !tls_is_there() {
         return;
     }
@@ -91,7 +91,7 @@ async fn mismatched_ports_are_told_apart() {
 /// A server has to prove by its certificate who it is. Another authority, another name and a past date are refused,
 /// each with the cause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_that_does_not_fit_is_refused() {
+async fn an_invalid_certificate_is_refused_with_its_cause() {
     if !tls_is_there() {
         return;
     }
@@ -123,7 +123,7 @@ async fn a_certificate_that_does_not_fit_is_refused() {
 
 /// A server with TLS 1.2 at most works like any other node. One with only older versions is refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tls_1_2_is_the_least() {
+async fn tls_1_2_is_the_minimum_version() {
     if !tls_is_there() {
         return;
     }
@@ -160,7 +160,7 @@ async fn trusts_the_platforms_roots() {
 /// A node whose certificate is trusted by the platform works like any other, and its answers are limited as over plain
 /// TCP. Other roots of the platform may be broken.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_platforms_roots_are_trusted_and_answers_are_bounded() {
+async fn the_platforms_roots_are_trusted_and_replies_are_bounded() {
     if !tls_is_there() {
         return;
     }

@@ -16,8 +16,8 @@ const BACK: Duration = Duration::from_secs(1);
 /// One frozen node of three costs no time, two cost one reply timeout. Thousands of calls to a frozen node use no more
 /// memory. After the thaw it votes again, and no key is left of the requests that were sent meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_node_costs_nothing() {
-    if !alone("transport::a_frozen_node_costs_nothing") {
+async fn one_frozen_node_adds_no_latency() {
+    if !alone("transport::one_frozen_node_adds_no_latency") {
         return;
     }
     let cycles = if cfg!(debug_assertions) { 2_000 } else { 20_000 };
@@ -52,7 +52,7 @@ async fn a_frozen_node_costs_nothing() {
 /// A node behind a black hole costs no time, also if it was unreachable from the beginning. It votes soon after it can be
 /// reached.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_black_holed_node_costs_nothing() {
+async fn a_black_holed_node_adds_no_latency() {
     let cluster = Cluster::start(3);
     let proxy = Proxy::start(&cluster[0]);
     proxy.black_hole();
@@ -82,7 +82,7 @@ async fn a_black_holed_node_costs_nothing() {
 /// While a node cannot be used, the client tries to connect at a bounded rate, and the other nodes are as fast as always.
 /// The node votes again soon after the repair.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reconnecting_goes_on_at_a_bounded_rate() {
+async fn reconnect_attempts_are_rate_limited() {
     let cluster = Cluster::start_with(5, |_| Server::builder().args(["--requirepass", "one"]));
     let hole = Proxy::start(&cluster[1]);
     let mut nodes: Vec<_> = cluster.iter().map(|server| server.url_with(None, Some("one"), 0)).collect();
@@ -219,7 +219,7 @@ async fn one_connection_per_node_and_client() {
 /// The timeout for connecting is longer than that for a reply. So a node with slow connections votes in the end, and delays
 /// no call meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_connect_is_no_slow_reply() {
+async fn the_reply_timeout_does_not_apply_to_connecting() {
     let cluster = Cluster::start(3);
     let proxy = Proxy::start(&cluster[0]);
     proxy.slow_connect(ms(500));
@@ -293,7 +293,7 @@ async fn restarts_under_load_leave_no_key() {
 
 /// A runtime of one thread serves as well as many, also while it is busy with other work.
 #[tokio::test]
-async fn one_busy_thread_is_enough() {
+async fn a_busy_single_threaded_runtime_is_enough() {
     let cluster = Cluster::start(3);
     let redlock: Redlock = client(cluster.urls()).await;
     let busy = tokio::spawn(async {

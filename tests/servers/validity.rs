@@ -91,7 +91,7 @@ async fn extend_never_shortens() {
 /// If the drift allowance leaves nothing of a TTL, the TTL is refused at once, without an attempt, however long the caller
 /// would wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_ttl_within_drift_is_refused_unsent() {
+async fn a_ttl_within_the_drift_allowance_is_refused_before_sending() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let before = sets(&cluster[0]);
@@ -109,7 +109,7 @@ async fn a_ttl_within_drift_is_refused_unsent() {
 /// Validity is checked after the last needed reply was read. So a caller that stood still meanwhile gets no lock, although
 /// every node granted it. The grants are undone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn grants_that_are_read_too_late_are_no_lock() {
+async fn grants_read_after_expiry_give_no_lock() {
     let cluster = Cluster::start(3);
     let redlock = connected(builder(cluster.urls()).min_validity(ms(4_000))).await;
     // On a busy machine the nodes may answer before the first poll is over. Then the test tries again.
@@ -212,7 +212,7 @@ async fn a_late_extension_leaves_the_next_holder_alone() {
 
 /// Each lock has the TTL of its own request, whatever TTLs the client used before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_ttl_of_an_earlier_lock_is_forgotten() {
+async fn each_lock_uses_the_ttl_of_its_own_request() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     redlock.lock("k").ttl(2 * TTL).await.expect("acquired").release().await.expect("released");
@@ -269,7 +269,7 @@ async fn releasing_a_lost_lock_waits_for_silent_nodes_once() {
 
 /// The holder learns of the end before the keys expire, even if no node answers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn loss_is_told_before_the_keys_expire() {
+async fn loss_is_reported_before_the_keys_expire() {
     let cluster = Cluster::start(3);
     // On a busy machine the test needs time between the end of validity and that of the keys, so the allowance is large.
     let redlock = connected(builder(cluster.urls()).drift_ppm(200_000)).await;

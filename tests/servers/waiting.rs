@@ -51,7 +51,7 @@ async fn one_attempt_sends_one_set_per_node() {
 /// The caller's limit holds even if no node answers, in whatever way the nodes fail. Once they answer, the lock can be
 /// acquired again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_limit_holds_when_nothing_answers() {
+async fn the_wait_limit_holds_when_no_node_replies() {
     let cluster = Cluster::start(3);
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url)).await;
@@ -123,7 +123,7 @@ async fn no_pause_after_the_last_attempt() {
 
 /// A waiter that is dropped in a pause sends no more requests, and leaves no key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dropped_waiter_asks_no_more() {
+async fn a_dropped_waiter_sends_no_more_requests() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     hold(&cluster, "k", 2 * SOON);
@@ -178,7 +178,7 @@ async fn close_ends_every_wait() {
 
 /// A waiter gets the lock soon after its release: at the latest after the longest pause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiter_follows_a_release() {
+async fn a_waiter_acquires_soon_after_a_release() {
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.try_acquire("k").await.expect("acquired");

@@ -358,7 +358,7 @@ mod tests {
 
     /// A token that is equal or smaller than an earlier one is found, also if others came in between.
     #[test]
-    fn inversions_are_found() {
+    fn token_inversions_are_found() {
         assert_eq!(found(&[held(0, 10, 20, 7), held(0, 30, 40, 7)]).inversions.len(), 1);
         assert_eq!(found(&[held(0, 10, 20, 7), held(0, 30, 40, 0), held(0, 50, 60, 6)]).inversions.len(), 1);
     }

@@ -40,14 +40,14 @@ const fn ms(millis: u64) -> Duration {
 /// With all kinds of faults: never two holders, tokens that rise, order in the queue while all is well, no key left, no
 /// panic.
 #[test]
-fn invariants_hold_in_a_short_storm() {
+fn invariants_hold_in_a_short_torture_run() {
     storm(Nodes::servers(), Duration::from_secs(22), "short");
 }
 
 /// The same for an hour, with checks that need a long time.
 #[test]
 #[ignore = "an hour"]
-fn invariants_hold_in_a_long_storm() {
+fn invariants_hold_in_a_long_torture_run() {
     storm(Nodes::servers(), seconds(3_600), "long");
 }
 

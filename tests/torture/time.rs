@@ -95,7 +95,7 @@ mod tests {
     /// The true time goes on by the time that the clock missed. Requests under way are in doubt until clients must have
     /// noticed the standstill.
     #[test]
-    fn a_standstill_is_part_of_the_true_time() {
+    fn true_time_includes_a_clock_pause() {
         let folder = tempfile::tempdir().expect("a folder");
         let (time, other) = (Time::of(folder.path()), Time::of(folder.path()));
         let before = time.now();

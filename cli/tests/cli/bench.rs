@@ -33,7 +33,7 @@ fn load_result(output: &std::process::Output, expected: i32) -> Value {
 
 /// A benchmark measures each node, the quorum, contention and one slow node, and leaves nothing behind.
 #[test]
-fn bench_measures_and_draws() {
+fn bench_measures_every_phase_and_leaves_no_keys() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let page = scratch.path("bench.html");
     let args = ["--json", "bench", "--count", "40", "--contenders", "2", "--slow", "30ms", "--html"];
@@ -71,7 +71,7 @@ fn bench_measures_and_draws() {
 
 /// If every lock needs the slow node, that part ends after some seconds, and tells how many locks it measured.
 #[test]
-fn bench_ends_where_each_lock_needs_the_slow_node() {
+fn slow_node_phase_is_time_limited() {
     let cluster = Cluster::start(2);
 
     let output = run_to_end(cli(&cluster, &["bench", "--count", "300", "--contenders", "2"]));
@@ -87,7 +87,7 @@ fn bench_ends_where_each_lock_needs_the_slow_node() {
 
 /// Also a node that is slower than a round waits has its times; one that is away has none, and that is said.
 #[test]
-fn bench_shows_each_node_or_says_why_not() {
+fn bench_reports_slow_and_unreachable_nodes() {
     let cluster = Cluster::start(3);
     let bench = |cluster: &Cluster, slow: &str| {
         let args = ["bench", "--count", "10", "--contenders", "2", "--slow", slow];
@@ -109,7 +109,7 @@ fn bench_shows_each_node_or_says_why_not() {
 }
 
 #[test]
-fn an_unwritable_page_is_refused_before_measuring() {
+fn an_unwritable_html_file_is_refused_before_measuring() {
     let cluster = Cluster::just_started(1);
     let output = run_to_end(cli(&cluster, &["bench", "--html", "/nonexistent/bench.html"]));
     assert!(code(&output) == 71 && err(&output).contains("bench.html"), "{output:?}");
@@ -163,7 +163,7 @@ fn open_loop_shows_a_frozen_majority() {
 
 /// Each rate has its figures in the text, in JSON, on the page and in the CSV file.
 #[test]
-fn several_rates_are_reported_in_every_form() {
+fn several_rates_appear_in_text_json_html_and_csv() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let bench = |line: &str| {
         let mut command = cli(&cluster, &words(line));
@@ -201,7 +201,7 @@ fn several_rates_are_reported_in_every_form() {
 }
 
 #[test]
-fn failures_are_counted_by_kind_and_sustain_no_rate() {
+fn failures_are_counted_by_kind_and_make_the_rate_unsustained() {
     let cluster = Cluster::start(3);
     let bench = spawn(cli(&cluster, &words("--json bench --rate 50 --duration 5s --wait 0")));
     eventually("it measures", || cluster[0].commandstats("set") > 20);
@@ -266,7 +266,7 @@ fn ctrl_c_in_an_outage_keeps_the_tail_and_suggests_no_ttl() {
 }
 
 #[test]
-fn what_if_says_what_it_leaves_out() {
+fn what_if_reports_the_requests_that_it_excludes() {
     let cluster = Cluster::start(3);
     let assert_says = |bench: Running, pattern: &str| {
         let shown = out(&bench.end()).replace('\n', " ");

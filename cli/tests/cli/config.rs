@@ -48,7 +48,7 @@ fn nodes_come_from_flags_environment_or_a_file() {
 /// Invariant: a user's file that is there, and cannot be read or names no node, leads to no other nodes without a word.
 #[cfg(unix)]
 #[test]
-fn a_file_that_cannot_be_read_is_not_passed_over() {
+fn an_unreadable_config_file_is_not_skipped() {
     let scratch = Scratch::new();
     let [link, folder, empty] = ["link", "folder", "empty"].map(|name| scratch.path(name).join("redquorum"));
     for home in [&link, &folder, &empty] {
@@ -100,7 +100,7 @@ fn settings_are_shown_with_their_source() {
 
 /// Invariant: no empty variable is set. Only a flag takes the prefix of a file away.
 #[test]
-fn an_empty_variable_is_not_set() {
+fn an_empty_variable_counts_as_unset() {
     let (home, nodes) = (Scratch::new(), "nodes = [\"redis://a\"]\nprefix = \"app:\"\n");
     std::fs::create_dir(home.path("redquorum")).expect("make a directory");
     std::fs::write(home.path("redquorum").join("config.toml"), nodes).expect("a file");
@@ -152,7 +152,7 @@ fn the_former_names_of_the_restart_delay_are_hidden_aliases() {
 }
 
 #[test]
-fn files_are_read_as_people_write_and_save_them() {
+fn config_files_may_use_common_spellings_and_encodings() {
     let text =
         "nodes = \"a:1, redis://b/3,\"\r\nttl = 30\r\nRESTART_DELAY = '1m30s'\r\nwait = \"forever\"\r\n";
     let marked = format!("\u{feff}{text}");
@@ -175,7 +175,7 @@ fn variables_override_the_file() {
 }
 
 #[test]
-fn bad_settings_are_refused_with_their_place_and_cause() {
+fn bad_settings_are_refused_with_their_source_and_cause() {
     for (file, variable, expected) in [
         ("ttl = 1\n\n\nndoes = 'Zebra'", None, "line 4: unknown key `ndoes`"),
         ("\nttl = 'Zebra'", None, "line 2: ttl: expected a duration"),

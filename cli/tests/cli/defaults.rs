@@ -40,7 +40,7 @@ fn run_each_kind(urls: &[String], disturb: impl FnOnce()) {
 }
 
 #[test]
-fn on_new_servers_and_after_a_reconnect() {
+fn defaults_work_on_new_servers_and_after_a_reconnect() {
     let cluster = Cluster::just_started(5);
     run_each_kind(&cluster.urls(), || cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]));
     // Servers report their uptime in whole seconds, so a new process may find them too young for a little longer.
@@ -60,7 +60,7 @@ fn on_new_servers_and_after_a_reconnect() {
 
 /// The commands outlast a TTL after a minority has restarted, and new ones start after all nodes have.
 #[test]
-fn after_a_restart() {
+fn defaults_work_after_a_restart() {
     let cluster = Cluster::start(5);
     run_each_kind(&cluster.urls(), || {
         // A lock may start on a bare majority. Its first extension writes it to the other nodes.
@@ -82,7 +82,7 @@ fn after_a_restart() {
 }
 
 #[test]
-fn on_a_slow_link() {
+fn defaults_work_on_a_slow_link() {
     let cluster = Cluster::start(5);
     let proxies = cluster.proxies();
     proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(Duration::from_millis(100))));

@@ -51,13 +51,13 @@ fn assert_passes_without(output: &Output, parts: &[&str]) {
 
 /// Without any server, all steps pass.
 #[test]
-fn demo_ends_well_in_memory() {
+fn demo_passes_in_memory() {
     assert_all_well(&demo(&[]));
 }
 
 /// The same on real servers, with faults made by the demo's own proxies.
 #[test]
-fn demo_ends_well_on_servers() {
+fn demo_passes_on_real_servers() {
     let cluster = Cluster::just_started(5);
     assert_all_well(&demo(&cluster.urls()));
     for server in cluster.iter() {
@@ -67,7 +67,7 @@ fn demo_ends_well_on_servers() {
 
 /// What needs scripts is skipped, whether one node denies them or all do.
 #[test]
-fn demo_skips_what_needs_scripts() {
+fn demo_skips_steps_that_need_denied_scripts() {
     let Some(program) = server_where(|version| version.at_least((8, 4), (8, 1))) else {
         return harness::skip("needs Redis 8.4 or Valkey 8.1");
     };

@@ -89,7 +89,7 @@ fn assert_found(urls: &[String], args: &[&str], code: i32, faults: &[&str]) {
 
 /// A good set is all well: no false alarm, not when it has been used, and not with the guard on, once that is over.
 #[test]
-fn a_good_set_has_nothing_wrong() {
+fn healthy_nodes_have_no_findings() {
     let cluster = good_set();
     assert_found(&cluster.urls(), &[], 0, &[]);
     assert_eq!(code(&run_to_end(cli(&cluster, &["run", "--fenced", "job", "--", "true"]))), 0);
@@ -124,7 +124,7 @@ fn the_documented_permissions_are_enough() {
 /// Each of these rights is missed if it is taken away, but for the few that only are a convenience.
 #[test]
 #[ignore = "takes a minute; part of make soak"]
-fn each_missing_right_is_found() {
+fn each_missing_permission_is_reported() {
     let cluster = good_set();
     if !cluster[1].version().at_least((7, 0), (0, 0)) {
         return harness::skip("this server has no rights for parts of commands");
@@ -143,7 +143,7 @@ fn each_missing_right_is_found() {
 /// configuration file, other users, a prefix, or sockets.
 #[test]
 #[ignore = "takes a minute; part of make soak"]
-fn twenty_good_sets_have_nothing_wrong() {
+fn twenty_healthy_setups_have_no_findings() {
     let list = std::fs::read_to_string(harness::top().join("target/servers/matrix.txt")).unwrap_or_default();
     let mut programs: Vec<_> = list.lines().filter_map(|line| line.split_once(' ')).collect();
     programs.retain(|(_, program)| std::path::Path::new(program).is_file());
@@ -183,7 +183,7 @@ fn twenty_good_sets_have_nothing_wrong() {
 
 /// Settings of a running node that endanger locks, or cost votes.
 #[test]
-fn wrong_settings_are_found() {
+fn unsafe_settings_are_reported() {
     let cluster = good_set();
     let urls = cluster.urls();
     let used: u64 =
@@ -212,7 +212,7 @@ fn wrong_settings_are_found() {
 
 /// Invariant: a fencing counter that no history explains is found, whatever the name, and what is said mends it.
 #[test]
-fn forged_counters_are_found() {
+fn forged_fencing_counters_are_reported() {
     let cluster = good_set();
     let names = ["{plain}:redquorum:fence", "{it's $(odd)}:redquorum:fence", "{new\nline}:redquorum:fence"];
     for name in names {
@@ -248,7 +248,7 @@ fn forged_counters_are_found() {
 
 /// Nodes that are away, refuse the client, or are too few.
 #[test]
-fn nodes_that_cannot_be_asked_are_found() {
+fn unreachable_nodes_and_rejected_logins_are_reported() {
     let cluster = good_set();
     let locked = good().args(["--requirepass", "s3cret"]).start();
     let mut admin = redis::Client::open(locked.url_with(None, Some("s3cret"), 0)).expect("an address");
@@ -271,7 +271,7 @@ fn nodes_that_cannot_be_asked_are_found() {
 
 /// A node that does not answer, though its port is open, is found in a bounded time.
 #[test]
-fn a_silent_node_is_found() {
+fn an_unresponsive_node_is_reported_in_bounded_time() {
     let cluster = good_set();
     cluster[2].freeze();
     assert_found(&cluster.urls(), &[], 2, &["unreachable"]);
@@ -281,7 +281,7 @@ fn a_silent_node_is_found() {
 
 /// Nodes that are not what a lock needs: the same one twice, a copy, a replica, in cluster mode, too few, an even number.
 #[test]
-fn sets_that_are_none_are_found() {
+fn invalid_node_lists_are_reported() {
     let cluster = good_set();
     let again = format!("redis://localhost:{}", cluster[0].port());
     let (first, second) = (cluster[0].url(), cluster[1].url());
@@ -317,7 +317,7 @@ fn sets_that_are_none_are_found() {
 
 /// A total outage is a danger, whatever the reason, and no node that can never vote is said to vote soon.
 #[test]
-fn total_outages_are_found() {
+fn total_outages_are_reported_as_a_danger() {
     let clustered = Cluster::start_with(3, |_| good().args(["--cluster-enabled", "yes"]));
     for args in [&[][..], &[]] {
         let (code, found, value) = diagnose(&clustered.urls(), args);
@@ -343,7 +343,7 @@ fn total_outages_are_found() {
 
 /// Nodes that load their data refuse locks. That is a danger if they are too many, and over when they have loaded it.
 #[test]
-fn loading_nodes_are_found() {
+fn nodes_that_are_loading_data_are_reported() {
     let builder = || good().args(["--enable-debug-command", "yes"]);
     // Older servers do not know the setting.
     let Ok(first) = builder().try_start() else { return harness::skip("no slow loading here") };
@@ -375,7 +375,7 @@ fn loading_nodes_are_found() {
 
 /// What `nodes` says of a node that is down, the doctor says, too: hints about TLS for instance.
 #[test]
-fn both_say_why_a_node_is_down() {
+fn doctor_and_nodes_give_the_same_cause_for_an_outage() {
     if !cfg!(feature = "tls") || !Server::supports_tls() {
         return harness::skip("no TLS here");
     }
@@ -401,7 +401,7 @@ fn both_say_why_a_node_is_down() {
 
 /// One cause is told once, also if its server is named by two addresses. Risks that were accepted are left out, with their code.
 #[test]
-fn findings_are_reported_once_or_left_out() {
+fn findings_are_deduplicated_and_can_be_ignored() {
     let cluster = good_set();
     cluster[0].command(&["CONFIG", "SET", "appendfsync", "everysec"]);
     cluster[0].command(&["CONFIG", "SET", "timeout", "2"]);
@@ -427,7 +427,7 @@ fn findings_are_reported_once_or_left_out() {
 
 /// A node that forgets, and one that has just forgotten.
 #[test]
-fn forgetful_nodes_are_found() {
+fn missing_persistence_and_recent_data_loss_are_reported() {
     let cluster = Cluster::start(3);
     assert_found(&cluster.urls(), &[], 1, &["no-append-only-file"]);
     cluster.iter().for_each(Server::restart);
@@ -444,7 +444,7 @@ fn finding<'a>(value: &'a Value, fault: &str) -> &'a Value {
 /// Nodes that do not vote yet are no majority, and the doctor says when they will be. It does not speak of a loss that there
 /// was not.
 #[test]
-fn fresh_nodes_are_no_majority_yet() {
+fn nodes_in_their_restart_delay_form_no_quorum() {
     let cluster = Cluster::start_with(3, |_| good().just_started());
     let (code, found, value) = diagnose(&cluster.urls(), &[]);
     assert_eq!(code, 2, "{value:#}");
@@ -460,7 +460,7 @@ fn fresh_nodes_are_no_majority_yet() {
 
 /// One server has one vote, under however many addresses: what is left may be no majority.
 #[test]
-fn one_server_twice_may_be_no_majority() {
+fn a_duplicate_server_does_not_count_towards_the_quorum() {
     let cluster = good_set();
     let (first, port) = (cluster[0].url(), cluster[0].port());
     let again = format!("redis://localhost:{port}");
@@ -475,7 +475,7 @@ fn one_server_twice_may_be_no_majority() {
 
 /// A node whose disk cannot be written to refuses every lock.
 #[test]
-fn a_stopped_writer_is_found() {
+fn a_node_with_an_unwritable_disk_is_reported() {
     let cluster = good_set();
     let redis::Value::Array(message) = cluster[1].command(&["CONFIG", "GET", "dir"]) else {
         panic!("no setting")
@@ -492,7 +492,7 @@ fn a_stopped_writer_is_found() {
 
 /// Rights that are missing are told apart: those without which there is no lock, and the others.
 #[test]
-fn missing_permissions_are_found() {
+fn essential_and_optional_permissions_are_reported_separately() {
     let cluster = good_set();
     let as_user = |rules: &[&str]| {
         let command =
@@ -517,7 +517,7 @@ fn missing_permissions_are_found() {
 
 /// Commands that were renamed away.
 #[test]
-fn renamed_commands_are_found() {
+fn renamed_commands_are_reported() {
     let renamed = |name: &'static str| good().args(["--rename-command", name, ""]).start();
     let (cluster, hello, publish) = (good_set(), renamed("HELLO"), renamed("PUBLISH"));
     let with = |server: &Server| vec![cluster[0].url(), cluster[1].url(), server.url()];
@@ -527,7 +527,7 @@ fn renamed_commands_are_found() {
 
 /// A replica that was promoted, which is no danger by itself, and an address that leads to two servers.
 #[test]
-fn nodes_in_place_of_others_are_found() {
+fn promoted_replicas_and_load_balancers_are_reported() {
     let cluster = good_set();
     let fourth = good().start();
     cluster[2].command(&["REPLICAOF", "127.0.0.1", &fourth.port().to_string()]);
@@ -557,7 +557,7 @@ fn nodes_in_place_of_others_are_found() {
 
 /// A node that is nearly out of connections.
 #[test]
-fn few_clients_left_are_found() {
+fn a_node_near_maxclients_is_reported() {
     let cluster = good_set();
     cluster[1].command(&["CONFIG", "SET", "maxclients", "12"]);
     let busy: Vec<_> =
@@ -569,7 +569,7 @@ fn few_clients_left_are_found() {
 
 /// Answers that take long, for one node and for the quorum.
 #[test]
-fn slow_answers_are_found() {
+fn slow_replies_are_reported() {
     let cluster = good_set();
     let proxies = cluster.proxies();
     let urls: Vec<_> = proxies.iter().map(harness::Proxy::url).collect();
@@ -581,7 +581,7 @@ fn slow_answers_are_found() {
 
 /// A clock that is off, one that runs at another rate, and this machine's own.
 #[test]
-fn wrong_clocks_are_found() {
+fn clock_offset_and_drift_are_reported() {
     let cluster = good_set();
     // The markers are made by nodes whose clocks are right.
     assert_found(&cluster.urls(), &[], 0, &[]);
@@ -600,7 +600,7 @@ fn wrong_clocks_are_found() {
 
 /// The list names every kind, for people and machines.
 #[test]
-fn the_list_has_every_kind() {
+fn list_shows_every_check() {
     let shown = out(&run_to_end(cli_without_nodes(&["doctor", "--list"])));
     let listed: Value =
         serde_json::from_str(&out(&run_to_end(cli_without_nodes(&["--json", "doctor", "--list"]))))
@@ -667,7 +667,7 @@ fn shifted(bytes: &[u8], off: f64) -> Vec<u8> {
 
 /// In a change of nodes, the doctor names the clients that have not taken its step.
 #[test]
-fn clients_at_other_steps_are_found() {
+fn clients_at_other_reconfiguration_steps_are_reported() {
     let cluster = Cluster::start_with(4, |_| good());
     let (old, new) = (cluster.urls()[..3].to_vec(), cluster.urls()[1..].to_vec());
     let held = |lists: [&[String]; 2]| {
@@ -705,7 +705,7 @@ fn clients_at_other_steps_are_found() {
 
 /// Invariant: the doctor says of no fault that it looked for it if it did not.
 #[test]
-fn only_what_was_looked_for_is_counted() {
+fn only_completed_checks_are_counted() {
     let cluster = Cluster::start(3);
     for (flags, expected) in [
         (&["--only", "versions-differ"][..], 1),
@@ -723,7 +723,7 @@ fn only_what_was_looked_for_is_counted() {
 
 /// An address that speaks TLS to a plain port is mended by its beginning. To start the server would not help.
 #[test]
-fn an_address_with_the_wrong_beginning_is_fixed_there() {
+fn tls_to_a_plain_port_gets_advice_to_change_the_scheme() {
     if !cfg!(feature = "tls") {
         return harness::skip("no TLS here");
     }
@@ -754,14 +754,14 @@ fn a_check_that_cannot_be_made_does_not_pass() {
 }
 
 #[test]
-fn missing_config_is_a_note() {
+fn an_unavailable_config_command_is_only_a_note() {
     let cluster = Cluster::start_with(3, |_| good().args(["--rename-command", "CONFIG", ""]));
     assert_found(&cluster.urls(), &[], 0, &["limited-access"]);
     assert_found(&cluster.urls(), &["--only", "fsync"], 1, &["unchecked"]);
 }
 
 #[test]
-fn a_sharded_cluster_is_named() {
+fn a_sharded_cluster_is_reported() {
     let shards = Cluster::start_with(2, |_| good().args(["--cluster-enabled", "yes"]));
     for (shard, slots) in shards.iter().zip([0..8_192, 8_192..16_384]) {
         let slots: Vec<_> = slots.map(|slot: u16| slot.to_string()).collect();
@@ -783,7 +783,7 @@ fn a_sharded_cluster_is_named() {
 }
 
 #[test]
-fn servers_that_tell_less_are_judged_by_what_they_tell() {
+fn servers_with_limited_info_are_checked_as_far_as_possible() {
     use harness::Quirk::{Lacks, Omits, Reports};
 
     let caches = [(); 3].map(|()| {

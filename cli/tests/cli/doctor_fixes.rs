@@ -164,7 +164,7 @@ fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
 
 /// Every fault with a command, in one shell or another, on servers with a configuration file and without.
 #[test]
-fn what_is_offered_works_when_pasted() {
+fn suggested_commands_fix_their_findings() {
     let shells = shells();
     for (number, plant) in plants() {
         fix(plant, shells[number % shells.len()], number % 2 == 0);
@@ -174,7 +174,7 @@ fn what_is_offered_works_when_pasted() {
 /// The same in each shell, on each kind of server.
 #[test]
 #[ignore = "takes minutes; part of make soak"]
-fn what_is_offered_works_in_each_shell() {
+fn suggested_commands_work_in_every_shell() {
     let shells = shells();
     assert_eq!(shells.len(), 3, "sh, bash and zsh are needed: {shells:?}");
     let mut fixed = 0;
@@ -192,7 +192,7 @@ fn what_is_offered_works_in_each_shell() {
 /// What the doctor shows a person can be copied as it stands, broken lines and all. Each command asks for the password, and takes
 /// no other line for it.
 #[test]
-fn passwords_are_asked_for_one_by_one() {
+fn each_pasted_command_prompts_for_its_own_password() {
     let cluster = Cluster::start_with(3, |_| good());
     cluster[1].command(&["ACL", "SETUSER", USER, "reset", "on", ">s3cret", "~*", "&*", "+@all"]);
     // The fix for this sets two settings, the second of which is checked below.
@@ -225,7 +225,7 @@ fn passwords_are_asked_for_one_by_one() {
 
 /// A server that only speaks TLS, with a root certificate of its own, is examined and mended like the others.
 #[test]
-fn servers_with_tls_are_fixed() {
+fn suggested_commands_work_over_tls() {
     let cli = Command::new("redis-cli").arg("--help").output().map(|help| out(&help) + &err(&help));
     if !cfg!(feature = "tls") || !Server::supports_tls() || !cli.is_ok_and(|help| help.contains("--tls")) {
         return harness::skip("no TLS here");
@@ -249,7 +249,7 @@ fn servers_with_tls_are_fixed() {
 
 /// A server without `CONFIG` is mended by its configuration, which is said in words.
 #[test]
-fn a_server_without_config_is_fixed_by_hand() {
+fn a_server_without_config_gets_advice_instead_of_commands() {
     let cluster = Cluster::start_with(3, |_| {
         good().args(["--maxmemory-policy", "allkeys-lru", "--rename-command", "CONFIG", ""])
     });
@@ -266,7 +266,7 @@ fn a_server_without_config_is_fixed_by_hand() {
 
 /// A replica becomes a server of its own: first a primary, and only then without the marker of the other.
 #[test]
-fn a_replica_is_made_a_server() {
+fn suggested_commands_promote_a_replica_and_reset_its_marker() {
     for (shell, with_file) in shells().into_iter().zip([true, false, true]) {
         let planted = Planted::new(&setting("replica", &[]), with_file);
         let nodes = &planted.cluster;
@@ -286,7 +286,7 @@ fn a_replica_is_made_a_server() {
 
 /// A replica that is no node of the list, and a copy of another node's data.
 #[test]
-fn replicas_and_copies_are_fixed() {
+fn suggested_commands_fix_unlisted_replicas_and_copied_data() {
     let planted = Planted::new(&setting("has-replicas", &[]), false);
     let nodes = &planted.cluster;
     let replica = good().start();

@@ -123,7 +123,7 @@ impl Home {
 
 /// A command under a lock finds its key and token. If another client has the lock, that is said, with a code.
 #[test]
-fn run_is_as_the_page_says() {
+fn run_matches_the_manual() {
     let home = Home::new();
     let (calls, printed) = console("redquorum run");
     let (first, second) = calls.split_once('\n').expect("two calls");
@@ -136,7 +136,7 @@ fn run_is_as_the_page_says() {
 
 /// Who has a lock, and who waits.
 #[test]
-fn status_is_as_the_page_says() {
+fn status_matches_the_manual() {
     let home = Home::new();
     let holder = home.held();
     let waiter = spawn(cli(&home.cluster, &["run", "nightly-report", "--", "true"]));
@@ -150,7 +150,7 @@ fn status_is_as_the_page_says() {
 
 /// How the nodes are.
 #[test]
-fn nodes_are_as_the_page_says() {
+fn nodes_matches_the_manual() {
     let home = Home::with(Cluster::just_started(5));
     let (calls, printed) = console("redquorum nodes");
     assert_alike(&out(&home.shell(&calls)), &printed);
@@ -158,7 +158,7 @@ fn nodes_are_as_the_page_says() {
 
 /// What is wrong with two of them.
 #[test]
-fn doctor_is_as_the_page_says() {
+fn doctor_matches_the_manual() {
     let home = Home::with(Cluster::start_with(5, |_| {
         Server::builder().config_file().aof().args(["--aof-load-truncated", "no"])
     }));
@@ -175,7 +175,7 @@ fn doctor_is_as_the_page_says() {
 
 /// How fast they are, also drawn, as the README calls it.
 #[test]
-fn bench_is_as_the_page_says() {
+fn bench_matches_the_manual() {
     let home = Home::new();
     let (calls, printed) = console("redquorum bench");
     assert_eq!(calls, "redquorum bench\n");
@@ -196,7 +196,7 @@ fn bench_is_as_the_page_says() {
 /// Every call of the README, with nodes that are there. They keep nothing on disk, which the doctor minds; and one call needs a
 /// terminal, and says so.
 #[test]
-fn calls_of_the_readme_work() {
+fn readme_commands_work() {
     let home = Home::new();
     let calls = block(README, "sh\n", "redquorum run");
     let nodes = home.cluster.urls().join(",");
@@ -223,7 +223,7 @@ fn calls_of_the_readme_work() {
 
 /// What the page calls to install its help writes it.
 #[test]
-fn help_is_written_where_the_page_says() {
+fn documented_commands_install_the_help_files() {
     let home = Home::new();
     let calls = block(PAGE, "sh\n", "completions");
     let calls: String =
@@ -236,7 +236,7 @@ fn help_is_written_where_the_page_says() {
 
 /// The configuration of the page is one that the tool reads.
 #[test]
-fn the_configuration_of_the_page_is_read() {
+fn the_documented_config_file_is_accepted() {
     let home = Home::new();
     let file = block(PAGE, "toml\n", "nodes =");
     home.write("page.toml", file);
@@ -269,7 +269,7 @@ fn the_recipes_run_a_job_once() {
 }
 
 #[test]
-fn the_history_is_as_the_page_says() {
+fn job_history_matches_the_manual() {
     let home = Home::new();
     for (day, command) in [(30, "false"), (31, "false"), (31, "true")] {
         home.shell(&format!("redquorum run --once 2027-01-{day} nightly-report -- {command}"));

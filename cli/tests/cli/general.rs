@@ -48,7 +48,7 @@ fn every_command_has_help() {
 
 /// A call of `run` without the two dashes is told of them.
 #[test]
-fn a_command_without_dashes_is_reported() {
+fn run_without_a_double_dash_gets_a_hint() {
     let wrong = run_to_end(cli_without_nodes(&["run", "job", "sleep", "3"]));
     assert!(code(&wrong) == 64 && err(&wrong).contains("redquorum run KEY -- COMMAND"), "{wrong:?}");
     let other = run_to_end(cli_without_nodes(&["run", "--waits", "3", "job", "--", "sleep", "3"]));
@@ -57,7 +57,7 @@ fn a_command_without_dashes_is_reported() {
 
 /// Completions for the usual shells: with the signals, without what is for the tool alone. In bash also the command after `--`.
 #[test]
-fn completions_are_there() {
+fn completions_cover_the_common_shells() {
     for shell in ["bash", "zsh", "fish", "powershell", "elvish"] {
         let output = run_to_end(cli_without_nodes(&["completions", shell]));
         assert!(code(&output) == 0 && out(&output).contains("doctor"), "{shell}");
@@ -152,7 +152,7 @@ fn each_command_has_a_manual_page() {
 /// An error shows a command's usage as its help does: nothing that was given, in a flag or in the environment, looks as if it
 /// were required.
 #[test]
-fn errors_show_the_usage_of_the_help() {
+fn usage_errors_show_the_same_usage_as_help() {
     let usage = |text: &str| {
         let line = text.lines().find(|line| line.starts_with("Usage: "));
         line.unwrap_or_else(|| panic!("no usage: {text}")).to_owned()
@@ -182,7 +182,7 @@ fn errors_show_the_usage_of_the_help() {
 
 /// Errors that name a command's help for the order of places are right: it is at the top there.
 #[test]
-fn help_has_what_errors_say_it_has() {
+fn help_lists_the_config_sources_that_errors_refer_to() {
     let cluster = Cluster::start(1);
     let twice = format!("{0},{0}", cluster[0].url());
     for url in [twice.as_str(), "redis://[bad"] {
@@ -205,7 +205,7 @@ fn help_has_what_errors_say_it_has() {
 }
 
 #[test]
-fn a_wrong_password_is_not_waited_out() {
+fn a_wrong_password_fails_without_waiting() {
     let cluster = Cluster::start_with(3, |_| Server::builder().args(["--requirepass", "s3cret"]));
     for password in [None, Some("wrong")] {
         let mut urls: Vec<_> = cluster.iter().map(|server| server.url_with(None, password, 0)).collect();
@@ -222,7 +222,7 @@ fn a_wrong_password_is_not_waited_out() {
 
 /// No password shows, whatever goes wrong.
 #[test]
-fn passwords_never_show() {
+fn passwords_never_appear_in_output() {
     let server = Server::builder().args(["--requirepass", "s3cret/word"]).start();
     let right = server.url_with(None, Some("s3cret/word"), 0);
     let wrong = server.url_with(None, Some("hunter2"), 0);
@@ -254,7 +254,7 @@ fn passwords_never_show() {
 
 /// Invariant: no name or path makes a line of its own, or commands a terminal, in what the tool says.
 #[test]
-fn names_are_shown_in_one_line() {
+fn control_characters_in_names_and_paths_are_escaped() {
     let cluster = Cluster::start(3);
     let odd = "job\x1b[31m\nFORGED\u{202e}";
     for args in [
@@ -313,7 +313,7 @@ fn everything_fits_into_80_columns() {
 
 /// Numbers for Prometheus: of the nodes, and of a run when it has ended. A probe says nothing if all is well.
 #[test]
-fn numbers_are_written_for_prometheus() {
+fn metrics_are_written_in_prometheus_format() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let file = scratch.path("redquorum.prom");
     let path = file.to_str().expect("a path");
@@ -369,7 +369,7 @@ fn usage_errors_show_no_password() {
 }
 
 #[test]
-fn the_habits_of_flock_work_or_get_a_hint() {
+fn flock_flags_are_accepted_or_get_a_hint() {
     let cluster = Cluster::start(1);
     cluster[0].command(&["SET", "müller", "somebody"]);
     for (args, expected, text) in [

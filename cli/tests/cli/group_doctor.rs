@@ -32,7 +32,7 @@ fn endpoint(server: &Server) -> String {
 }
 
 #[test]
-fn every_seed_is_asked() {
+fn doctor_queries_every_seed() {
     let (group, other) = (Group::start(2, 2), Server::start());
     let dead = Port::reserve().expect("a port");
     let mistyped = format!("127.0.0.1:{}", dead.number());
@@ -77,7 +77,7 @@ fn every_replica_is_examined_and_gets_its_fix() {
 }
 
 #[test]
-fn servers_beyond_the_majority_rule_are_a_danger() {
+fn too_many_or_chained_replicas_are_a_danger() {
     let (group, extra) = (Group::start(3, 0), Server::builder().just_started().start());
     let url = format!("{}?confirm=1", group[0].url());
     let until_listed = |primary: &Server, count: &str| {
@@ -96,7 +96,7 @@ fn servers_beyond_the_majority_rule_are_a_danger() {
 }
 
 #[test]
-fn the_ttl_that_outlasts_a_failover_follows_the_servers_settings() {
+fn the_suggested_failover_ttl_depends_on_server_settings() {
     let group = Group::start(3, 1);
     group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "down-after-milliseconds", "5000"]);
     group[2].command(&["CONFIG", "SET", "repl-diskless-sync", "yes"]);
@@ -112,7 +112,7 @@ fn the_ttl_that_outlasts_a_failover_follows_the_servers_settings() {
 }
 
 #[test]
-fn a_clusters_settings_are_named() {
+fn relevant_cluster_settings_are_reported() {
     let Some(cluster) = Sharded::start() else { return };
     let (url, args) = (format!("{}?confirm=1", cluster.url()), ["--prefix", Sharded::PREFIX]);
     assert_finds(&url, &args, "failover-ttl", &["TTL of 13s", "cluster-node-timeout 4000"]);
@@ -120,7 +120,7 @@ fn a_clusters_settings_are_named() {
 }
 
 #[test]
-fn a_confirmed_group_keeps_its_restart_delay() {
+fn a_confirmed_group_requires_the_restart_delay() {
     let group = Group::start(2, 0);
     let url = format!("{}?confirm=1", group[0].url());
     let advice = text(&url, &["doctor", "--clocks", "10ms"]);
@@ -176,7 +176,7 @@ fn status_names_an_unconfirmed_primary() {
 }
 
 #[test]
-fn bench_suggests_no_ttl_that_a_failover_refutes() {
+fn bench_suggests_no_ttl_for_a_single_group() {
     let (group, dir) = (Group::start(2, 0), tempfile::tempdir().expect("a directory"));
     let (url, page) = (format!("{}?confirm=1", group[0].url()), dir.path().join("page.html"));
     let common = ["--no-restart-delay", "bench", "--html", page.to_str().expect("UTF-8")];
@@ -193,7 +193,7 @@ fn bench_suggests_no_ttl_that_a_failover_refutes() {
 }
 
 #[test]
-fn a_sockets_path_stays_text() {
+fn a_unix_socket_path_is_escaped() {
     let (server, dir) = (Server::start(), tempfile::tempdir().expect("a directory"));
     let socket = server.unix_url().replace("redis+unix://", "");
     std::os::unix::fs::symlink(socket, dir.path().join("a\x1b[31m")).expect("a link");

@@ -76,7 +76,7 @@ fn a_cluster_slot_is_a_healthy_node() {
 }
 
 #[test]
-fn members_given_as_nodes_are_told_the_groups_address() {
+fn listing_group_members_as_nodes_suggests_the_group_address() {
     let group = Group::start(3, 1);
     for (members, address) in [
         (group.sentinels(), format!("redis+sentinel://127.0.0.1:{}/locks", group.sentinels()[0].port())),
@@ -96,7 +96,7 @@ fn members_given_as_nodes_are_told_the_groups_address() {
 }
 
 #[test]
-fn replicas_without_confirm_are_reported_with_the_ways_that_keep_them() {
+fn replicas_without_confirm_get_advice_that_keeps_replication() {
     let group = Group::start(2, 0);
     for (query, warnings) in [("", 1), ("?confirm=0", 0), ("?confirm=1", 0)] {
         let urls = [format!("{}{query}", group[0].url())];

@@ -23,7 +23,7 @@ fn paste(printed: &str) {
 }
 
 #[test]
-fn acquire_names_its_holder_across_extensions() {
+fn holder_metadata_survives_extensions() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let parts = scratch.path("parts").display().to_string();
     call(&cluster, &format!("acquire --ttl 1m --reason नमस्ते deploy --parts {parts}"), 0);
@@ -114,7 +114,7 @@ fn a_semaphore_is_shown_by_its_name() {
 }
 
 #[test]
-fn a_permit_without_a_visible_majority_is_not_known() {
+fn a_permit_without_a_visible_majority_is_unknown() {
     let cluster = Cluster::start(3);
     for node in &cluster[..2] {
         node.command(&["SET", "pool:slot:0", &"F".repeat(32), "EX", "600"]);
@@ -148,7 +148,7 @@ fn permits_are_found_on_nodes_that_forbid_exists() {
 }
 
 #[test]
-fn permits_that_cannot_be_read_are_not_called_free() {
+fn unreadable_permits_are_not_reported_as_free() {
     let cluster = Cluster::start(1);
     cluster.command(&["ACL", "SETUSER", "default", "resetkeys", "~pool", "~{pool}*", "~redquorum:*"]);
 
@@ -168,7 +168,7 @@ fn watch_shows_the_permits_of_a_semaphore() {
 }
 
 #[test]
-fn a_lock_and_a_semaphore_of_one_name_warn_of_each_other() {
+fn sharing_a_name_between_lock_and_semaphore_causes_a_warning() {
     let cluster = Cluster::start(3);
     for (first, second) in [("k", "--permits 1 k"), ("--permits 9 k", "k")] {
         let holder = holding(&cluster, first);
@@ -180,7 +180,7 @@ fn a_lock_and_a_semaphore_of_one_name_warn_of_each_other() {
 }
 
 #[test]
-fn a_writer_at_the_gate_is_shown_as_waiting() {
+fn a_writer_blocked_by_readers_is_shown_as_waiting() {
     let cluster = Cluster::start(3);
     // A writer has the gate, and has not reached the key's queue yet.
     cluster.command(&["SET", "app:{app:data}:redquorum:gate", &"F".repeat(32), "EX", "600"]);
@@ -193,7 +193,7 @@ fn a_writer_at_the_gate_is_shown_as_waiting() {
 }
 
 #[test]
-fn the_early_key_of_a_waiting_request_is_shown_as_waiting() {
+fn a_partly_acquired_multi_key_lock_is_shown_as_waiting() {
     let cluster = Cluster::start(3);
     let holder = holding(&cluster, "b");
     let script = "echo started >&2; exec sleep 600";
@@ -210,7 +210,7 @@ fn the_early_key_of_a_waiting_request_is_shown_as_waiting() {
 }
 
 #[test]
-fn every_nesting_that_waits_for_itself_ends_at_once() {
+fn nested_calls_that_would_deadlock_fail_at_once() {
     let cluster = Cluster::start(3);
     let run = |flags: &str| format!("{} run --pass-nodes {flags} --", env!("CARGO_BIN_EXE_redquorum"));
     let nested = |outer: &str, inner: &str, code| {

@@ -60,7 +60,7 @@ fn quiet_does_not_hide_that_a_job_may_run_again() {
 }
 
 #[test]
-fn a_limited_job_says_that_a_signal_came_before_its_command() {
+fn a_job_with_an_attempt_limit_reports_a_signal_before_its_start() {
     let cluster = Cluster::start(1);
     let _holder = holding(&cluster, "job");
     let mut waiter = spawn(cli(&cluster, &["run", "--once", "1", "--attempts", "1", "job", "--", "true"]));
@@ -71,7 +71,7 @@ fn a_limited_job_says_that_a_signal_came_before_its_command() {
 }
 
 #[test]
-fn used_up_attempts_are_an_error_while_the_lock_is_held() {
+fn exhausted_attempts_are_an_error_even_while_the_lock_is_held() {
     let cluster = Cluster::start(1);
     call(&cluster, "run --once 1 --attempts 1 job -- false", 1);
     let _holder = holding(&cluster, "--once 2 job");
@@ -79,7 +79,7 @@ fn used_up_attempts_are_an_error_while_the_lock_is_held() {
 }
 
 #[test]
-fn again_keeps_the_longer_retention() {
+fn again_flag_keeps_the_longer_retention() {
     let cluster = Cluster::start(1);
     call(&cluster, "run --once 1 --retention 90d job -- true", 0);
     call(&cluster, "run --once 1 --again job -- true", 0);
@@ -89,7 +89,7 @@ fn again_keeps_the_longer_retention() {
 }
 
 #[test]
-fn a_crashed_attempt_counts_until_again_repeats_it() {
+fn a_crashed_attempt_counts_until_the_again_flag_is_used() {
     let cluster = Cluster::start(3);
     let crashing = holding(&cluster, "--ttl 3s --once 1 --attempts 1 job");
     eventually("it is shown", || out(&call(&cluster, "status job", 0)).contains("running"));
@@ -108,7 +108,7 @@ fn a_crashed_attempt_counts_until_again_repeats_it() {
 }
 
 #[test]
-fn only_a_limit_needs_scripts() {
+fn jobs_need_scripts_only_with_an_attempt_limit() {
     let cluster = Cluster::start(1);
     if !cluster[0].version().at_least((7, 0), (7, 2)) {
         return harness::skip("needs PEXPIRE GT (Redis 7.0) to lock without PTTL");
@@ -120,7 +120,7 @@ fn only_a_limit_needs_scripts() {
 }
 
 #[test]
-fn status_and_a_skip_tell_when_and_where_a_job_ran() {
+fn status_and_skipped_runs_report_when_and_where_a_job_ran() {
     let cluster = Cluster::start(3);
     call(&cluster, "run --once mon --reason \x1b[2J job -- true", 0);
     call(&cluster, "run --once tue job -- false", 1);
@@ -140,7 +140,7 @@ fn status_and_a_skip_tell_when_and_where_a_job_ran() {
 }
 
 #[test]
-fn every_names_the_period_in_the_local_zone() {
+fn every_flag_uses_the_local_time_zone() {
     let cluster = Cluster::start(1);
     let run = |zone: &str, unit: &str| {
         let mut command =
@@ -208,7 +208,7 @@ fn a_record_of_an_earlier_release_counts_and_keeps_its_expiry() {
 }
 
 #[test]
-fn a_minimum_hold_that_had_to_wait_names_nonblock() {
+fn hold_at_least_suggests_nonblock_after_waiting() {
     let cluster = Cluster::start(3);
     let holder = holding(&cluster, "job");
     let mut waiter = spawn(cli(&cluster, &["run", "--hold-at-least", "1s", "job", "--", "true"]));
@@ -221,7 +221,7 @@ fn a_minimum_hold_that_had_to_wait_names_nonblock() {
 }
 
 #[test]
-fn values_that_would_repeat_a_job_in_silence_cause_a_warning() {
+fn settings_that_would_silently_repeat_a_job_cause_a_warning() {
     let cluster = Cluster::start(1);
     assert!(err(&call(&cluster, "run -q --once 1 --retention 7 job -- true", 0)).contains("means 7 seconds"));
     assert!(
@@ -231,7 +231,7 @@ fn values_that_would_repeat_a_job_in_silence_cause_a_warning() {
 }
 
 #[test]
-fn a_repeated_month_is_remembered_as_long_as_with_every() {
+fn a_rerun_month_has_the_same_retention_as_with_the_every_flag() {
     let cluster = Cluster::start(1);
     call(&cluster, "run --once 2026-12 job -- true", 0);
     let record = cluster[0].keys().into_iter().find(|key| key.ends_with("done"));

@@ -89,7 +89,7 @@ fn a_command_may_load_for_longer_than_the_ttl() {
 
 /// Invariant: a command that was not loaded when the tool was killed does not run.
 #[test]
-fn a_command_that_loads_ends_with_the_tool() {
+fn a_loading_command_does_not_run_after_redquorum_is_killed() {
     let (cluster, Some(mut slow)) = (Cluster::start(3), Slow::new()) else { return };
     let running = slow.run(&cluster);
     // It loads from the first milliseconds on.
@@ -106,7 +106,7 @@ fn a_command_that_loads_ends_with_the_tool() {
 
 /// Invariant: if the tool stands still between the lock and the start of its command, no command runs after the lock.
 #[test]
-fn no_command_begins_after_its_lock() {
+fn a_command_does_not_start_after_its_lock_has_expired() {
     let cluster = Cluster::start(1);
     // With a standard error that is full and not read, the tool waits for 10 ms at that place.
     let (_reader, full) = std::io::pipe().expect("a pipe");

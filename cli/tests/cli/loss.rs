@@ -153,7 +153,7 @@ fn last_beat(scratch: &Scratch, name: &str) -> Duration {
 /// However the lock is lost, nothing of the command acts after the validity: not even a daemon, if the tool was killed, or
 /// stands still.
 #[test]
-fn nothing_acts_after_the_validity() {
+fn no_process_outlives_the_lock() {
     for (number, loss) in LOSSES.into_iter().enumerate() {
         lose(loss, number % 2 == 1);
     }
@@ -163,7 +163,7 @@ fn nothing_acts_after_the_validity() {
 /// The same two hundred times, half of them after the loss of the guardian, with the shortest distance to the end.
 #[test]
 #[ignore = "takes minutes; part of make soak"]
-fn nothing_acts_after_the_validity_two_hundred_times() {
+fn no_process_outlives_the_lock_in_200_runs() {
     let mut shortest = [Duration::MAX; LOSSES.len()];
     for round in 0..harness::soak_size::<usize>(200).max(LOSSES.len()) {
         let index = round % LOSSES.len();
@@ -176,7 +176,7 @@ fn nothing_acts_after_the_validity_two_hundred_times() {
 
 /// A command that heeds the request to stop has the time until shortly before the end to do so.
 #[test]
-fn a_command_is_asked_before_it_is_killed() {
+fn the_stop_signal_precedes_sigkill() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let trace = scratch.path("trace");
     // Not HUP: it is ignored if the tests run under `nohup`.

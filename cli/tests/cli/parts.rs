@@ -80,7 +80,7 @@ fn a_lost_lock_is_reported() {
 
 /// Invariant: while it is not known whether the lock is held, the file stays, and the same call works later.
 #[test]
-fn an_outage_is_no_loss() {
+fn an_outage_keeps_the_parts_file_for_a_retry() {
     let steps = Steps::new();
     assert_eq!(code(&steps.step(&["acquire", "--ttl", "60s", "job"])), 0);
     for step in ["extend", "release"] {
@@ -97,7 +97,7 @@ fn an_outage_is_no_loss() {
 /// Invariant: an extension that cannot be written down costs nothing. The lock is held, and the file of before is as good.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_full_disk_costs_no_lock() {
+fn a_full_disk_during_extend_keeps_the_lock_and_its_file() {
     let steps = Steps::new();
     assert_eq!(code(&steps.step(&["acquire", "--ttl", "60s", "job"])), 0);
     let before = steps.scratch.read("lock");
@@ -117,7 +117,7 @@ fn a_full_disk_costs_no_lock() {
 /// Invariant: a limit for the size of files is an error like a full disk. It ends no process, so that no lock is left.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_limit_for_files_leaves_no_lock() {
+fn a_file_size_limit_is_an_error_and_leaves_no_lock() {
     let steps = Steps::new();
     let limited = |args: &[&str]| {
         let inner = cli(&steps.cluster, args);
@@ -169,7 +169,7 @@ fn no_lock_is_left_without_its_file() {
 
 /// Without its file a lock cannot be released. It ends by itself, and that is said.
 #[test]
-fn a_damaged_file_says_how_the_lock_ends() {
+fn a_damaged_parts_file_error_explains_that_the_lock_expires() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let path = scratch.path("parts");
     let file = path.to_str().expect("a path");

@@ -39,7 +39,7 @@ pub fn stop(running: Running) -> Output {
 }
 
 #[test]
-fn further_keys_are_taken_together_and_lost_together() {
+fn multiple_keys_are_acquired_and_lost_together() {
     let cluster = Cluster::start(3);
     let holder = holding(&cluster, "b --also c");
     assert!(err(&call(&cluster, "run --wait 0 a --also c -- true", 75)).contains("\"c\" is held"));
@@ -64,7 +64,7 @@ fn further_keys_are_taken_together_and_lost_together() {
 }
 
 #[test]
-fn permits_limit_and_number_the_commands() {
+fn permits_limit_concurrency_and_assign_slots() {
     let cluster = Cluster::start(3);
     let holders = [(); 2].map(|()| holding(&cluster, "--permits 2 pool"));
     assert!(err(&call(&cluster, "run --permits 2 --wait 0 pool -- true", 75)).contains("2 of 2 are in use"));

@@ -79,20 +79,20 @@ fn the_first_process_ends(runs: u64) {
 
 /// Thirty times, from the first instruction on.
 #[test]
-fn the_first_process_of_a_container_ends_when_asked() {
+fn pid_1_of_a_container_exits_on_a_termination_signal() {
     the_first_process_ends(30);
 }
 
 /// The same five hundred times.
 #[test]
 #[ignore = "takes minutes; part of make soak"]
-fn the_first_process_of_a_container_ends_five_hundred_times() {
+fn pid_1_of_a_container_exits_on_a_signal_in_500_runs() {
     the_first_process_ends(harness::soak_size(500));
 }
 
 /// Invariant: an orphan that the command did not start, brought into the container from outside, outlives a lost lock.
 #[test]
-fn an_orphan_from_outside_is_left_alone() {
+fn an_unrelated_orphan_is_not_killed() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let script = "trap '' TERM; echo up > $0; while :; do sleep 0.1; done";
     let trace = scratch.path("up");
@@ -125,7 +125,7 @@ fn an_orphan_from_outside_is_left_alone() {
 /// Invariant: the command has ended, and its number passes to a stranger at once, while the tool waits for what the command left. The
 /// tool neither signals the stranger nor waits for it.
 #[test]
-fn a_number_that_is_given_away_at_once_is_a_strangers() {
+fn a_reused_pid_is_neither_signalled_nor_awaited() {
     let runs = std::env::var("REDQUORUM_STRANGERS").unwrap_or("20".to_owned());
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let number = scratch.path("number");
@@ -206,7 +206,7 @@ fn a_watchdog_that_is_killed_early_is_replaced() {
 
 /// Invariant: a system that gives too few files is told of, with a code; nothing panics, and no lock is left.
 #[test]
-fn too_few_files_are_an_error() {
+fn file_descriptor_exhaustion_is_an_error() {
     let cluster = Cluster::start(3);
     let mut refused = 0;
     for files in (4..40).step_by(2) {
@@ -242,7 +242,7 @@ fn too_few_files_are_an_error() {
 
 /// Invariant: so is a system that gives too few threads or processes.
 #[test]
-fn too_few_threads_are_an_error() {
+fn thread_exhaustion_is_an_error() {
     let cluster = Cluster::start(3);
     // Limits do not bind an administrator.
     let other = ["--reuid=65534", "--regid=65534", "--clear-groups"];

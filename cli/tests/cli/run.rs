@@ -12,7 +12,7 @@ use harness::{Cluster, Server};
 
 /// What a command finds in its environment, it can hand on; what it writes and reads passes through; its code is the tool's.
 #[test]
-fn a_command_runs_as_without_the_tool() {
+fn environment_streams_and_exit_code_pass_through() {
     let cluster = Cluster::start(3);
     let script =
         "cat; echo $REDQUORUM_KEY $REDQUORUM_TTL_MS $REDQUORUM_FENCING_TOKEN; echo oops >&2; exit 42";
@@ -36,7 +36,7 @@ fn a_command_runs_as_without_the_tool() {
 
 /// A token that comes from another lock is not taken for this one's.
 #[test]
-fn a_foreign_token_does_not_leak_in() {
+fn an_inherited_fencing_token_is_not_passed_to_the_command() {
     let cluster = Cluster::start(1);
     let mut command = cli(&cluster, &["run", "job", "--", "sh", "-c", "echo [$REDQUORUM_FENCING_TOKEN]"]);
     command.env("REDQUORUM_FENCING_TOKEN", "4711");
@@ -46,7 +46,7 @@ fn a_foreign_token_does_not_leak_in() {
 /// Each way to end has its code: a signal, a command that is missing or cannot be run, a held lock, too few nodes, a wrong
 /// call, no nodes.
 #[test]
-fn every_end_has_its_code() {
+fn each_outcome_has_its_exit_code() {
     let cluster = Cluster::start(3);
     let run = |args: &[&str]| run_to_end(cli(&cluster, &[&["run"], args].concat()));
 
@@ -87,7 +87,7 @@ fn every_end_has_its_code() {
 
 /// A fresh node may have lost its memory: with the restart delay on, it does not vote, and the error says what to do.
 #[test]
-fn guarded_nodes_are_no_quorum() {
+fn nodes_in_their_restart_delay_form_no_quorum() {
     let cluster = Cluster::just_started(1);
     let mut command = cli_without_nodes(&[
         "--reply-timeout",
@@ -168,7 +168,7 @@ fn ctrl_c_while_holding_ends_the_command() {
 
 /// Invariant: Ctrl-C ends a script as it does without the tool: while a command of it runs, and while the tool waits for the lock.
 #[test]
-fn ctrl_c_ends_the_script() {
+fn ctrl_c_also_ends_the_calling_script() {
     let cluster = Cluster::start(1);
     for is_held in [false, true] {
         let scratch = Scratch::new();
@@ -197,7 +197,7 @@ fn ctrl_c_ends_the_script() {
 
 /// Ctrl-C while the release is waited for: the command has ended, and its code stands.
 #[test]
-fn ctrl_c_while_releasing_keeps_the_code() {
+fn ctrl_c_while_releasing_keeps_the_exit_code() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let (go, trace) = (scratch.path("go"), scratch.path("trace"));
     let script = "echo up >> $1; while [ -e $1 -a ! -e $0 ]; do sleep 0.01; done; echo ending >> $1; exit 3";
@@ -230,7 +230,7 @@ fn ctrl_c_while_releasing_keeps_the_code() {
 
 /// What the command leaves behind is said, and with --wait-for-all the lock is kept for it.
 #[test]
-fn the_lock_can_be_kept_for_what_is_left() {
+fn wait_for_all_holds_the_lock_for_background_processes() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let (go, trace) = (scratch.path("go"), scratch.path("trace"));
     let script = "(setsid sh -c 'echo up >> $1; while [ -e $1 -a ! -e $0 ]; do sleep 0.01; done' $0 $1 >/dev/null 2>&1 &); exit 4";
@@ -254,7 +254,7 @@ fn the_lock_can_be_kept_for_what_is_left() {
 /// Invariant: once only a daemon is left to wait for, it gets the requests to end.
 #[test]
 #[cfg(target_os = "linux")]
-fn what_is_left_is_asked_to_end() {
+fn wait_for_all_forwards_termination_signals_to_daemons() {
     let (cluster, scratch) = (Cluster::start(1), Scratch::new());
     let daemon = "trap 'echo asked >> $0; exit' TERM; while [ -d /proc/$1 ]; do sleep 0.01; done; \
                   echo up >> $0; while :; do sleep 0.01; done";
@@ -275,7 +275,7 @@ fn what_is_left_is_asked_to_end() {
 /// such children, and their orphans.
 #[test]
 #[cfg(target_os = "linux")]
-fn children_of_others_are_left_alone() {
+fn inherited_children_are_neither_awaited_nor_killed() {
     let cluster = Cluster::start(3);
     let runs = std::env::var("REDQUORUM_STRANGERS").map_or(4, |runs| runs.parse().expect("a number"));
     for run in 0..runs {
@@ -329,7 +329,7 @@ fn children_of_others_are_left_alone() {
 /// and it is killed.
 #[test]
 #[cfg(target_os = "linux")]
-fn a_daemon_with_a_title_is_the_commands() {
+fn a_daemon_that_overwrites_its_environment_is_still_tracked() {
     let (cluster, scratch) = (Cluster::start(1), Scratch::new());
     let daemon =
         "exit if fork; setsid; $0 = 'worker: busy'; open F, '>', $ARGV[0]; print F $$; close F; sleep 20";
@@ -349,7 +349,7 @@ fn a_daemon_with_a_title_is_the_commands() {
 
 /// Invariant: addresses, which hold passwords, are not the command's to know, unless it is told to pass them on.
 #[test]
-fn addresses_are_passed_on_when_told_to() {
+fn node_addresses_reach_the_command_only_with_pass_nodes() {
     let cluster = Cluster::start(1);
     let script = "echo [$REDQUORUM_NODES]; env | grep -c ^REDQUORUM_RUN=";
     let run = |flags: &[&str]| {
@@ -374,7 +374,7 @@ fn addresses_are_passed_on_when_told_to() {
 /// Invariant: the tool knows passwords, and no dump of it has them, even if it crashes while dumps are on.
 #[cfg(target_os = "linux")]
 #[test]
-fn no_dump_has_passwords() {
+fn a_crash_leaves_no_core_dump_with_passwords() {
     use std::os::unix::process::ExitStatusExt as _;
     use std::process::Command;
 
@@ -403,7 +403,7 @@ fn no_dump_has_passwords() {
 
 /// A command that outlives the longest hold is stopped.
 #[test]
-fn the_longest_hold_stops_the_command() {
+fn max_hold_stops_the_command() {
     let cluster = Cluster::start(3);
     let output = run_to_end(cli(
         &cluster,
@@ -428,7 +428,7 @@ fn the_longest_hold_stops_the_command() {
 
 /// Invariant: a time to wait also covers nodes that are down when the wait begins, and is over when it is over.
 #[test]
-fn a_wait_covers_nodes_that_are_down() {
+fn wait_also_applies_to_nodes_that_are_down() {
     let cluster = Cluster::start(3);
     cluster.iter().for_each(Server::freeze);
     let mut waiting = spawn(cli(&cluster, &["run", "--wait", "forever", "job", "--", "true"]));
@@ -451,7 +451,7 @@ fn a_wait_covers_nodes_that_are_down() {
 
 /// Invariant: the command runs for as long as it may, not less, whatever the TTL; and it is told which limit ended it.
 #[test]
-fn the_longest_hold_is_not_shortened_by_the_grace() {
+fn max_hold_is_not_shortened_by_the_grace_period() {
     let cluster = Cluster::start(3);
     let began = Instant::now();
     let output = run_to_end(cli(
@@ -467,7 +467,7 @@ fn the_longest_hold_is_not_shortened_by_the_grace() {
 
 /// A held lock is one line. With -v it has the nodes, with -q there is the exit code alone.
 #[test]
-fn a_held_lock_is_reported_as_loudly_as_wanted() {
+fn verbosity_controls_how_a_held_lock_is_reported() {
     let cluster = Cluster::start(3);
     cluster.command(&["SET", "job", "somebody"]);
     let message = |flags: &[&str], expected: i32| {
@@ -502,7 +502,7 @@ fn a_key_may_begin_with_a_dash() {
 
 /// Invariant: a request to stop for the tool alone stops the tool and its command, and no other process of its group.
 #[test]
-fn a_stop_for_the_tool_stops_no_other() {
+fn sigtstp_suspends_only_run_and_its_command() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     // The tool in a job with another process, under a shell that could let it go on.
     let inner = cli(&cluster, &["run", "--ttl", "60s", "job", "--", "sleep", "60"]);
@@ -532,7 +532,7 @@ fn a_stop_for_the_tool_stops_no_other() {
 
 /// A TTL or grace that leaves no time is refused, with the numbers that were given.
 #[test]
-fn times_that_are_too_short_are_refused() {
+fn a_ttl_or_grace_that_leaves_no_time_is_refused() {
     let cluster = Cluster::start(3);
     let run = |flags: &[&str]| run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat()));
     for (flags, number) in [(&["--ttl", "60ms"][..], "60ms"), (&["--ttl", "1s", "--grace", "700ms"], "700ms")]
@@ -546,7 +546,7 @@ fn times_that_are_too_short_are_refused() {
 /// Invariant: a call inside of a run's command is told at once if it would wait for itself: if that run holds the lock, or one around
 /// it. It gets another lock, and the same name on other nodes.
 #[test]
-fn a_run_does_not_wait_for_itself() {
+fn a_nested_run_on_the_same_lock_fails_at_once() {
     let (cluster, others, scratch) = (Cluster::start(3), Cluster::start(1), Scratch::new());
     let program = [env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay"];
     let run =
@@ -571,7 +571,7 @@ fn a_run_does_not_wait_for_itself() {
 
 /// Invariant: a command that ran for too long has its whole grace: the lock is held meanwhile.
 #[test]
-fn the_grace_after_the_longest_hold_is_whole() {
+fn the_full_grace_period_applies_after_max_hold() {
     let cluster = Cluster::start(3);
     for (grace, expected) in [("0", 0.0), ("300ms", 300.0), ("500ms", 500.0), ("3s", 3_000.0)] {
         let flags = ["--json", "run", "--ttl", "20s", "--max-hold", "50ms", "--grace", grace];
@@ -584,7 +584,7 @@ fn the_grace_after_the_longest_hold_is_whole() {
 
 /// Waiting alone does not help if nodes are in trouble, too: they are named beside the restart delay.
 #[test]
-fn the_restart_delay_hides_no_node_in_trouble() {
+fn a_restart_delay_error_also_names_failed_nodes() {
     let cluster = Cluster::just_started(3);
     cluster[0].kill9();
     let mut command = cli_without_nodes(&["run", "--ttl", "10m", "--wait", "0", "job", "--", "true"]);
@@ -597,7 +597,7 @@ fn the_restart_delay_hides_no_node_in_trouble() {
 
 /// A longer TTL helps against outages. It does not help if another client deletes or overwrites the key.
 #[test]
-fn what_to_do_after_a_loss_fits_its_cause() {
+fn advice_after_a_lost_lock_depends_on_the_cause() {
     let cluster = Cluster::start(3);
     for (spoil, expected) in [(&["SET", "job", "thief"][..], "prefix"), (&["DEL", "job"], "deleted")] {
         let run = spawn(cli(&cluster, &["run", "--ttl", "3s", "job", "--", "sleep", "60"]));
@@ -613,7 +613,7 @@ fn what_to_do_after_a_loss_fits_its_cause() {
 /// Invariant: a command that runs as another user cannot be stopped. The tool says that it goes on, and leaves the lock to its TTL.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_command_of_another_user_keeps_its_lock() {
+fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt as _;
     use std::path::Path;
@@ -653,7 +653,7 @@ fn a_command_of_another_user_keeps_its_lock() {
 
 /// On a terminal, Ctrl-C goes to the command, which has the terminal to itself, and gives it back.
 #[test]
-fn the_terminal_is_lent_to_the_command() {
+fn the_command_gets_the_terminal_and_ctrl_c() {
     let cluster = Cluster::start(3);
     let script = "trap \"echo caught; exit 9\" INT; echo ready; read line; echo read $line; while :; do sleep 0.01; done";
     let Some(terminal) = Terminal::open(cli(&cluster, &["run", "job", "--", "sh", "-c", script])) else {

@@ -60,7 +60,7 @@ fn checked(name: Option<&str>, output: &std::process::Output) -> Vec<String> {
 
 /// Each command, with locks that are free, held and not known, and nodes that are away.
 #[test]
-fn what_commands_write_is_as_the_schema_says() {
+fn command_output_matches_the_schema() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let parts = scratch.path("lock");
     let parts = parts.to_str().expect("a path");
@@ -88,7 +88,7 @@ fn what_commands_write_is_as_the_schema_says() {
 
 /// The events of `run`, in the order in which they come.
 #[test]
-fn events_are_as_the_schema_says() {
+fn events_match_the_schema() {
     let cluster = Cluster::start(3);
     let run = |args: &[&str]| cli(&cluster, &[&["--json", "run", "--ttl", "5s"], args].concat());
     assert_eq!(checked(None, &run_to_end(run(&["job", "--", "true"]))), ["acquired", "released"]);
@@ -111,7 +111,7 @@ fn events_are_as_the_schema_says() {
 
 /// With `--json`, standard error has JSON only, also for a wrong call, and whatever the library logs.
 #[test]
-fn standard_error_is_json_in_each_line() {
+fn every_stderr_line_is_json_with_the_json_flag() {
     let cluster = Cluster::start(3);
     for (args, code_of, event) in [
         (&["-vvv", "run", "job", "--", "true"][..], 0, "log"),

@@ -17,7 +17,7 @@ fn json(output: &std::process::Output) -> Value {
 
 /// A lock is free, then held with a holder and a remaining time; both are told, and --free tells by the code.
 #[test]
-fn status_tells_free_from_held() {
+fn status_distinguishes_free_from_held() {
     let cluster = Cluster::start(3);
     let free = run_to_end(cli(&cluster, &["status", "--free", "job"]));
     assert_eq!(code(&free), 0, "{free:?}");
@@ -47,7 +47,7 @@ fn status_tells_free_from_held() {
 
 /// Invariant: a node that refuses locks is told, also beside clients that run. They are not waited for.
 #[test]
-fn a_refusal_shows_beside_running_clients() {
+fn a_node_that_refuses_locks_is_reported_while_clients_run() {
     let (cluster, is_over) = (Cluster::start(3), AtomicBool::new(false));
     let _holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
     let list = "redquorum:lists";
@@ -78,7 +78,7 @@ fn a_refusal_shows_beside_running_clients() {
 /// Invariant: a lock is called free or held only if a majority of the nodes says so whose word counts. Else it is not known, with null
 /// and a code of its own.
 #[test]
-fn free_is_said_only_if_it_is_known() {
+fn free_or_held_requires_a_majority_of_eligible_nodes() {
     let cluster = Cluster::start(5);
     let asked = |flags: &[&str]| {
         let output = run_to_end(cli(&cluster, &[flags, &["--json", "status", "--free", "job"]].concat()));
@@ -116,7 +116,7 @@ fn free_is_said_only_if_it_is_known() {
 
 /// A key that never expires is told as such, on a majority and on one node alone, with the command that frees it.
 #[test]
-fn a_key_without_an_end_is_reported_with_its_remedy() {
+fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
     let cluster = Cluster::start(3);
     let scratch = Scratch::new();
     for nodes in [3, 1] {
@@ -144,7 +144,7 @@ fn a_key_without_an_end_is_reported_with_its_remedy() {
 
 /// An application's data under a lock's name is no lock, and no command deletes it.
 #[test]
-fn data_that_is_no_lock_is_not_deleted() {
+fn application_data_under_a_lock_name_is_not_deleted() {
     let cluster = Cluster::start(3);
     cluster.command(&["LPUSH", "job", "work"]);
     let shown = out(&run_to_end(cli(&cluster, &["status", "job"])));
@@ -154,7 +154,7 @@ fn data_that_is_no_lock_is_not_deleted() {
 /// One server under two addresses has one vote: that is shown, with the restart delay and without. It has an exit code if the
 /// rest is no quorum.
 #[test]
-fn one_server_twice_is_shown() {
+fn a_duplicate_server_is_reported() {
     let cluster = Cluster::start(2);
     let twice = vec![cluster[0].url(), format!("redis://localhost:{}", cluster[0].port())];
     let three = [twice.clone(), vec![cluster[1].url()]].concat();
@@ -188,7 +188,7 @@ fn uptimes_are_whole_seconds() {
 
 /// Nodes that are away are shown with the others. Without a quorum there is an exit code.
 #[test]
-fn nodes_that_are_away_are_shown() {
+fn unreachable_nodes_are_listed() {
     let cluster = Cluster::start(3);
     let well = run_to_end(cli(&cluster, &["--json", "nodes"]));
     assert_eq!(code(&well), 0, "{well:?}");
@@ -218,7 +218,7 @@ fn nodes_that_are_away_are_shown() {
 
 /// An address of IPv6 is shown as it is written in a URL: else its port looks like a part of it.
 #[test]
-fn addresses_of_ipv6_have_their_brackets() {
+fn ipv6_addresses_are_shown_in_brackets() {
     let output = run_to_end(cli_without_nodes(&["nodes", "--nodes", "redis://[::1]:1"]));
     assert!(out(&output).contains(" [::1]:1 "), "{output:?}");
 }

@@ -91,20 +91,20 @@ fn streams_change_nothing(runs: u32) {
 
 /// Forty runs with streams in random states.
 #[test]
-fn streams_change_nothing_for_a_lock() {
+fn broken_streams_do_not_affect_the_lock() {
     streams_change_nothing(40);
 }
 
 /// The same a thousand times.
 #[test]
 #[ignore = "takes minutes; part of make soak"]
-fn streams_change_nothing_for_a_thousand_locks() {
+fn broken_streams_do_not_affect_the_lock_in_1000_runs() {
     streams_change_nothing(harness::soak_size(1_000));
 }
 
 /// What only looks has its code, too, whatever becomes of standard error.
 #[test]
-fn standard_error_changes_no_code() {
+fn a_broken_stderr_does_not_change_exit_codes() {
     let cluster = Cluster::start(3);
     for state in STATES {
         for args in [
@@ -122,7 +122,7 @@ fn standard_error_changes_no_code() {
 
 /// A lock that is passed on in a file is held, extended and released, whatever becomes of the output.
 #[test]
-fn streams_change_nothing_for_a_lock_in_a_file() {
+fn broken_streams_do_not_affect_a_parts_file_lock() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let file = scratch.path("lock");
     let parts = ["--parts", file.to_str().expect("a path")];

@@ -6,7 +6,7 @@ use harness::Cluster;
 
 /// In a terminal, what happens to nodes and locks shows; a key ends it, and the terminal is as before.
 #[test]
-fn watch_shows_what_happens() {
+fn watch_shows_changes_and_restores_the_terminal() {
     let cluster = Cluster::start(3);
     let Some(terminal) = Terminal::open(cli(&cluster, &["watch", "--every", "50ms", "job"])) else {
         return harness::skip("needs tmux");

@@ -298,7 +298,7 @@ mod tests {
 
     /// An empty password is no secret: what a server says is shown as it is.
     #[test]
-    fn an_empty_password_hides_nothing() {
+    fn an_empty_password_is_not_masked() {
         let info = address("redis://127.0.0.1:7000").info;
         let redis = info.redis_settings().clone().set_password("");
         let address = Address::new(info.set_redis_settings(redis)).unwrap();

@@ -78,7 +78,7 @@ mod tests {
 
     /// Helper keys match the pattern of the prefix and share the key's slot, if there is a name that can do both.
     #[test]
-    fn helpers_share_prefix_and_slot() {
+    fn helper_keys_share_the_prefix_and_hash_slot() {
         let pair = |line: &str, lives: &str| (line.to_owned(), lives.to_owned());
         assert_eq!(line("k", ""), pair("{k}:redquorum:line", "{k}:redquorum:lives"));
         assert_eq!(line("app:k", "app:"), pair("app:{app:k}:redquorum:line", "app:{app:k}:redquorum:lives"));
@@ -93,7 +93,7 @@ mod tests {
 
     /// No two keys share a helper.
     #[test]
-    fn helpers_are_one_key_each() {
+    fn different_keys_have_different_helper_keys() {
         let keys = [
             "k", "{k}", "{k}:", "{k}::", "k}", "k}:", "{{k}", "{{k}}", "a{}c", "{a{}c}", "a{b}", "a{b}c",
             "a{b}:c",

@@ -239,7 +239,7 @@ mod tests {
 
     /// Each right that may be missing has a text for what is lost.
     #[test]
-    fn each_right_has_a_loss() {
+    fn each_optional_permission_describes_its_lost_feature() {
         for (name, _) in &CALLED {
             assert!(!lost(name).is_empty(), "{name}");
         }
@@ -249,7 +249,7 @@ mod tests {
 
     /// The ACL in the manual has exactly the commands that are probed, and the four that cannot be.
     #[test]
-    fn the_documented_acl_is_the_probed_one() {
+    fn the_documented_acl_matches_the_probed_commands() {
         use std::collections::BTreeSet;
         let acl =
             include_str!("../../../docs/operations.md").lines().find(|line| line.starts_with("user app "));
@@ -265,7 +265,7 @@ mod tests {
 
     /// Only an answer about the command itself says whether the server knows it.
     #[test]
-    fn a_full_server_tells_nothing_of_its_commands() {
+    fn an_oom_error_does_not_show_whether_a_command_exists() {
         let answered = |text: &str| {
             let answer = redis::parse_redis_value(format!("{text}\r\n").as_bytes());
             is_known(&answer.and_then(Value::extract_error), &Value::Int(0))
@@ -278,7 +278,7 @@ mod tests {
 
     /// The result of the questions overrides the version.
     #[test]
-    fn what_was_asked_counts() {
+    fn probed_capabilities_override_the_version() {
         let by_version =
             Capabilities { set_ifeq: true, delete: Some(NativeDelete::Delifeq), ..Capabilities::default() };
         assert_eq!(Permissions::default().capabilities(by_version), by_version);

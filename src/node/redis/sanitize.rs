@@ -95,7 +95,7 @@ mod tests {
 
     /// No text that is shown has a control character, or is longer than a line. Tried with 100 000 texts.
     #[test]
-    fn nothing_harmful_is_shown() {
+    fn sanitized_text_is_short_and_has_no_control_characters() {
         let mut random = StdRng::seed_from_u64(19);
         let pieces = [
             "ERR ",
@@ -140,7 +140,7 @@ mod tests {
 
     /// A node that says its own password, anywhere in an answer, has it shown nowhere.
     #[test]
-    fn its_own_password_is_not_shown() {
+    fn a_password_echoed_by_the_server_is_masked() {
         let address = Address::parse("redis://:S3ntinel@127.0.0.1:1").unwrap();
         let inspect = Operation::Inspect { key: Key::new(*b"k") };
         let answer = Value::Array(vec![
@@ -156,7 +156,7 @@ mod tests {
     /// Numbers and owners are read as they are, even if they have the password in them by chance. A password that is too
     /// long for that is hidden there as well.
     #[test]
-    fn a_short_password_changes_no_number_and_no_owner() {
+    fn masking_a_short_password_preserves_numbers_and_owners() {
         let address = |password: &str| Address::parse(&format!("redis://:{password}@127.0.0.1:1")).unwrap();
         let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([0x17; 16]));
         let (client, hand_over) = (ClientId::default(), Ttl::unchecked(Duration::from_secs(1)));

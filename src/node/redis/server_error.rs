@@ -124,7 +124,7 @@ mod tests {
 
     /// A script was refused before it began only if no error comes from inside it. Else it may have written.
     #[test]
-    fn errors_from_inside_refuse_nothing() {
+    fn an_error_inside_a_script_is_not_a_refusal() {
         let refuses = |code: &str, detail: &str| {
             ServerError { code: code.into(), detail: detail.into(), shown: None }.refuses("EVALSHA")
         };

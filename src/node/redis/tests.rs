@@ -67,7 +67,7 @@ async fn mark(answer: fn(&str) -> &'static str, replaces: Option<&str>) -> (Prob
 /// A marker is as old as the node's memory, on the node's clock. One in place of another is dated a little ahead, so that
 /// no client replaces it once more.
 #[tokio::test]
-async fn a_marker_has_the_date_of_the_memory() {
+async fn a_marker_is_dated_to_the_start_of_the_nodes_data() {
     let answer = |command: &str| match command {
         "TIME" => "*2\r\n$2\r\n10\r\n$1\r\n5",
         "GET redquorum:node" => "$3\r\na:1",
@@ -82,7 +82,7 @@ async fn a_marker_has_the_date_of_the_memory() {
 
 /// If the server refuses a marker, the one that it has counts. If it tells no time, nothing is known of a marker.
 #[tokio::test]
-async fn a_refused_marker_is_not_missing() {
+async fn a_refused_marker_write_keeps_the_existing_marker() {
     let (probe, _) = mark(|_| "-NOPERM no", None).await;
     assert_eq!((probe.marker, probe.forbidden), (MarkerValue::Unread, vec!["TIME"]));
     let refuses = |command: &str| match command {
@@ -99,7 +99,7 @@ async fn a_refused_marker_is_not_missing() {
 
 /// A refused deletion of a marker is no error. The end of the connection is.
 #[tokio::test]
-async fn only_the_end_of_the_connection_is_an_error() {
+async fn a_refused_marker_deletion_is_not_an_error() {
     let (full, _) = connected(|_| "-OOM no").await;
     assert!(!marker::delete(&full, b"", b"a:1", None).await.unwrap());
 
@@ -109,7 +109,7 @@ async fn only_the_end_of_the_connection_is_an_error() {
 
 /// What replaces scripts is found out by asking, whatever the version says.
 #[tokio::test]
-async fn what_replaces_scripts_is_asked() {
+async fn native_commands_are_detected_by_probing() {
     let (connection, _) = connected(|command| match command.split(' ').next().unwrap() {
         "EVALSHA" => "-NOPERM User app has no permissions to run the 'evalsha' command",
         "EVAL" => "-NOPERM User app has no permissions to run the 'eval' command",
@@ -130,7 +130,7 @@ async fn what_replaces_scripts_is_asked() {
 /// A lock needs no answer to what a probe asks beside the marker. So a server or proxy may refuse these questions in its own
 /// words. A server that is not ready refuses everything.
 #[tokio::test]
-async fn any_refusal_of_a_question_is_taken() {
+async fn optional_probe_commands_may_fail_with_any_error() {
     let answer = |command: &str| match command.split(' ').next() {
         Some("INFO") => "-ERR Command is not available: 'INFO'",
         Some("TIME") => "-ERR command not allowed",

@@ -127,7 +127,7 @@ mod tests {
 
     /// A raise changes the counter only if the key has this owner.
     #[test]
-    fn raising_needs_the_lock() {
+    fn only_the_lock_owner_can_raise_the_counter() {
         let (mut store, key) = (Store::default(), Key::new(*b"k"));
         claim(&mut store, 1, 100, at(0));
         let raise = |who, token| Operation::Raise {

@@ -284,7 +284,7 @@ mod tests {
 
     /// Rule 7: an extension lengthens and never shortens; a claim by the same owner does too.
     #[test]
-    fn lengthening_never_shortens() {
+    fn extending_never_shortens_the_ttl() {
         let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([1; 16]));
         let mut store = Store::default();
         store.execute(&Operation::Set { key: key.clone(), owner, ttl: ttl(1_000) }, at(0));
@@ -297,7 +297,7 @@ mod tests {
 
     /// Foreign data of any kind counts as held and is never touched.
     #[test]
-    fn foreign_data_is_held_and_kept() {
+    fn foreign_data_counts_as_held_and_is_not_modified() {
         let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([1; 16]));
         let mut store = Store::default();
         store.put_foreign(&key, b"cache", None, at(0));

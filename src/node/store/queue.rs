@@ -490,7 +490,7 @@ mod tests {
 
     /// First come, first served: each release gives the key to the waiter that has waited longest, and wakes it.
     #[test]
-    fn release_gives_the_key_to_the_first_in_line() {
+    fn release_hands_the_key_to_the_longest_waiter() {
         let mut store = held();
         for (later, who) in [3, 1, 2].into_iter().enumerate() {
             let Reply::Queued(place) = queue(&mut store, who, who, at(1)) else { panic!("not in the queue") };
@@ -577,7 +577,7 @@ mod tests {
     /// A release that checks for waiters deletes the key and reports them. The hand-over that follows gives the key to
     /// the first, or clears an unclaimed earlier hand-over.
     #[test]
-    fn a_release_that_asks_is_followed_by_a_hand_over() {
+    fn a_release_that_finds_waiters_is_followed_by_a_hand_over() {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
         let asking = |owner| Operation::Release { key: Key::new(*b"k"), owner, asks: true };
@@ -613,7 +613,7 @@ mod tests {
 
     /// A rename moves the reservation and the position to the new owner.
     #[test]
-    fn rename_moves_vote_and_place() {
+    fn rename_moves_the_reservation_and_queue_position() {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
         release(&mut store, 99, 9, at(1));

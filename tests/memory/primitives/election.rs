@@ -26,7 +26,7 @@ async fn resigning_hands_over_with_a_higher_term() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unknown_leader_is_no_vacancy() {
+async fn an_unknown_leader_is_not_reported_as_vacant() {
     let (cluster, [redlock]) = start().await;
     let mut changes = redlock.election("e").observe(ms(100));
     drop(redlock.election("e").campaign("earlier").await.unwrap());

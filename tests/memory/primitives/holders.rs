@@ -22,7 +22,7 @@ async fn metadata_lasts_as_long_as_its_holder_and_is_shown_escaped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_metadata_costs_a_command() {
+async fn an_extra_command_is_sent_only_for_metadata() {
     let (cluster, [redlock]) = start().await;
     for (request, total) in [(redlock.lock("k"), 2), (redlock.lock("k").metadata("me"), 5)] {
         let (released, took) = timed(async { request.await.unwrap().release().await }).await;
@@ -106,7 +106,7 @@ async fn a_listing_needs_a_quorum_and_marks_minorities() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_early_key_is_described_as_waiting_until_the_request_has_all() {
+async fn a_partly_acquired_multi_key_lock_is_described_as_waiting() {
     let (_cluster, [redlock, other]) = start().await;
     let last = other.acquire("b").await.unwrap();
     let both = waiting(redlock.lock_all(["a", "b"])).await;
@@ -120,7 +120,7 @@ async fn an_early_key_is_described_as_waiting_until_the_request_has_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_at_the_gate_is_listed_whatever_the_keys_name() {
+async fn a_waiting_writer_is_listed_for_any_key_name() {
     for (name, gate) in [("k", "{k}"), ("a{b}c", "a{b}c"), ("{k}", "{k}:")] {
         let (cluster, [redlock]) = start().await;
         cluster

@@ -26,7 +26,7 @@ async fn run(request: OnceRequest, succeeds: bool) -> io::Result<Once<u32>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn instances_stand_by_and_take_over_from_one_that_fails() {
+async fn standby_instances_take_over_from_a_failed_one() {
     let (_cluster, [a, b, c]) = start().await;
     let later = async |redlock, millis| {
         sleep(ms(millis)).await;

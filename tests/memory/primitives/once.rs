@@ -55,7 +55,7 @@ async fn a_job_waits_for_new_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_slow_copy_is_enough_and_restores_the_others() {
+async fn one_slow_node_with_the_record_suffices_and_repairs_the_others() {
     let (cluster, [redlock]) = start().await;
     let _ = run(redlock.lock("job"), "1", Ok(())).await;
     cluster.node(0).delay(5 * RTT);

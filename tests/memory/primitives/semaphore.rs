@@ -14,7 +14,7 @@ async fn exhaust(redlock: &Redlock, permits: usize) -> Vec<SemaphorePermit> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_slot_is_found_and_no_more() {
+async fn all_slots_can_be_acquired_and_no_more() {
     for permits in [1, 5, 256] {
         let (_cluster, [redlock]) = start().await;
         let held = exhaust(&redlock, permits).await;

@@ -40,7 +40,7 @@ fn rotates(order: &[usize], others: usize) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_turn_takes_two_round_trips_for_every_primitive() {
+async fn a_hand_over_takes_two_round_trips_for_every_primitive() {
     let (_cluster, clients) = start::<12>().await;
     let (clients, none) = (clients.each_ref(), Duration::ZERO);
     let plain = turns(&clients, none, |_, redlock| redlock.lock("plain")).await;
@@ -55,14 +55,14 @@ async fn a_turn_takes_two_round_trips_for_every_primitive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_turn_within_a_client_takes_one_round_trip() {
+async fn a_hand_over_within_a_client_takes_one_round_trip() {
     let (_cluster, [redlock]) = start().await;
     let (round_trips, order) = turns(&[&redlock; 12], Duration::ZERO, |_, redlock| redlock.lock("k")).await;
     assert!(round_trips <= 1.05 && rotates(&order, 11), "{round_trips}, {order:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn turns_within_a_client_overtake_no_other_client() {
+async fn hand_overs_within_a_client_overtake_no_other_client() {
     let (_cluster, [busy, other]) = start().await;
     let clients = [&busy, &busy, &busy, &busy, &busy, &other];
     let (round_trips, order) = turns(&clients, Duration::ZERO, |_, redlock| redlock.lock("k")).await;

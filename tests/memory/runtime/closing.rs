@@ -10,7 +10,7 @@ use super::support::{KEY, cancelled_after, holders, spawn_close, start};
 
 /// Close says "all settled" only if that is true: a debt that no task has taken up yet counts.
 #[tokio::test(start_paused = true)]
-async fn close_counts_debts_that_nobody_took_up_yet() {
+async fn close_counts_cleanups_that_have_not_started() {
     let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     cluster.nodes().iter().for_each(|node| node.crash());
@@ -48,7 +48,7 @@ async fn a_closing_client_has_no_quorum() {
 
 /// A client that is closing grants no lock, at whatever point its acquire was, and leaves no key of it.
 #[tokio::test(start_paused = true)]
-async fn no_lock_is_born_on_a_closing_client() {
+async fn a_closing_client_grants_no_lock() {
     for polls in 1..10 {
         let (cluster, [redlock]) = start(3).await;
         let mut acquire = Box::pin(redlock.acquire(KEY));
@@ -104,7 +104,7 @@ fn client_of_an_ended_runtime_is_closed() {
 
 /// A kept lock whose client's runtime has ended is left to its TTL, and close says so.
 #[test]
-fn close_counts_kept_locks_of_an_ended_runtime() {
+fn close_reports_renewed_locks_left_by_an_ended_runtime() {
     let build = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let first = build();
     let (redlock, guard) = first.block_on(async {
@@ -122,7 +122,7 @@ fn close_counts_kept_locks_of_an_ended_runtime() {
 /// A name that servers refuse is refused at once. Otherwise the client would have no name there, and the doctor would not
 /// see it in a change of nodes.
 #[tokio::test(start_paused = true)]
-async fn a_name_that_servers_refuse_is_refused() {
+async fn an_invalid_client_name_is_refused() {
     let cluster = MemoryCluster::new(3);
     for name in ["billing service", "bill\ning", "Abrechnung für März"] {
         let built = cluster.builder().client_name(name).build().await;
@@ -152,7 +152,7 @@ async fn a_panic_in_a_task_closes_the_client() {
 
 /// A pause of zero is refused, since the other tasks of the thread would never run. With the shortest pause they run.
 #[tokio::test(start_paused = true)]
-async fn waiting_leaves_others_their_turn() {
+async fn retry_delays_always_yield_to_other_tasks() {
     let cluster = MemoryCluster::new(3);
     let zero = cluster.builder().retry_delay(Duration::ZERO, Duration::from_millis(1)).build().await;
     let expected = InvalidRequest::ZeroTimeout { name: "first retry pause" };

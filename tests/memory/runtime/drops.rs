@@ -9,7 +9,7 @@ use harness::LogCapture;
 
 /// A guard dropped on a plain thread, outside every runtime, releases its lock.
 #[tokio::test(start_paused = true)]
-async fn dropped_on_a_plain_thread() {
+async fn dropping_a_guard_outside_a_runtime_releases() {
     let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
 
@@ -20,7 +20,7 @@ async fn dropped_on_a_plain_thread() {
 
 /// If a result is open for a while and then settled, there is no warning.
 #[tokio::test(start_paused = true)]
-async fn debts_that_are_settled_are_no_trouble() {
+async fn completed_cleanups_cause_no_warning() {
     let (logs, _listening) = LogCapture::start();
     let (cluster, [redlock]) = start(3).await;
     cluster.node(1).crash();
@@ -34,7 +34,7 @@ async fn debts_that_are_settled_are_no_trouble() {
 
 /// A panic while the lock is held releases it while unwinding.
 #[tokio::test(start_paused = true)]
-async fn dropped_while_unwinding() {
+async fn dropping_a_guard_while_unwinding_releases() {
     let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
 
@@ -49,7 +49,7 @@ async fn dropped_while_unwinding() {
 
 /// An aborted task releases what it held or was about to hold.
 #[tokio::test(start_paused = true)]
-async fn dropped_with_an_aborted_task() {
+async fn aborting_a_task_releases_its_lock() {
     let (cluster, [redlock]) = start(3).await;
     for millis in 0..20 {
         cluster.nodes().iter().for_each(|node| node.delay(Duration::from_millis(7)));
@@ -70,7 +70,7 @@ async fn dropped_with_an_aborted_task() {
 
 /// Guards that outlive their runtime, and clients too, are dropped without a panic and without a hang.
 #[test]
-fn dropped_after_the_runtime_has_ended() {
+fn dropping_after_runtime_shutdown_neither_panics_nor_hangs() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().unwrap();
     let (guard, redlock) = runtime.block_on(async {
         let redlock = MemoryCluster::new(3).builder().build().await.unwrap();
@@ -86,7 +86,7 @@ fn dropped_after_the_runtime_has_ended() {
 
 /// A runtime can shut down at once while guards are held, waits go on and tasks watch for a loss.
 #[test]
-fn runtime_shuts_down_with_everything_under_way() {
+fn runtime_shuts_down_with_active_guards_and_waiters() {
     let started = std::time::Instant::now();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().unwrap();
     runtime.block_on(async {

@@ -158,7 +158,7 @@ fn a_client_outlives_its_runtime_on_every_executor() {
 /// A client that was built in another test's runtime says which of the two has ended. A wait ends when that runtime
 /// ends.
 #[test]
-fn a_static_client_over_two_runtimes_says_why() {
+fn using_a_client_from_an_ended_runtime_explains_the_error() {
     let server = harness::Server::start();
     let first = home();
     let redlock = first.block_on(client(&server));
@@ -214,7 +214,7 @@ fn waiters_end_with_the_runtime_of_the_client() {
 
 /// A thread may wait by the handle of the client's runtime, and that may end meanwhile. Tokio's own timers would panic.
 #[test]
-fn a_thread_inside_an_ending_runtime_is_told() {
+fn block_on_during_runtime_shutdown_returns_an_error() {
     let server = harness::Server::start();
     for round in 0..20 {
         let home = home();
@@ -247,7 +247,7 @@ fn a_thread_inside_an_ending_runtime_is_told() {
 
 /// A runtime that exists, but runs nothing, holds up no call of a guard. What was left to do is done when it goes on.
 #[test]
-fn a_runtime_that_stands_still_holds_nobody_up() {
+fn a_stalled_runtime_does_not_block_guard_calls() {
     let server = harness::Server::start();
     let home = Builder::new_current_thread().enable_all().build().unwrap();
     let (redlock, [mut kept, handed_on, own]) = home.block_on(async {
@@ -278,7 +278,7 @@ fn a_runtime_that_stands_still_holds_nobody_up() {
 
 /// A runtime without timers or I/O is refused with an error that says what is missing, and nothing else happens.
 #[test]
-fn a_bare_runtime_is_refused() {
+fn a_runtime_without_timers_or_io_is_refused() {
     let server = harness::Server::start();
     let bare = Builder::new_current_thread;
     let runtimes = [bare().build(), bare().enable_time().build(), bare().enable_io().build()];
@@ -312,7 +312,7 @@ async fn a_closed_client_extends_nothing() {
 /// Tries in a loop without a pause leave their thread to other tasks now and then. Otherwise a client in the same runtime
 /// could never connect again.
 #[test]
-fn tries_in_a_loop_let_the_client_connect_again() {
+fn a_busy_try_acquire_loop_does_not_prevent_reconnecting() {
     ends("a loop of tries", || {
         Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
             let server = harness::Server::start();

@@ -76,7 +76,7 @@ async fn cancelled_at_every_await_leaves_nothing() {
 
 /// Tokens rise from holder to holder through the queue, and each waiter that is woken gets a token of its own.
 #[tokio::test(start_paused = true)]
-async fn those_in_line_get_rising_tokens() {
+async fn queued_waiters_get_increasing_tokens() {
     let cluster = MemoryCluster::new(3);
     let redlock = client(&cluster).await;
     let mut holder = redlock.lock(KEY).fenced().await.unwrap();
@@ -94,7 +94,7 @@ async fn those_in_line_get_rising_tokens() {
 /// A kept lock has the same token for as long as it is held, and its counters stay on a quorum. A node that lost its
 /// memory gets the counter together with the key.
 #[tokio::test(start_paused = true)]
-async fn kept_locks_carry_their_token() {
+async fn renewed_locks_keep_their_token() {
     let cluster = MemoryCluster::new(3);
     let ttl = Duration::from_secs(1);
     let redlock = cluster.builder().ttl(ttl).fencing_retention(2 * ttl).build().await.unwrap();
@@ -113,7 +113,7 @@ async fn kept_locks_carry_their_token() {
 
 /// Work under a lock is told its token.
 #[tokio::test(start_paused = true)]
-async fn work_is_told_its_token() {
+async fn scoped_work_receives_its_token() {
     let cluster = MemoryCluster::new(3);
     let redlock = client(&cluster).await;
     let first = redlock.lock(KEY).fenced().with(async |guard| guard.fencing_token()).await.unwrap();

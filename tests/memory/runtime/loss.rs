@@ -10,7 +10,7 @@ use super::support::{KEY, start};
 
 /// Invariant (rule 8): with all nodes hung, the loss is told by the end of validity, and at most 5 ms before it.
 #[tokio::test(start_paused = true)]
-async fn told_at_the_end_of_validity_with_all_nodes_hung() {
+async fn loss_is_reported_by_expiry_when_all_nodes_hang() {
     let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     cluster.nodes().iter().for_each(|node| node.hang());
@@ -25,7 +25,7 @@ async fn told_at_the_end_of_validity_with_all_nodes_hung() {
 
 /// An extension moves the moment of loss. Tasks that watch for it need not do anything.
 #[tokio::test(start_paused = true)]
-async fn extension_moves_the_loss() {
+async fn extension_postpones_the_loss() {
     let (_cluster, [redlock]) = start(3).await;
     let mut guard = redlock.acquire(KEY).await.unwrap();
     let acquired = tokio::time::Instant::now();
@@ -47,7 +47,7 @@ async fn extension_moves_the_loss() {
 
 /// Invariant (rule 8): `lost()` resolves before the first byte of the release leaves.
 #[tokio::test(start_paused = true)]
-async fn told_before_the_release_leaves() {
+async fn lost_resolves_before_the_release_is_sent() {
     let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     let mut lost = std::pin::pin!(guard.lost());
@@ -63,7 +63,7 @@ async fn told_before_the_release_leaves() {
 /// If a majority does not have the holder's value, the lock is lost. The extension says so at once, and so do the
 /// watchers' futures.
 #[tokio::test(start_paused = true)]
-async fn majority_that_forgot_is_a_loss() {
+async fn a_key_missing_on_a_majority_is_a_loss() {
     let (cluster, [redlock]) = start(3).await;
     let mut guard = redlock.acquire(KEY).await.unwrap();
     let lost = tokio::spawn(guard.lost());
@@ -82,7 +82,7 @@ async fn majority_that_forgot_is_a_loss() {
 
 /// An extension sets the key again on a node that had lost it, once a quorum confirmed.
 #[tokio::test(start_paused = true)]
-async fn extension_heals_a_node_that_forgot() {
+async fn extension_restores_a_missing_key() {
     let (cluster, [redlock]) = start(5).await;
     let mut guard = redlock.acquire(KEY).await.unwrap();
     cluster.node(0).wipe();
@@ -100,7 +100,7 @@ async fn extension_heals_a_node_that_forgot() {
 /// Invariant (rule 1): the time in which the machine was suspended counts for the validity. The process only sees that the clock
 /// has jumped, and needs no network call to know of the loss.
 #[tokio::test]
-async fn suspend_ends_validity() {
+async fn system_suspend_counts_against_validity() {
     let clock = ManualClock::new();
     let cluster = MemoryCluster::with_clock(3, clock.clone());
     let redlock = cluster.builder().ttl(Duration::from_secs(30)).build().await.unwrap();

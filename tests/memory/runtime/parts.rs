@@ -14,7 +14,7 @@ use super::support::{
 /// A lock goes from one client to the other without being free for a moment, whether either side keeps it alive or not.
 /// The first guard is then over.
 #[tokio::test(start_paused = true)]
-async fn goes_over_without_a_gap() {
+async fn a_lock_is_never_free_during_a_transfer() {
     for (kept_before, kept_after) in [(false, false), (false, true), (true, false), (true, true)] {
         let (cluster, [here, there, rival]) = start_with_ttl(3).await;
         let request = here.lock(KEY);
@@ -55,7 +55,7 @@ async fn goes_over_without_a_gap() {
 /// Invariant (rule 7): parts that come after the end of validity are refused, although the nodes may still have the keys, and
 /// nothing is sent.
 #[tokio::test(start_paused = true)]
-async fn late_parts_are_refused() {
+async fn expired_parts_are_refused() {
     let (cluster, [here, there]) = start_with_ttl(3).await;
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     sleep(parts.remaining()).await;
@@ -70,7 +70,7 @@ async fn late_parts_are_refused() {
 
 /// A confirmation that comes after the end of the old validity does not count.
 #[tokio::test(start_paused = true)]
-async fn late_confirmations_are_none() {
+async fn a_resume_confirmed_after_expiry_does_not_count() {
     let (cluster, [here, there]) = start_with_ttl(3).await;
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     sleep(parts.remaining() - Duration::from_millis(5)).await;
@@ -101,7 +101,7 @@ async fn lost_parts_are_refused() {
 
 /// An outage gives the parts back and releases nothing. With them the lock can be resumed afterwards.
 #[tokio::test(start_paused = true)]
-async fn an_outage_gives_the_parts_back() {
+async fn a_resume_during_an_outage_returns_the_parts() {
     let (cluster, [here, there]) = start_with_ttl(3).await;
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     cluster.nodes().iter().for_each(MemoryNode::crash);
@@ -161,7 +161,7 @@ async fn cancelled_at_every_await_leaves_nothing() {
 
 /// Taking a lock apart waits for the answers that are owed, and no longer.
 #[tokio::test(start_paused = true)]
-async fn taking_apart_waits_for_answers_only() {
+async fn into_parts_waits_only_for_outstanding_replies() {
     for millis in [0, 5] {
         let cluster = MemoryCluster::new(3);
         cluster.node(2).delay(Duration::from_millis(millis));
@@ -177,7 +177,7 @@ async fn taking_apart_waits_for_answers_only() {
 /// If a node owed an answer when a lock was first taken apart, the parts are good on this machine only. That stays so
 /// through any number of owners.
 #[tokio::test(start_paused = true)]
-async fn what_is_owed_is_owed_through_every_hand() {
+async fn non_portable_parts_stay_non_portable_across_transfers() {
     let (cluster, [here, there]) = start_with_ttl(3).await;
     cluster.node(2).hang();
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
@@ -196,7 +196,7 @@ async fn what_is_owed_is_owed_through_every_hand() {
 
 /// Parts can be serialised. On another machine they are good only if no node owed an answer.
 #[tokio::test(start_paused = true)]
-async fn parts_travel_as_text() {
+async fn parts_can_be_serialised() {
     for hung in [false, true] {
         let (cluster, [here, there]) = start_with_ttl(3).await;
         if hung {

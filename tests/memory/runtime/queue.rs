@@ -99,7 +99,7 @@ async fn the_first_waiter_is_handed_the_lock() {
 
 /// A wait that ends leaves the queue and says who held the lock. It does not delay the next in the queue.
 #[tokio::test(start_paused = true)]
-async fn a_wait_that_ends_leaves_the_line() {
+async fn a_timed_out_waiter_leaves_the_queue() {
     let (cluster, [redlock]) = start_delayed(3).await;
     let holder = redlock.acquire(KEY).await.unwrap();
     let patient = waiter(&redlock, ms(9_000));
@@ -123,7 +123,7 @@ async fn a_wait_that_ends_leaves_the_line() {
 /// A client that waits for a lock which it holds itself is told so, by the error and, in a long wait, by the log. Another
 /// client is not.
 #[tokio::test(start_paused = true)]
-async fn a_client_that_waits_for_itself_is_told() {
+async fn waiting_for_an_own_lock_is_reported() {
     let (_cluster, [redlock, other]) = start_delayed(3).await;
     let (logs, _listening) = LogCapture::start();
     let guard = redlock.lock(KEY).keep_alive().await.unwrap();
@@ -149,7 +149,7 @@ async fn a_client_that_waits_for_itself_is_told() {
 /// If a waiter is dropped at any moment around a hand-over, it passes the lock on. The next one has it within a few
 /// round trips.
 #[tokio::test(start_paused = true)]
-async fn dropped_around_the_hand_over_passes_it_on() {
+async fn a_waiter_dropped_during_a_hand_over_passes_the_lock_on() {
     for micros in (0..8_000).step_by(250) {
         let (cluster, [redlock, other]) = start_delayed(5).await;
         let holder = redlock.acquire(KEY).await.unwrap();
@@ -175,7 +175,7 @@ async fn dropped_around_the_hand_over_passes_it_on() {
 
 /// An ordinary wait, woken by a release, is no reason for a warning.
 #[tokio::test(start_paused = true)]
-async fn an_ordinary_wait_warns_of_nothing() {
+async fn an_ordinary_wait_logs_no_warning() {
     let cluster = cluster_of(3);
     let (logs, _listening) = LogCapture::start();
     let redlock = cluster.builder().build().await.unwrap();
@@ -189,7 +189,7 @@ async fn an_ordinary_wait_warns_of_nothing() {
 
 /// Closing a client ends its waits and takes them out of the queue.
 #[tokio::test(start_paused = true)]
-async fn closing_leaves_the_line() {
+async fn closing_removes_waiters_from_the_queue() {
     let (cluster, [redlock, other]) = start_delayed(3).await;
     let holder = redlock.acquire(KEY).await.unwrap();
     let waiters: Vec<_> = (0..5).map(|_| waiter(&other, ms(9_000))).collect();
@@ -208,7 +208,7 @@ async fn closing_leaves_the_line() {
 /// The queue's node is dead, or has come back. In both cases a waiter gets the lock within about a second of its
 /// release.
 #[tokio::test(start_paused = true)]
-async fn a_dead_line_node_costs_a_second_at_most() {
+async fn a_dead_queue_node_costs_a_second_at_most() {
     for dead in 0..5 {
         let (cluster, [redlock, other]) = start_delayed(5).await;
         let holder = redlock.acquire(KEY).await.unwrap();
@@ -233,7 +233,7 @@ async fn a_dead_line_node_costs_a_second_at_most() {
 
 /// If a server forbids wake-ups, waiters look by themselves, and still get the lock in turn.
 #[tokio::test(start_paused = true)]
-async fn forbidden_wake_ups_are_made_up_for_by_looking() {
+async fn waiters_poll_if_wake_ups_are_forbidden() {
     let cluster = cluster_of(3);
     cluster.nodes().iter().for_each(|node| node.forbid_wake_ups());
     let redlock = cluster.builder().build().await.unwrap();
@@ -333,7 +333,7 @@ async fn a_waiter_that_is_not_polled_does_not_stall_its_client() {
 
 /// The same holds if that waiter took the lead from one that had read its answer first.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_stood_later_is_replaced_too() {
+async fn an_unpolled_waiter_that_took_over_the_lead_is_replaced_too() {
     let (cluster, [redlock, other]) = start_delayed(3).await;
     let holder = other.acquire(KEY).await.unwrap();
     // From now on the client's acquires enter the queue at once.
@@ -357,7 +357,7 @@ async fn a_leader_that_stood_later_is_replaced_too() {
 
 /// A future that is kept and polled again keeps its place. One that is dropped and made again goes to the end.
 #[tokio::test(start_paused = true)]
-async fn a_future_that_is_kept_keeps_its_place() {
+async fn a_future_that_is_polled_again_keeps_its_queue_position() {
     for kept in [true, false] {
         let (_cluster, [redlock, other]) = start_delayed(3).await;
         let holder = other.acquire(KEY).await.unwrap();
@@ -412,7 +412,7 @@ async fn a_foreign_holder_is_waited_for() {
 
 /// Idle waiters of one client together look once a second, however many they are.
 #[tokio::test(start_paused = true)]
-async fn idle_waiters_share_one_look_a_second() {
+async fn idle_waiters_share_one_poll_a_second() {
     let (cluster, [redlock, other]) = start_delayed(3).await;
     let _holder = redlock.acquire(KEY).await.unwrap();
     let waiters: Vec<_> = (0..500).map(|_| waiter(&other, ms(60_000))).collect();

@@ -28,7 +28,7 @@ async fn begun(
 /// A held lock stays on the earlier nodes until it ends. Only then the step has ended, and only then the next but one
 /// can begin.
 #[tokio::test(start_paused = true)]
-async fn a_step_ends_with_the_last_earlier_lock() {
+async fn a_step_completes_when_the_last_old_lock_ends() {
     let cluster = MemoryCluster::new(5);
     let (all, fewer) = (cluster.nodes(), fewer(&cluster));
     let redlock = client(&cluster).await;
@@ -72,7 +72,7 @@ async fn a_skipped_step_is_refused() {
 
 /// A lock that left its guard for another process is held until its validity ends.
 #[tokio::test(start_paused = true)]
-async fn a_lock_on_its_way_is_waited_for() {
+async fn a_step_waits_for_a_lock_in_transfer() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let parts = redlock.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     let began = tokio::time::Instant::now();
@@ -100,7 +100,7 @@ async fn an_expired_lock_is_not_waited_for() {
 
 /// An acquire that waits goes on with the new lists, within its own limit.
 #[tokio::test(start_paused = true)]
-async fn waiting_acquires_move_on() {
+async fn waiting_acquires_switch_to_the_new_lists() {
     let (cluster, [redlock, rival]) = start_with_ttl(5).await;
     for queued in [true, false] {
         let redlock = if queued {
@@ -131,7 +131,7 @@ async fn waiting_acquires_move_on() {
 
 /// The longest timeout is a timeout like any other.
 #[tokio::test(start_paused = true)]
-async fn a_connect_timeout_without_end_is_no_trouble() {
+async fn the_maximum_connect_timeout_is_accepted() {
     let cluster = MemoryCluster::new(5);
     let redlock = cluster.builder().connect_timeout(Duration::MAX).build().await.unwrap();
 
@@ -140,7 +140,7 @@ async fn a_connect_timeout_without_end_is_no_trouble() {
 
 /// If the new nodes are away, nothing changes.
 #[tokio::test(start_paused = true)]
-async fn unusable_nodes_change_nothing() {
+async fn unreachable_new_nodes_leave_the_list_unchanged() {
     let cluster = MemoryCluster::new(5);
     let redlock = cluster.builder().connect_timeout(TTL).build().await.unwrap();
     cluster.minority().iter().for_each(MemoryNode::crash);
@@ -179,7 +179,7 @@ async fn a_change_may_be_dropped_at_any_await() {
 
 /// Closing ends a change, whatever it waits for, and no lock is born afterwards.
 #[tokio::test(start_paused = true)]
-async fn a_closed_client_does_not_change() {
+async fn closing_aborts_a_reconfiguration() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let held = redlock.acquire(KEY).await.unwrap();
     let change = begun(&redlock, cluster.nodes(), fewer(&cluster)).await;
@@ -233,7 +233,7 @@ async fn a_thousand_changes_leave_no_task() {
 
 /// A crowd that waits in the queue moves on, and each waiter gets the lock.
 #[tokio::test(start_paused = true)]
-async fn a_crowd_moves_on() {
+async fn queued_waiters_all_get_the_lock_after_a_change() {
     const WAITERS: usize = 300;
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let held = redlock.lock(KEY).keep_alive().await.unwrap();
@@ -285,7 +285,7 @@ async fn the_last_new_node_is_waited_for() {
 /// A client that goes back does not wait for locks that were acquired on the same list before. The step that was taken back
 /// does not count as taken.
 #[tokio::test(start_paused = true)]
-async fn going_back_waits_for_no_lock_of_the_same_list() {
+async fn a_rollback_does_not_wait_for_locks_on_the_same_list() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let held = redlock.lock(KEY).keep_alive().await.unwrap();
     let change = begun(&redlock, cluster.nodes(), fewer(&cluster)).await;

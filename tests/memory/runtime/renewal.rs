@@ -32,7 +32,7 @@ async fn many_kept(redlock: &Redlock, count: u64) -> Vec<LockGuard> {
 /// An extension by hand returns its own result, and not that of the renewal task, which may be under way. So at any
 /// time, a guard that is told "extended" has the validity that it asked for.
 #[tokio::test(start_paused = true)]
-async fn extended_by_hand_means_by_so_much() {
+async fn a_manual_extension_grants_the_requested_validity() {
     for millis in 100..400 {
         let cluster = MemoryCluster::new(3);
         let redlock = cluster.builder().ttl(TTL).max_ttl(20 * TTL).build().await.unwrap();
@@ -49,7 +49,7 @@ async fn extended_by_hand_means_by_so_much() {
 
 /// A holder that extends by hand again and again, each time to less than the TTL, keeps its lock alive as any other.
 #[tokio::test(start_paused = true)]
-async fn short_extensions_by_hand_end_no_lock() {
+async fn short_manual_extensions_do_not_stop_renewal() {
     let (_cluster, [redlock]) = start_with_ttl(3).await;
     let mut guard = kept(&redlock).await;
     for step in 0..50 {
@@ -74,7 +74,7 @@ async fn nothing_is_sent(cluster: &MemoryCluster, what: &str) {
 
 /// A kept lock is held across any number of TTLs, on a quorum at every moment; a plain one is not.
 #[tokio::test(start_paused = true)]
-async fn held_across_many_ttls() {
+async fn a_renewed_lock_is_held_across_many_ttls() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let guard = kept(&redlock).await;
     let plain = redlock.lock("plain").await.unwrap();
@@ -113,7 +113,7 @@ async fn an_outage_within_the_validity_is_survived() {
 /// Invariant (rule 8): with all nodes hung, the loss is told by the end of the last confirmed validity, and at most 5 ms before
 /// it.
 #[tokio::test(start_paused = true)]
-async fn told_at_the_end_of_the_last_confirmed_validity() {
+async fn loss_is_reported_by_the_last_confirmed_expiry() {
     for moment in (0..1_000).step_by(37) {
         let (cluster, [redlock]) = start_with_ttl(3).await;
         let guard = kept(&redlock).await;
@@ -187,7 +187,7 @@ async fn late_denials_are_a_loss_too() {
 
 /// A kept lock heals: nodes that lost it, or that another client held at first, have it after one extension.
 #[tokio::test(start_paused = true)]
-async fn missing_nodes_are_healed_by_keeping() {
+async fn renewal_restores_missing_keys() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     cluster.nodes()[3..].iter().for_each(|node| node.put(KEY, b"rival", None));
     let guard = kept(&redlock).await;
@@ -204,7 +204,7 @@ async fn missing_nodes_are_healed_by_keeping() {
 
 /// After a loss, the same client can have and keep the same lock again.
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_lost_is_kept_again() {
+async fn a_lost_lock_can_be_acquired_and_renewed_again() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let lost = kept(&redlock).await;
     cluster.nodes().iter().for_each(MemoryNode::crash);
@@ -225,7 +225,7 @@ async fn a_lock_that_was_lost_is_kept_again() {
 /// A holder is told of the loss a little early. An extension in the last moment does not give the lock back to it, and
 /// others get it.
 #[tokio::test(start_paused = true)]
-async fn what_was_told_lost_stays_lost() {
+async fn a_reported_loss_is_final() {
     // In each run the renewal task tries at other moments, at times within the last four milliseconds.
     for _ in 0..60 {
         let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -247,7 +247,7 @@ async fn what_was_told_lost_stays_lost() {
 /// A stuck holder loses its lock at the maximum hold. The loss is told by then, and the lock is free for others at
 /// once.
 #[tokio::test(start_paused = true)]
-async fn maximum_hold_ends_a_kept_lock() {
+async fn max_hold_ends_a_renewed_lock() {
     for on_builder in [false, true] {
         let cluster = MemoryCluster::new(3);
         let builder = cluster.builder().ttl(TTL);
@@ -271,7 +271,7 @@ async fn maximum_hold_ends_a_kept_lock() {
 /// The client's maximum hold applies to every lock that is kept alive, in whatever order the request's settings were
 /// made.
 #[tokio::test(start_paused = true)]
-async fn maximum_hold_of_the_client_outlasts_second_thoughts() {
+async fn the_clients_max_hold_applies_in_any_option_order() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().ttl(TTL).keep_alive().max_hold(3 * TTL).build().await.unwrap();
 
@@ -285,7 +285,7 @@ async fn maximum_hold_of_the_client_outlasts_second_thoughts() {
 
 /// Settings with which a lock cannot be kept alive are refused before anything is sent.
 #[tokio::test(start_paused = true)]
-async fn settings_that_cannot_keep_are_refused() {
+async fn settings_that_prevent_renewal_are_refused() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().ttl(TTL).reply_timeout(TTL / 2).build().await.unwrap();
     let before = executed(&cluster);
@@ -307,7 +307,7 @@ async fn settings_that_cannot_keep_are_refused() {
 /// Nothing is sent for a lock whose guard was dropped. The drop may come at any moment of an extension, whatever the
 /// nodes do.
 #[tokio::test(start_paused = true)]
-async fn dropped_at_any_moment_nothing_follows() {
+async fn nothing_is_sent_after_the_guard_is_dropped() {
     for millis in (0..700).step_by(7) {
         for fault in [None, Some(0), Some(2)] {
             let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -355,7 +355,7 @@ async fn a_thousand_lost_guards_leave_nothing() {
 
 /// If the acquire of a kept lock is dropped at any await, nothing keeps the lock alive.
 #[tokio::test(start_paused = true)]
-async fn acquire_cancelled_at_every_await_is_not_kept() {
+async fn acquire_cancelled_at_every_await_is_not_renewed() {
     for weather in WEATHERS {
         for polls in 0..20 {
             let (cluster, [redlock]) = start(5).await;
@@ -399,7 +399,7 @@ async fn release_cancelled_at_every_await_releases() {
 
 /// An extension by hand that is dropped at any await leaves the lock held and kept.
 #[tokio::test(start_paused = true)]
-async fn extend_cancelled_at_every_await_keeps_keeping() {
+async fn extend_cancelled_at_every_await_keeps_renewing() {
     for polls in 0..6 {
         let cluster = MemoryCluster::new(5);
         let redlock = cluster.builder().ttl(TTL).max_ttl(10 * TTL).build().await.unwrap();
@@ -419,7 +419,7 @@ async fn extend_cancelled_at_every_await_keeps_keeping() {
 /// When the client closes, kept locks are kept until its deadline. Then their holders are told, and the locks are
 /// released before the connections end.
 #[tokio::test(start_paused = true)]
-async fn closing_keeps_tells_and_releases() {
+async fn close_renews_until_its_deadline_then_notifies_and_releases() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let mut guard = kept(&redlock).await;
     let lost = tokio::spawn(guard.lost());
@@ -442,7 +442,7 @@ async fn closing_keeps_tells_and_releases() {
 
 /// The same holds for more locks than a node takes requests at once.
 #[tokio::test(start_paused = true)]
-async fn closing_releases_ten_thousand_kept_locks() {
+async fn close_releases_ten_thousand_renewed_locks() {
     let cluster = MemoryCluster::new(3);
     cluster.nodes().iter().for_each(|node| node.delay(TICK));
     let redlock = cluster.builder().build().await.unwrap();
@@ -458,7 +458,7 @@ async fn closing_releases_ten_thousand_kept_locks() {
 
 /// If the last kept lock is released while the client closes, the client closes at once, with nothing open.
 #[tokio::test(start_paused = true)]
-async fn closing_waits_for_kept_locks_no_longer_than_needed() {
+async fn close_returns_when_the_last_renewed_lock_is_released() {
     let (_cluster, [redlock]) = start_with_ttl(3).await;
     let guard = kept(&redlock).await;
     let closing = spawn_close(&redlock, 10 * TTL);
@@ -493,7 +493,7 @@ async fn the_last_guard_ends_the_client() {
 /// When its guard ends, a kept lock goes to the first in the queue, whether the next holder keeps it alive or not.
 /// Until then it is extended, also while others wait.
 #[tokio::test(start_paused = true)]
-async fn a_kept_lock_is_handed_over() {
+async fn a_renewed_lock_is_handed_over() {
     for released in [false, true] {
         let (cluster, [here, there]) = start_with_ttl(5).await;
         let guard = kept(&here).await;
@@ -522,7 +522,7 @@ async fn a_kept_lock_is_handed_over() {
 /// Ten thousand auto-renewed locks reach a node in groups of ten or more, which its pipeline can batch, even if all were
 /// acquired at once. None is lost.
 #[tokio::test(start_paused = true)]
-async fn ten_thousand_kept_locks_share_their_requests() {
+async fn ten_thousand_renewed_locks_batch_their_requests() {
     const LOCKS: u64 = 10_000;
     let (cluster, [redlock]) = start(3).await;
     let guards = many_kept(&redlock, LOCKS).await;
@@ -542,7 +542,7 @@ async fn ten_thousand_kept_locks_share_their_requests() {
 
 /// A guard's report has the answers that came after the acquire, whether the lock is kept alive or not.
 #[tokio::test(start_paused = true)]
-async fn late_answers_are_reported() {
+async fn late_replies_appear_in_the_report() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     cluster.node(2).delay(Duration::from_millis(5));
     for keeps in [true, false] {
@@ -556,7 +556,7 @@ async fn late_answers_are_reported() {
 
 /// An extension by hand that no node takes has failed at once, and not after the reply timeout.
 #[tokio::test(start_paused = true)]
-async fn an_extension_that_no_node_takes_fails_at_once() {
+async fn an_extension_that_no_node_accepts_fails_at_once() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().reply_timeout(TTL).build().await.unwrap();
     let mut guard = kept(&redlock).await;

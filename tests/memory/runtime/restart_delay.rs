@@ -26,7 +26,7 @@ async fn client(cluster: &MemoryCluster) -> Redlock {
 /// An acquire sleeps exactly until the restart delay of the Q-th node ends, and asks each node once before and once
 /// after.
 #[tokio::test(start_paused = true)]
-async fn acquire_sleeps_until_the_qth_node_counts() {
+async fn acquire_sleeps_until_a_quorum_can_vote() {
     let cluster = MemoryCluster::new(5);
     for (index, node) in cluster.nodes().iter().enumerate() {
         node.set_age(Duration::from_secs(index as u64));
@@ -52,7 +52,7 @@ async fn acquire_sleeps_until_the_qth_node_counts() {
 /// A caller that will not wait long enough is told at once, with the time that is missing. So is a caller that tries
 /// only once.
 #[tokio::test(start_paused = true)]
-async fn too_short_a_wait_is_told_at_once() {
+async fn a_wait_shorter_than_the_restart_delay_fails_at_once() {
     let cluster = MemoryCluster::new(3);
     let redlock = client(&cluster).await;
     let started = Instant::now();
@@ -70,7 +70,7 @@ async fn too_short_a_wait_is_told_at_once() {
 
 /// If a node comes back with its memory, the wait for nodes without memory ends.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_remembers_ends_the_wait() {
+async fn a_node_that_returns_with_its_data_ends_the_wait() {
     let cluster = MemoryCluster::new(3);
     for node in &cluster.nodes()[1..] {
         node.set_age(GUARD);
@@ -94,7 +94,7 @@ async fn a_node_that_remembers_ends_the_wait() {
 
 /// A node that was wiped gives no lock to a second holder. Without the restart delay it does.
 #[tokio::test(start_paused = true)]
-async fn a_wiped_node_makes_no_second_holder() {
+async fn a_wiped_node_allows_no_second_holder() {
     for guards in [true, false] {
         let cluster = MemoryCluster::new(3);
         cluster.nodes().iter().for_each(|node| node.set_age(GUARD));
@@ -121,7 +121,7 @@ async fn a_wiped_node_makes_no_second_holder() {
 
 /// Closing ends a wait for young nodes at once.
 #[tokio::test(start_paused = true)]
-async fn closing_ends_the_wait_for_the_guard() {
+async fn closing_ends_the_wait_for_the_restart_delay() {
     let cluster = MemoryCluster::new(3);
     let redlock = client(&cluster).await;
     let acquiring = tokio::spawn({
@@ -139,7 +139,7 @@ async fn closing_ends_the_wait_for_the_guard() {
 /// A client may meet a lock whose TTL is longer than its restart delay. It then warns once, whether it waits for the
 /// lock or looks at it. If the delay covers the lock, there is no warning.
 #[tokio::test(start_paused = true)]
-async fn a_guard_that_is_too_short_is_told() {
+async fn a_restart_delay_shorter_than_a_ttl_causes_one_warning() {
     let cluster = MemoryCluster::new(3);
     cluster.nodes().iter().for_each(|node| node.set_age(4 * GUARD));
     cluster.nodes().iter().for_each(|node| node.put("k", b"somebody's", Some(2 * TTL)));
@@ -160,7 +160,7 @@ async fn a_guard_that_is_too_short_is_told() {
 
 /// A client has a quorum only while a majority of its nodes is connected and may vote.
 #[tokio::test(start_paused = true)]
-async fn a_quorum_is_there_while_a_majority_may_vote() {
+async fn has_quorum_requires_a_majority_that_can_vote() {
     let (cluster, [redlock]) = start(3).await;
     assert!(redlock.has_quorum());
 

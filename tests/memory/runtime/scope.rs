@@ -15,7 +15,7 @@ use super::support::{
 
 /// The lock is held for as long as the work takes, for any number of TTLs, and released when the result is there.
 #[tokio::test(start_paused = true)]
-async fn held_during_the_work_and_released_after_it() {
+async fn the_lock_is_held_during_the_work_and_released_after_it() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
 
     let result = redlock
@@ -35,7 +35,7 @@ async fn held_during_the_work_and_released_after_it() {
 
 /// The work's own error comes back untouched and in time, with all nodes hung when the lock is released.
 #[tokio::test(start_paused = true)]
-async fn own_error_comes_back_though_the_release_goes_wrong() {
+async fn the_works_error_is_returned_even_if_the_release_fails() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().ttl(TTL).reply_timeout(TTL / 50).build().await.expect("nodes");
     let started = tokio::time::Instant::now();
@@ -55,7 +55,7 @@ async fn own_error_comes_back_though_the_release_goes_wrong() {
 /// If the nodes lost the lock during short work, only the release shows it. Then the work did not succeed: the error has
 /// its output, and says what happened.
 #[tokio::test(start_paused = true)]
-async fn a_loss_that_only_the_release_shows_is_told() {
+async fn a_loss_detected_at_release_is_reported() {
     for (rival, wanted) in [(false, Lost::Forgotten), (true, Lost::TakenOver)] {
         let (cluster, [redlock]) = start_with_ttl(3).await;
 
@@ -80,7 +80,7 @@ async fn a_loss_that_only_the_release_shows_is_told() {
 
 /// If the lock is not acquired, the error is that of the acquire, and the work does not begin.
 #[tokio::test(start_paused = true)]
-async fn work_is_not_begun_without_the_lock() {
+async fn work_does_not_start_without_the_lock() {
     let (_cluster, [redlock]) = start_with_ttl(3).await;
     let _held = redlock.acquire(KEY).await.unwrap();
 
@@ -140,7 +140,7 @@ async fn maximum_hold_drops_the_work() {
 /// lock was lost, and finds the work's output in the error, also if that output is an error itself. Work that ends exactly
 /// at the end of validity is too late; one nanosecond earlier is in time.
 #[tokio::test(flavor = "current_thread")]
-async fn work_that_outlasts_its_lock_is_no_success() {
+async fn work_that_outlasts_its_lock_returns_an_error() {
     for (beyond, in_time) in [(-1_i64, true), (0, false), (1, false), (3_600_000_000_000, false)] {
         let clock = ManualClock::new();
         let cluster = MemoryCluster::with_clock(3, clock.clone());
@@ -183,7 +183,7 @@ async fn work_that_outlasts_its_lock_is_no_success() {
 
 /// A panic of the work passes through, and the lock is released.
 #[tokio::test(start_paused = true)]
-async fn panic_releases() {
+async fn a_panic_in_the_work_releases_the_lock() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
 
     let work = tokio::spawn(redlock.lock(KEY).with(async |_| {
@@ -336,7 +336,7 @@ where
 
 /// Work under a lock can be started, and spawned, from methods, traits, trait objects and generic functions.
 #[tokio::test(start_paused = true)]
-async fn work_is_started_from_everywhere() {
+async fn scoped_work_compiles_in_methods_traits_and_generics() {
     let (_cluster, [redlock]) = start_with_ttl(3).await;
     let service = Arc::new(Service { redlock: redlock.clone(), name: KEY.to_owned() });
 

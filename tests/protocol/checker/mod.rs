@@ -79,7 +79,7 @@ fn every_invariant_holds_in_every_order_of_the_full_scopes() {
 
 /// Each injected bug that a scope can express is caught by its invariant.
 #[test]
-fn every_broken_rule_has_a_shortest_story() {
+fn every_injected_bug_has_a_shortest_counterexample() {
     let mut unnoticed = Vec::new();
     for (bug, scope) in bugs() {
         let scope = Scope { broken: Some(bug), ..scope };
@@ -97,7 +97,7 @@ fn every_broken_rule_has_a_shortest_story() {
 
 /// The symmetry reduction is sound: the renamed state of a client or node does not depend on the path that led to it.
 #[test]
-fn names_make_no_difference() {
+fn symmetry_reduction_is_sound() {
     // A queue or a second list tells the nodes apart, so those scopes are searched without renaming.
     for (scope, _) in
         scopes(Size::Small).into_iter().filter(|(scope, _)| scope.steps < 2 && !scope.queue && !scope.joint)
@@ -110,7 +110,7 @@ fn names_make_no_difference() {
 
 /// The reductions lose nothing: a search without them reaches the same observable states, with and without a queue.
 #[test]
-fn what_is_left_out_makes_no_difference() {
+fn reductions_preserve_the_observable_states() {
     let scopes = scopes(Size::Small);
     let queue = scopes.iter().find(|(scope, _)| scope.queue).expect("a scope with a queue").0;
     for scope in [Scope { cuts: &[], ..scopes[0].0 }, Scope { clients: &queue.clients[..2], ..queue }] {

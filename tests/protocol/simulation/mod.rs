@@ -77,7 +77,7 @@ fn every_invariant_holds_under_every_seed() {
 
 /// Each injected bug is caught by the checker of its invariant.
 #[test]
-fn every_broken_rule_is_found() {
+fn every_injected_bug_is_caught() {
     const MOST_SEEDS: u64 = 2_000;
     let mut unnoticed = Vec::new();
     for (bug, name, what) in bugs::ALL {

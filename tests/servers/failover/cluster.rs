@@ -53,7 +53,7 @@ async fn a_holder_keeps_its_lock_through_a_planned_failover_and_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes minutes"]
-async fn many_planned_failovers() {
+async fn no_lock_is_lost_in_many_planned_failovers() {
     let count = harness::soak_size(20);
     let lost = planned_failovers(count).await.expect("a server with cluster-port");
     println!("locks lost in {count} planned failovers each, with confirm=0 and confirm=1: {lost:?}");

@@ -26,7 +26,7 @@ fn suggested(error: &str) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sentinels_or_replicas_as_nodes_are_told_an_address_that_works() {
+async fn sentinels_or_replicas_as_nodes_get_a_working_address_suggestion() {
     let group = Group::start(3, 3);
     for (nodes, cause) in [(group.sentinels(), "are Sentinels"), (&group[..], "replicas do not vote")] {
         let error = topology_error(nodes.iter().map(Server::url)).await;
@@ -39,7 +39,7 @@ async fn sentinels_or_replicas_as_nodes_are_told_an_address_that_works() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sentinels_with_a_database_are_told_an_address_that_keeps_it() {
+async fn the_suggested_sentinel_address_keeps_the_database() {
     let group = Group::start(2, 2);
     let error = topology_error(group.sentinels().iter().map(|it| it.url_with(None, None, 2))).await;
 
@@ -49,7 +49,7 @@ async fn sentinels_with_a_database_are_told_an_address_that_keeps_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_name_port_or_permission_is_named() {
+async fn a_wrong_name_port_or_permission_is_reported() {
     let group = Group::start(2, 1);
     let error = topology_error([group.url().replace(Group::NAME, "mymaster")]).await;
     assert!(error.contains("no group named mymaster, only locks"), "{error}");

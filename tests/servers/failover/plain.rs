@@ -148,7 +148,7 @@ async fn a_primary_with_surplus_replicas_needs_a_majority_of_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn confirmations_follow_time_and_not_locks() {
+async fn confirmations_are_periodic_and_not_per_lock() {
     let group = Group::start(2, 0);
     let cycles = async |url: String| {
         let (started, waits) = (std::time::Instant::now(), group[0].commandstats("wait"));

@@ -93,7 +93,7 @@ async fn a_frozen_primary_is_left_and_grants_nothing_when_it_resumes() {
 /// Prints the figures of `docs/failover.md`. `REDQUORUM_FAILOVER_RUNS` and `REDQUORUM_FAILOVER_TTL` (seconds) set its size.
 #[test]
 #[ignore = "takes several minutes"]
-fn many_failovers() {
+fn failover_outcomes_are_measured_for_each_fault() {
     const PARALLEL: usize = 10;
     let setting =
         |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
@@ -146,7 +146,7 @@ async fn a_lock_with_a_long_ttl_survives_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_and_stale_seeds_are_passed_over() {
+async fn dead_and_stale_seeds_are_skipped() {
     let (group, dead) = (Group::start(3, 1), Port::reserve().expect("a port"));
     // A Sentinel that names the first primary for ever.
     let stale = Server::builder().sentinel().start();

@@ -250,7 +250,7 @@ async fn with_each(mut check: impl AsyncFnMut(Kind, &Cluster, &Redlock, &mut Oth
 /// While one client holds the lock, the other is refused, and does not touch the holder's key. It gets the lock as soon
 /// as the holder has released. A refusal names the holder's value.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_respects_the_other() {
+async fn clients_of_different_libraries_respect_each_others_locks() {
     let check = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
         let guard = redlock.lock(KEY).wait(SOON).await.expect("free");
         let everywhere = || cluster.iter().all(|server| server.exists(KEY));
@@ -289,7 +289,7 @@ fn names_holders(server: &Server) -> bool {
 /// A client of another kind wakes no waiters when it releases. A waiter in this library's queue still gets the lock
 /// within one look of 100 ms, whatever the other's value looks like.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiter_gets_in_when_another_kind_of_client_releases() {
+async fn a_waiter_acquires_after_another_library_releases() {
     let check = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
         let mut took = Vec::new();
         let (mut round, until) = (0, Instant::now() + 6 * SOON);
@@ -332,7 +332,7 @@ async fn a_waiter_gets_in_when_another_kind_of_client_releases() {
 /// If the lock of another kind of client expires, a waiter gets it after its life and one look at the latest. The late
 /// release does not affect the next holder. The same is true the other way round.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_runs_out_is_the_next_holders() {
+async fn an_expired_lock_passes_between_libraries() {
     let life = ms(700);
     let check = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
         assert!(other.acquire(SOON).await, "{kind:?} does not get in");

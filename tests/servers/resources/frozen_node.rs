@@ -55,8 +55,8 @@ async fn cycle_with_a_frozen_node(cycles: u64) {
 
 /// Memory does not grow with the number of cycles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_node_takes_no_memory() {
-    if !alone("resources::frozen_node::a_frozen_node_takes_no_memory") {
+async fn a_frozen_node_causes_no_memory_growth() {
+    if !alone("resources::frozen_node::a_frozen_node_causes_no_memory_growth") {
         return;
     }
     cycle_with_a_frozen_node(if cfg!(debug_assertions) { 4_000 } else { 20_000 }).await;
@@ -65,8 +65,8 @@ async fn a_frozen_node_takes_no_memory() {
 /// The same, 200 000 times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
-async fn a_frozen_node_takes_no_memory_over_200_000_cycles() {
-    if !alone("resources::frozen_node::a_frozen_node_takes_no_memory_over_200_000_cycles") {
+async fn a_frozen_node_causes_no_memory_growth_over_200_000_cycles() {
+    if !alone("resources::frozen_node::a_frozen_node_causes_no_memory_growth_over_200_000_cycles") {
         return;
     }
     cycle_with_a_frozen_node(harness::soak_size(200_000)).await;

@@ -28,7 +28,7 @@ fn at(sorted: &[Duration], share: f64) -> Duration {
 
 /// While a holder stays, all waiters of one client together look once a second.
 #[tokio::test]
-async fn idle_waiters_look_once_a_second() {
+async fn idle_waiters_poll_once_a_second() {
     let cluster = Cluster::start(5);
     let clients = [client(cluster.urls()).await, client(cluster.urls()).await];
     let holder = held_on_all(&clients[0], KEY).await;
@@ -54,7 +54,7 @@ async fn idle_waiters_look_once_a_second() {
 /// The queue's node has lost its memory, while the lock is held on the other nodes. Its free key then causes no storm
 /// of attempts.
 #[tokio::test]
-async fn a_wiped_line_node_causes_no_storm() {
+async fn a_wiped_queue_node_causes_no_retry_storm() {
     let cluster = Cluster::start(5);
     let redlock = client(cluster.urls()).await;
     let holder = held_on_all(&redlock, KEY).await;
@@ -253,12 +253,12 @@ async fn crowd(waiters: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_gets_its_turns() {
+async fn a_crowd_gets_the_lock_in_turn() {
     crowd(1_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
-async fn ten_thousand_wait() {
+async fn ten_thousand_waiters_get_the_lock_in_turn() {
     crowd(harness::soak_size(10_000)).await;
 }

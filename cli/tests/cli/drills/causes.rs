@@ -21,7 +21,7 @@ impl Drill {
 }
 
 #[test]
-fn a_missing_replica() {
+fn a_missing_replica_is_named_as_the_cause() {
     let group = Group::with_defaults(2, 0);
     let drill = Drill::start(vec![format!("{}?confirm=1", group[0].url())]);
     group[1].kill9();
@@ -29,7 +29,7 @@ fn a_missing_replica() {
 }
 
 #[test]
-fn a_failover_that_does_not_come() {
+fn an_unfinished_failover_is_named_as_the_cause() {
     let group = Group::with_defaults(3, 1);
     group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "down-after-milliseconds", "30000"]);
     let drill = Drill::start(vec![group.url()]);
@@ -38,7 +38,7 @@ fn a_failover_that_does_not_come() {
 }
 
 #[test]
-fn a_slot_migration_that_is_stuck() {
+fn a_stuck_slot_migration_is_named_as_the_cause() {
     let Some(cluster) = Sharded::start() else { return };
     let nodes = vec![format!("{}?confirm=1", cluster.url())];
     let drill =
@@ -49,7 +49,7 @@ fn a_slot_migration_that_is_stuck() {
 }
 
 #[test]
-fn a_refusal_for_a_delay_names_a_wait_that_suffices() {
+fn a_restart_delay_error_suggests_a_sufficient_wait() {
     let group = Group::with_defaults(3, 0);
     let nodes = [format!("{}?confirm=1", group[0].url())];
 

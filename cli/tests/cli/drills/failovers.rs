@@ -18,7 +18,7 @@ fn until_replaced(group: &Group, primary: usize) -> usize {
 
 /// Each pod has a server and a Sentinel. The primary's stop hook pauses writes and forces a failover.
 #[test]
-fn sentinel_pods_restart_with_a_forced_failover() {
+fn locks_resume_after_sentinel_pods_restart_with_a_forced_failover() {
     let group = Group::with_defaults(3, 3);
     let drill = Drill::start(vec![group.url()]);
 
@@ -42,7 +42,7 @@ fn sentinel_pods_restart_with_a_forced_failover() {
 
 #[test]
 #[ignore = "takes two restart delays of 30 s"]
-fn a_planned_failover_needs_a_full_synchronisation() {
+fn locks_resume_after_a_failover_with_a_full_synchronisation() {
     let group = Group::with_defaults(3, 3);
     let drill = start_with_long_ttl(&group);
 
@@ -56,7 +56,7 @@ fn a_planned_failover_needs_a_full_synchronisation() {
 
 #[test]
 #[ignore = "takes two restart delays of 30 s"]
-fn a_crash_is_detected_in_five_seconds() {
+fn locks_resume_after_the_primary_crashes() {
     let group = Group::with_defaults(3, 3);
     let drill = start_with_long_ttl(&group);
 

@@ -10,7 +10,7 @@ use crate::support::{Scratch, cli, code, eventually, out, run_to_end};
 
 /// Each node comes back empty with another server version. The next one follows once it votes.
 #[test]
-fn nodes_are_upgraded_one_by_one() {
+fn a_rolling_upgrade_does_not_pause_locks() {
     let nodes = Cluster::start(3);
     let present = nodes[0].version();
     let Some(other) = server_where(|version| version != present) else { return };
@@ -31,7 +31,7 @@ fn nodes_are_upgraded_one_by_one() {
 }
 
 #[test]
-fn nodes_are_backed_up() {
+fn backups_do_not_pause_locks() {
     let nodes = Cluster::start(3);
     let drill = Drill::start(nodes.urls());
 
@@ -46,7 +46,7 @@ fn nodes_are_backed_up() {
 
 /// Connections are ended after each change, so that every client needs the new secrets.
 #[test]
-fn passwords_and_certificates_rotate() {
+fn locks_survive_password_and_certificate_rotation() {
     if !Server::supports_tls() || !Server::start().version().at_least((7, 0), (7, 2)) {
         return harness::skip("needs TLS, and CONFIG SET of two settings at once (Redis 7.0)");
     }

@@ -18,7 +18,7 @@ fn start(group: &Group) -> Drill {
 }
 
 #[test]
-fn replicas_restart_and_statistics_are_reset() {
+fn replica_restarts_and_resetstat_do_not_pause_locks() {
     let group = Group::with_defaults(3, 3);
     let drill = Drill::start(vec![group.url()]);
 
@@ -52,17 +52,17 @@ fn backups_and_reconnections(servers: usize) {
 }
 
 #[test]
-fn a_group_of_two_is_backed_up_and_reconnects() {
+fn a_group_of_two_keeps_locking_through_backups_and_reconnects() {
     backups_and_reconnections(2);
 }
 
 #[test]
-fn a_group_of_three_is_backed_up_and_reconnects() {
+fn a_group_of_three_keeps_locking_through_backups_and_reconnects() {
     backups_and_reconnections(3);
 }
 
 #[test]
-fn a_replacement_joins_before_the_old_server_leaves() {
+fn replacing_a_replica_does_not_pause_locks() {
     let group = Group::with_defaults(3, 0);
     let drill = start(&group);
 
@@ -78,7 +78,7 @@ fn a_replacement_joins_before_the_old_server_leaves() {
 }
 
 #[test]
-fn a_cluster_is_scaled_in_onto_the_shard() {
+fn surplus_replicas_after_a_cluster_scale_in_do_not_pause_locks() {
     let Some(mut cluster) = Sharded::start() else { return };
     cluster[0].delay_full_syncs();
     let nodes = vec![format!("{}?confirm=1", cluster.url())];
@@ -94,7 +94,7 @@ fn a_cluster_is_scaled_in_onto_the_shard() {
 }
 
 #[test]
-fn the_primary_is_full() {
+fn a_full_primary_refuses_locks_until_memory_is_free() {
     let group = Group::with_defaults(3, 0);
     let drill = start(&group);
 

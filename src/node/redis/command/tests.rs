@@ -38,7 +38,7 @@ fn packed(operation: &Operation, form: Form) -> String {
 
 /// The wire form that other clients share: `SET key owner NX PX ttl`.
 #[test]
-fn set_is_the_commands_of_the_field() {
+fn set_uses_the_standard_redlock_command() {
     let [set, _, _, release] = operations();
     let owner = "07070707070707070707070707070707";
     assert_eq!(packed(&set, Form::Set), format!("*6 $3 SET $1 k $32 {owner} $2 NX $2 PX $4 1000 "));
@@ -62,7 +62,7 @@ fn set_is_the_commands_of_the_field() {
 
 /// Without scripts each operation has a command of its own, or is refused before it is sent.
 #[test]
-fn without_scripts_commands_serve() {
+fn native_commands_replace_scripts_where_possible() {
     let [set, claim, extend, release] = operations();
     let no_scripts = Capabilities { set_get: true, no_scripts: Some(RUN_SCRIPTS), ..Capabilities::default() };
     let able = Capabilities { set_ifeq: true, delete: Some(NativeDelete::Delifeq), ..no_scripts };
@@ -114,7 +114,7 @@ fn look() -> Operation {
 
 /// The answer to a look: a vote, a place, or no place. A place may be unfinished, if too many dead entries were before it.
 #[test]
-fn looks_are_answered_by_a_place() {
+fn poll_replies_decode_to_a_vote_or_a_queue_position() {
     let [_, _, extend, _] = operations();
     let place = |rest: &[Value]| {
         let score = Value::BulkString(b"17".to_vec());
@@ -140,7 +140,7 @@ fn looks_are_answered_by_a_place() {
 /// A native release that asks is answered like the script. A waiter matters only if the key was deleted, and a user that may
 /// not ask has no queue.
 #[test]
-fn two_answers_are_read_as_one() {
+fn a_native_release_and_its_waiter_check_decode_as_one_reply() {
     let [.., release] = operations();
     let refused = Value::Nil;
     for (deleted, awaited, reply) in [
@@ -161,7 +161,7 @@ fn two_answers_are_read_as_one() {
 
 /// Invariant: a release that is refused because the queue has another slot is sent once more, for the key alone. Not a third time.
 #[test]
-fn a_release_needs_no_queue() {
+fn a_cross_slot_release_is_retried_once_without_the_queue() {
     let [.., release] = operations();
     let (crossed, capabilities) = (error("CROSSSLOT Keys in request"), Capabilities::default());
     let native = Capabilities { delete: Some(NativeDelete::Delex), ..capabilities };
@@ -186,7 +186,7 @@ fn a_release_needs_no_queue() {
 /// A fenced set has its candidate as the number only if the counter was raised to it, and lives long enough. If not, a claim
 /// by script follows, and what refuses the script does not say that the key is free.
 #[test]
-fn a_fenced_set_has_its_candidate_or_claims() {
+fn a_fenced_set_falls_back_to_a_claim_if_its_candidate_fails() {
     let (key, owner, ttl) = (Key::new(*b"k"), OWNER, Ttl::unchecked(std::time::Duration::from_secs(1)));
     let retention = Retention::new(std::time::Duration::from_secs(60));
     let set = Operation::SetFenced { key, owner, ttl, candidate: 4711, retention };
@@ -224,7 +224,7 @@ fn a_fenced_set_has_its_candidate_or_claims() {
 
 /// Scripts that are refused in their last form are done without from then on.
 #[test]
-fn refused_scripts_are_done_without() {
+fn refused_scripts_are_not_used_again() {
     let [_, _, extend, _] = operations();
     let forbidden = error("NOPERM User app has no permissions to run the 'eval' command");
     let mut capabilities = Capabilities { set_ifeq: true, ..Capabilities::default() };
@@ -364,7 +364,7 @@ fn refused_forms_fall_back_once() {
 
 /// Rule 10: an answer of any other shape is unknown, and named without being repeated.
 #[test]
-fn answers_of_any_other_shape_are_unknown() {
+fn replies_of_an_unexpected_shape_are_unknown() {
     let shapes = [
         Value::Int(7),
         Value::Int(-1),

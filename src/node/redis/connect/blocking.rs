@@ -47,7 +47,7 @@ mod tests {
 
     /// A slow resolver gets one question at a time. The attempts that follow wait for its answer.
     #[tokio::test]
-    async fn a_slow_resolver_is_asked_once() {
+    async fn concurrent_attempts_share_one_dns_lookup() {
         let (answer, answers) = mpsc::channel::<()>();
         let (asked, answers) = (Arc::<AtomicU64>::default(), Arc::new(Mutex::new(answers)));
         let address = SocketAddr::from(([192, 0, 2, 1], 6379));

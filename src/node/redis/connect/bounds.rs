@@ -407,7 +407,7 @@ mod tests {
 
     /// An answer may be as heavy as the bound says, and no byte heavier.
     #[test]
-    fn the_heaviest_answer_is_taken() {
+    fn a_reply_at_the_size_limit_is_accepted() {
         let mut scale = Scale::default();
         assert!(scale.add(HEAVIEST_ANSWER).is_ok() && scale.add(1).is_err());
     }
@@ -440,7 +440,7 @@ mod tests {
 
     /// The scale sees the same ends of answers as the parser, for pieces of any size.
     #[test]
-    fn answers_end_where_the_parser_says() {
+    fn reply_boundaries_agree_with_the_parser() {
         let answers: [&[u8]; 26] = [
             b"+OK\r\n",
             b"+\r\n",
@@ -488,7 +488,7 @@ mod tests {
     /// An answer that announces too much is refused before it comes, and one that goes on without saying so when it has gone
     /// on for too long.
     #[test]
-    fn too_much_is_refused() {
+    fn oversized_replies_are_refused() {
         for announced in [
             "=300000\r\n",
             "=-1\r\n",
@@ -514,7 +514,7 @@ mod tests {
 
     /// A length with more digits than any number has is passed on whole, for the parser to refuse.
     #[test]
-    fn lengths_of_too_many_digits_are_passed_on() {
+    fn overlong_length_fields_are_left_to_the_parser() {
         let answer = [b"$".to_vec(), vec![b'0'; NUMBER + 8], b"5\r\nhello\r\n".to_vec()].concat();
         let (weight, at_start, out) = take(&answer).expect("short");
         assert!((weight, at_start) == (0, false) && out == answer, "{}", out.escape_ascii());
@@ -525,7 +525,7 @@ mod tests {
 
     /// A string that is too long is cut, the others around it are as they were, and no more is kept of it than is passed on.
     #[test]
-    fn long_strings_are_cut() {
+    fn long_strings_are_truncated() {
         let longest =
             [format!("${LONGEST_STRING}\r\n").into_bytes(), vec![b'x'; LONGEST_STRING + 2]].concat();
         assert!(
@@ -555,7 +555,7 @@ mod tests {
 
     /// The session is told of a value that was cut, and of no other.
     #[test]
-    fn a_cut_value_is_told() {
+    fn truncation_is_reported_to_the_session() {
         let unread = Arc::<Unread>::default();
         let mut bound = Bound::new(unread.clone());
         bound.received(b"$2\r\nok\r\n", &mut Vec::new()).expect("short");
@@ -566,7 +566,7 @@ mod tests {
 
     /// Before there is a session, too much unread is an error; later it waits until the session has read.
     #[test]
-    fn unread_answers_are_bounded() {
+    fn unread_replies_are_bounded() {
         let answer = [b"$60000\r\n".to_vec(), vec![b'x'; 60_000], b"\r\n".to_vec()].concat();
         let mut cx = Context::from_waker(std::task::Waker::noop());
         for is_served in [false, true] {

@@ -116,7 +116,7 @@ fn value() -> impl Strategy<Value = Value> {
 }
 
 #[test]
-fn replies_mean_what_they_say() {
+fn arbitrary_replies_are_not_misinterpreted() {
     let reached = RefCell::new(BTreeSet::new());
     check(value(), |value| {
         let names = check_value(value)
@@ -130,7 +130,7 @@ fn replies_mean_what_they_say() {
 }
 
 #[test]
-fn errors_grant_nothing() {
+fn error_replies_never_count_as_grants() {
     let code = select(vec!["ERR", "NOPERM", "NOSCRIPT", "WRONGTYPE", "OOM", "MOVED", "BUSY", ""]);
     check((code, vec(token(), 0..4), 0..40_usize), |(code, detail, times)| {
         reply(format!("-{code} {}\r\n", detail.concat().repeat(times)).as_bytes());

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_lists_of_links_count() {
+    fn only_complete_lists_of_replica_connections_count() {
         let parse = |text: &str| links(Ok(Value::BulkString(text.into())));
         let link = |id, seconds, is_syncing| Link { id, age: Duration::from_secs(seconds), is_syncing };
 

@@ -120,7 +120,7 @@ mod tests {
     /// A server that turned the client away is left in peace for longer than one that starts, or that no process listens
     /// for.
     #[test]
-    fn only_servers_that_did_work_are_left_in_peace() {
+    fn backoff_is_longer_after_a_server_rejects_the_client() {
         let answered = |text: &str| {
             let answer = redis::parse_redis_value(format!("-{text}\r\n").as_bytes());
             answer.and_then(Value::extract_error).unwrap_err()
@@ -141,7 +141,7 @@ mod tests {
     /// The older protocol is tried if a server does not know HELLO, or may not know it. An answer that any command would
     /// get says nothing of HELLO.
     #[test]
-    fn only_what_may_be_about_hello_is_tried_again() {
+    fn only_errors_that_may_concern_hello_fall_back_to_resp2() {
         for (answer, gave_password, understood) in [
             ("-NOPROTO unsupported protocol version", false, Understood::No),
             ("-ERR unknown command 'HELLO'", false, Understood::No),

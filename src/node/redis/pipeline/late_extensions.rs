@@ -86,7 +86,7 @@ mod tests {
 
     /// A longer extension does not count while a shorter one of the same owner may come late; one by as much or less does.
     #[test]
-    fn a_longer_one_does_not_count() {
+    fn a_longer_extension_does_not_count_while_a_shorter_may_arrive() {
         let mut late = LateExtensions::default();
         late.left(&extend(1, 10));
         late.left(&extend(1, 20));
@@ -101,7 +101,7 @@ mod tests {
 
     /// Nothing is held against an extension once the server has forgotten the connections of earlier ones.
     #[test]
-    fn forgotten_connections_shorten_nothing() {
+    fn extensions_on_connections_closed_by_the_server_are_discarded() {
         let mut late = LateExtensions::default();
         late.left(&extend(1, 10));
         assert!(!is_granted(&late, &extend(1, 11)));
@@ -111,7 +111,7 @@ mod tests {
 
     /// What finds no room is remembered all the same.
     #[test]
-    fn too_many_are_one() {
+    fn extensions_beyond_the_capacity_are_merged() {
         let mut late = LateExtensions::default();
         for number in 0..=MAX_OWNERS {
             let Operation::Extend { key, ttl, .. } = extend(0, 10) else { panic!() };

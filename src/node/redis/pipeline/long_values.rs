@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_short_connections_show_a_long_value() {
+    fn two_short_lived_connections_indicate_an_oversized_value() {
         let short = SHORT_LIVED - Duration::from_millis(1);
         for (run, lived, was_fetching, expected) in [
             ("a", short, true, true),

@@ -59,7 +59,7 @@ mod tests {
 
     /// Each database and each prefix has a script of its own, whatever bytes the prefix has.
     #[test]
-    fn each_marker_has_its_own() {
+    fn each_database_and_prefix_has_its_own_canary_script() {
         let canary = Canary::new(b"a'\n", 3);
         assert_eq!(canary.code, "return 'redquorum:node 3 61270a'");
         for (prefix, database) in [(&b"a'"[..], 3), (b"a'\n", 0), (b"", 3)] {

@@ -334,7 +334,7 @@ mod tests {
     /// A node that may have forgotten a lock does not vote sooner because the client is given another list or password.
     /// Neither do several servers behind one address.
     #[test]
-    fn the_next_nodes_inherit_what_is_known() {
+    fn vote_eligibility_survives_a_reconfiguration() {
         let at =
             |seconds| Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(seconds));
         let probed = |run: &str, seconds, ahead| {
@@ -370,7 +370,7 @@ mod tests {
 
     /// What is wrong with a node is told when it begins, and not at each probe.
     #[test]
-    fn lasting_troubles_are_told_once() {
+    fn a_persistent_error_is_logged_once() {
         let (warnings, _listening) = Warnings::listen();
         let node_table = NodeTable::new(Quorum::of(3).unwrap());
         let clock = Clock::Tokio(tokio::time::Instant::now());
@@ -424,7 +424,7 @@ mod tests {
 
     /// A replica gets no sign that it had its marker. After its promotion, it has its primary's marker, and needs another.
     #[test]
-    fn a_replicas_marker_is_not_its_own() {
+    fn a_promoted_replica_needs_a_new_marker() {
         let node_table = NodeTable::new(Quorum::of(3).unwrap());
         let clock = Clock::Tokio(tokio::time::Instant::now());
         let health =

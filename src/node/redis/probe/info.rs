@@ -210,7 +210,7 @@ mod tests {
 
     /// Both protocols tell the record of lists and the settings, each in its own shape.
     #[test]
-    fn both_protocols_are_read() {
+    fn resp2_and_resp3_replies_are_parsed() {
         let entry = "use 1@a";
         let (text, at) = (bulk(entry), 1_000.0);
         let older = Value::Array(vec![text.clone(), bulk("1000")]);
@@ -233,7 +233,7 @@ mod tests {
 
     /// Which server can do what, by the versions that the servers report.
     #[test]
-    fn abilities_follow_the_version() {
+    fn capabilities_depend_on_the_version() {
         let cases = [
             ("redis_version:6.2.14\r\n", false, None, false),
             ("redis_version:7.0.15\r\n", true, None, false),
@@ -262,7 +262,7 @@ mod tests {
 
     /// A server is durable only if all its settings say so, in both shapes of the answer.
     #[test]
-    fn durable_is_read_and_never_assumed() {
+    fn durability_requires_every_relevant_setting() {
         let config = |fsync: &str, rewrite: &str| {
             [bulk("no-appendfsync-on-rewrite"), bulk(rewrite), bulk("appendfsync"), bulk(fsync)]
         };
@@ -297,7 +297,7 @@ mod tests {
 
     /// A history that follows on no other has none before it: the server then answers with zeros.
     #[test]
-    fn a_first_history_has_none_before_it() {
+    fn an_all_zero_replication_id_means_no_predecessor() {
         let former = |id: &str| info(&format!("master_replid2:{id}\r\n")).former;
         assert_eq!((former("0000"), former("00a0").as_deref()), (None, Some("00a0")));
     }

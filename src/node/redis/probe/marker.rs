@@ -99,7 +99,7 @@ mod tests {
 
     /// A marker has its date. One without a date is from the end of time.
     #[test]
-    fn markers_carry_their_date() {
+    fn marker_timestamps_are_parsed() {
         assert_eq!(since(b"0123abcd:1700000000000000"), 1_700_000_000_000_000);
         assert_eq!([since(b"another client's"), since(b"a:b"), since(&[0xff])], [u64::MAX; 3]);
     }

@@ -102,7 +102,7 @@ mod tests {
 
     /// Only when no connection is left that may still be read is everything before forgotten.
     #[test]
-    fn all_have_to_be_forgotten() {
+    fn old_connections_are_settled_only_when_all_are_closed() {
         let mut earlier = OldConnections::default();
         assert!(!earlier.meets(run("a").as_ref()) && !earlier.forgotten(3), "there was nothing to forget");
 
@@ -121,7 +121,7 @@ mod tests {
     /// A connection is forgotten only if the server says so. Whatever else it says, the client asks again or waits for a
     /// restart.
     #[test]
-    fn only_the_server_says_what_it_forgot() {
+    fn only_the_server_can_confirm_that_a_connection_is_closed() {
         for (answer, told) in [
             ("-ERR The client ID you want redirect to does not exist\r\n", Some(true)),
             ("-ERR syntax error\r\n", Some(false)),
@@ -136,7 +136,7 @@ mod tests {
 
     /// Of too many, the last stands for all others until the server is restarted.
     #[test]
-    fn too_many_wait_for_a_restart() {
+    fn too_many_old_connections_are_settled_only_by_a_restart() {
         let mut earlier = OldConnections::default();
         for number in 0..MAX_CONNECTIONS as u64 + 5 {
             earlier.left(run("a"), Some(number));

@@ -214,7 +214,7 @@ mod tests {
     /// A marker that may not be read, or is no marker, is unread: it is neither there nor missing. Any other error says
     /// that the server is not ready.
     #[test]
-    fn what_may_not_be_read_is_not_missing() {
+    fn an_unreadable_marker_does_not_count_as_missing() {
         for unread in ["-NOPERM no", "-ERR unknown command 'GET'", "-WRONGTYPE a list"] {
             assert_eq!(read_marker(answer(unread)).unwrap(), MarkerValue::Unread, "{unread}");
         }

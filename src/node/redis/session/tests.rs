@@ -103,7 +103,7 @@ async fn link() -> (Link, DuplexStream) {
 
 /// Corked calls stay in the queue, and are written as soon as the cork is dropped.
 #[tokio::test(start_paused = true)]
-async fn corked_calls_wait_for_the_cork_only() {
+async fn corked_calls_are_written_when_the_cork_is_dropped() {
     let Stage { node, inbox, history, settings, shutdown, mailbox } = &mut Stage::new();
     let (link, server) = link().await;
     tokio::spawn(serve(server, |_| "+OK\r\n".to_owned()));
@@ -148,7 +148,7 @@ async fn calls_of_another_connection_are_not_sent() {
 /// A node that owes an answer gets no new work after three reply timeouts, is used again once it speaks, and loses its
 /// connection otherwise.
 #[tokio::test(start_paused = true)]
-async fn silent_nodes_are_suspect() {
+async fn unresponsive_nodes_become_suspect() {
     for speaks in [false, true] {
         let mut stage = Stage::new();
         let (link, mut server) = link().await;
@@ -233,7 +233,7 @@ async fn connections_are_probed() {
 
 /// Once there is a session, too many unread answers wait until it has read them.
 #[tokio::test(start_paused = true)]
-async fn a_session_reads_what_there_is() {
+async fn a_session_applies_backpressure_to_unread_replies() {
     let mut stage = Stage::new();
     let (link, _server) = link().await;
     let mut bound = Bound::new(link.unread.clone());
@@ -265,7 +265,7 @@ fn extend(node: &Node, mailbox: &Arc<Mailbox>, seconds: u64) {
 /// Without scripts, an extension that was never answered may still shorten a later one. So on the next connection a longer
 /// one is not confirmed.
 #[tokio::test(start_paused = true)]
-async fn an_unanswered_extension_counts_against_longer_ones() {
+async fn an_unanswered_extension_blocks_confirming_a_longer_one() {
     let mut stage = Stage::new();
     let (node, mailbox) = (stage.node.clone(), stage.mailbox.clone());
     let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
@@ -304,7 +304,7 @@ async fn an_unanswered_extension_counts_against_longer_ones() {
 /// Rule 10: a node that says its own password, when it is asked about itself, has it shown nowhere. A marker that it refuses is
 /// tried again once a second.
 #[tokio::test(start_paused = true)]
-async fn a_node_is_asked_about_itself() {
+async fn probes_mask_the_password_and_retry_a_refused_marker() {
     let mut stage = Stage::new();
     stage.settings.address = Address::parse("redis://:S3ntinel@192.0.2.1").unwrap();
     stage.settings.in_queue = true;
@@ -341,7 +341,7 @@ async fn a_node_is_asked_about_itself() {
 /// A password hides nothing from the client itself. Numbers that have its digits are read as they are, and so are owners
 /// and the codes of errors.
 #[tokio::test(start_paused = true)]
-async fn a_password_of_digits_ends_no_connection() {
+async fn a_numeric_password_does_not_corrupt_replies() {
     let mut stage = Stage::new();
     stage.settings.address = Address::parse("redis://:0@192.0.2.1").unwrap();
     let (link, server) = link().await;
@@ -365,7 +365,7 @@ async fn a_password_of_digits_ends_no_connection() {
 
 /// A name that cannot be resolved is asked for less and less often.
 #[tokio::test]
-async fn an_unknown_name_counts_as_a_refusal() {
+async fn an_unresolvable_host_is_retried_with_backoff() {
     let Stage { mut history, mut settings, .. } = Stage::new();
     // A part of a name has 63 characters at most, so no server is asked.
     settings.address = Address::parse(&format!("redis://{}.invalid", "a".repeat(64))).unwrap();
@@ -376,7 +376,7 @@ async fn an_unknown_name_counts_as_a_refusal() {
 
 /// A connection ends once its server's name leads elsewhere, although the old server runs on.
 #[tokio::test(start_paused = true)]
-async fn a_connection_follows_the_name() {
+async fn a_connection_closes_when_its_dns_name_moves() {
     for (address, moves) in [([192, 0, 2, 1], true), ([127, 0, 0, 1], false)] {
         let mut stage = Stage::new();
         let (link, server) = link().await;
@@ -426,7 +426,7 @@ async fn set_after(stage: &mut Stage, link: Link, idle: Duration) {
 
 /// A wall clock that was set is a reason to probe the node, as is one that went on while the client's own stood still.
 #[test]
-fn clocks_that_part_are_a_reason_to_look() {
+fn a_wall_clock_jump_triggers_a_probe() {
     let at = |millis: u64, wall: u64| (Instant::default().after(Duration::from_millis(millis)), wall * 1_000);
     for (before, now, expected) in [
         (at(0, 5_000), at(250, 5_250), false),
