@@ -237,7 +237,7 @@ async fn connections_carry_the_client_name() {
 
 /// The access rules of docs/operations.md, as one user's.
 pub fn documented_rules() -> Vec<String> {
-    let text = include_str!("../../docs/operations.md");
+    let text = include_str!("../../../docs/operations.md");
     let line = text.lines().find(|line| line.starts_with("user app on ")).expect("the rules");
     line.split_whitespace().skip(2).map(str::to_owned).collect()
 }
@@ -641,7 +641,7 @@ async fn no_queue_key_is_written_without_permission_to_expire_it() {
 
 /// Whether the table of docs/operations.md says that this is lost with a right.
 fn is_documented(right: &str, lost: &BTreeSet<&str>) -> bool {
-    let text = include_str!("../../docs/operations.md").replace("\\|", "/");
+    let text = include_str!("../../../docs/operations.md").replace("\\|", "/");
     let right = format!("`{}`", right.replace('|', "/"));
     let of_line = ["`z", "`h"].iter().any(|start| right.starts_with(start));
     let (_, table) = text.split_once("| Without | What is lost |").expect("the table");

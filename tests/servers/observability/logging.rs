@@ -176,7 +176,7 @@ async fn a_previously_working_server_gets_no_tls_hint() {
 #[tokio::test]
 async fn each_missing_permission_is_logged_once() {
     let server = Server::start();
-    let documented = crate::access::documented_rules();
+    let documented = crate::security::access::documented_rules();
     let rights: Vec<_> = documented.iter().filter_map(|rule| rule.strip_prefix('+')).collect();
     // Without this right a client cannot connect to another database, which is another error.
     let without = rights.iter().copied().filter(|right| *right != "select").chain([""]);

@@ -358,7 +358,10 @@ fn without_holders(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_misreported_version_never_grants_a_held_lock() {
     let cluster = Cluster::start(1);
-    let url = format!("redis://127.0.0.1:{}", crate::no_scripts::proxy(&cluster[0], without_holders));
+    let url = format!(
+        "redis://127.0.0.1:{}",
+        crate::compatibility::no_scripts::proxy(&cluster[0], without_holders)
+    );
     for in_queue in [true, false] {
         let building = builder([url.clone()]);
         let building = if in_queue { building } else { building.without_wait_queue() };

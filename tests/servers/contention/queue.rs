@@ -46,7 +46,7 @@ impl Process {
     fn start(cluster: &Cluster, role: &str) -> Self {
         let this = std::env::current_exe().expect("this program");
         let mut command = Command::new(this);
-        command.args(["--exact", "queue::child", "--nocapture"]).stdout(Stdio::null());
+        command.args(["--exact", "contention::queue::child", "--nocapture"]).stdout(Stdio::null());
         command.env("REDQUORUM_CHILD_ROLE", role).env("REDQUORUM_CHILD_NODES", cluster.urls().join(","));
         Self(command.spawn().expect("another process"))
     }

@@ -20,13 +20,13 @@ const NAME: &str = "node.redquorum.test";
 /// The name is resolved for each connection. After it moved, the server at the new address votes.
 #[test]
 fn a_name_that_moves_is_followed() {
-    with_hosts_file("dns::a_name_that_moves_is_followed", follow);
+    with_hosts_file("connections::dns::a_name_that_moves_is_followed", follow);
 }
 
 /// One Sentinel behind a name is not enough to mislead or block a client, even if it is the first.
 #[test]
 fn each_address_of_a_name_is_a_seed() {
-    with_hosts_file("dns::each_address_of_a_name_is_a_seed", async |hosts| {
+    with_hosts_file("connections::dns::each_address_of_a_name_is_a_seed", async |hosts| {
         let (ours, theirs) = (Server::start(), Server::start());
         let first = Server::builder().sentinel().start();
         let port = first.port().to_string();

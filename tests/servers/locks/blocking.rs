@@ -340,7 +340,7 @@ fn a_program_that_exits_leaves_no_lock() {
     let cluster = Cluster::start(3);
 
     let ended = Command::new(std::env::current_exe().expect("this test"))
-        .args(["--exact", "blocking::script", "--ignored", "--nocapture"])
+        .args(["--exact", "locks::blocking::script", "--ignored", "--nocapture"])
         .env("NODES", cluster.urls().join(" "))
         .output()
         .expect("it runs");

@@ -17,7 +17,7 @@ const BACK: Duration = Duration::from_secs(1);
 /// memory. After the thaw it votes again, and no key is left of the requests that were sent meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_frozen_node_adds_no_latency() {
-    if !alone("transport::one_frozen_node_adds_no_latency") {
+    if !alone("connections::transport::one_frozen_node_adds_no_latency") {
         return;
     }
     let cycles = if cfg!(debug_assertions) { 2_000 } else { 20_000 };

@@ -137,7 +137,7 @@ async fn child_without_descriptors() {
 async fn the_client_recovers_from_file_descriptor_exhaustion() {
     let cluster = Cluster::start(3);
     let mut command = Command::new(std::env::current_exe().expect("this program"));
-    command.args(["--exact", "environment::child_without_descriptors", "--nocapture"]);
+    command.args(["--exact", "connections::environment::child_without_descriptors", "--nocapture"]);
     command.env("REDQUORUM_SURROUNDED_NODES", cluster.urls().join(","));
     let output = tokio::task::spawn_blocking(move || command.output().expect("another process")).await;
     let output = output.expect("no panic");

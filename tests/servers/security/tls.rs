@@ -167,7 +167,7 @@ async fn the_platforms_roots_are_trusted_and_replies_are_bounded() {
     let cluster = Cluster::start_with(1, |_| Server::builder().tls());
     cluster[0].command(&["SETRANGE", "long", "20000000", "x"]);
     let mut child = std::process::Command::new(std::env::current_exe().expect("this program"));
-    child.args(["--exact", "tls::trusts_the_platforms_roots", "--ignored", "--nocapture"]);
+    child.args(["--exact", "security::tls::trusts_the_platforms_roots", "--ignored", "--nocapture"]);
     child.env("REDQUORUM_CHILD_NODES", cluster[0].url()).env("SSL_CERT_FILE", cluster[0].ca());
     let others = tempfile::tempdir().expect("a directory");
     for (name, content) in [("unreadable.pem", "?"), ("unusable.pem", "AAAA")] {

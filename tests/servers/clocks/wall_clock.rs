@@ -28,7 +28,7 @@ const TTL: Duration = Duration::from_secs(2);
 fn child(role: &str, nodes: &[String], folder: &Path, library: Option<&Path>, seconds: i64) -> Child {
     let mut command = Command::new(std::env::current_exe().expect("this program"));
     command
-        .args(["--exact", &format!("wall_clock::{role}"), "--ignored", "--nocapture"])
+        .args(["--exact", &format!("clocks::wall_clock::{role}"), "--ignored", "--nocapture"])
         .stdout(Stdio::null());
     command.env("REDQUORUM_CHILD_NODES", nodes.join(",")).env("REDQUORUM_CHILD_FOLDER", folder);
     if let Some(library) = library {

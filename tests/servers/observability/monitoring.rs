@@ -4,8 +4,8 @@ use clients::{SOON, TTL, connected, held_on_all, until_waiting};
 use harness::{Cluster, eventually};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yml");
-const DASHBOARD: &str = include_str!("../../deploy/grafana/dashboard.json");
+const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.yml");
+const DASHBOARD: &str = include_str!("../../../deploy/grafana/dashboard.json");
 
 #[tokio::test]
 async fn alerts_and_dashboard_name_emitted_metrics() {

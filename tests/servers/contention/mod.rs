@@ -1,0 +1,5 @@
+//! Waiting for a held lock: limits, the queue, and large numbers of waiters.
+
+mod crowds;
+mod queue;
+mod waiting;

@@ -1,0 +1,16 @@
+//! The lock and its variants on real servers: quorum, validity, renewal, fencing and release.
+
+mod batching;
+mod blocking;
+mod defaults;
+mod fencing;
+mod input;
+mod key_ttls;
+mod keys;
+mod outcomes;
+mod primitives;
+mod quorum;
+mod renewal;
+mod starved_work;
+mod transfers;
+mod validity;

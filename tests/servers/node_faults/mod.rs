@@ -1,0 +1,7 @@
+//! Nodes that restart, lose data, become replicas or refuse commands.
+
+mod data_loss;
+mod different_ttls;
+mod replicas;
+mod restart_delay;
+mod servers;

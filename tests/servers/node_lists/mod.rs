@@ -1,0 +1,4 @@
+//! Changing the list of nodes under running clients.
+
+mod reconfiguration;
+mod stale_node_lists;
