@@ -21,6 +21,8 @@ pub struct SeedReport {
     pub is_verifiable: bool,
     /// A Sentinel's `down-after-milliseconds`.
     pub down_after: Option<Duration>,
+    /// A Sentinel's quorum, and how many Sentinels it knows.
+    pub quorum: Option<(u64, u64)>,
 }
 
 impl RedlockBuilder {
@@ -72,6 +74,7 @@ impl RedlockBuilder {
                 primary,
                 is_verifiable: seed.reply().is_some_and(|reply| reply.epoch.is_some() || reply.id.is_some()),
                 down_after: seed.reply().and_then(|reply| reply.down_after),
+                quorum: seed.reply().and_then(|reply| reply.quorum),
             })
         });
         reports.collect()

@@ -101,7 +101,7 @@ fn the_suggested_failover_ttl_depends_on_server_settings() {
     group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "down-after-milliseconds", "5000"]);
     group[2].command(&["CONFIG", "SET", "repl-diskless-sync", "yes"]);
     group[2].command(&["CONFIG", "SET", "repl-diskless-sync-delay", "7"]);
-    let parts = ["TTL of 20s", "down-after-milliseconds 5000", "repl-diskless-sync-delay 7"];
+    let parts = ["TTL of 29s", "down-after-milliseconds 5000", "repl-diskless-sync-delay 7"];
     assert_finds(&group.url(), &[], "failover-ttl", &parts);
 
     group[1].command(&["CONFIG", "SET", "min-replicas-to-write", "2"]);
@@ -115,8 +115,35 @@ fn the_suggested_failover_ttl_depends_on_server_settings() {
 fn relevant_cluster_settings_are_reported() {
     let Some(cluster) = Sharded::start() else { return };
     let (url, args) = (format!("{}?confirm=1", cluster.url()), ["--prefix", Sharded::PREFIX]);
-    assert_finds(&url, &args, "failover-ttl", &["TTL of 13s", "cluster-node-timeout 4000"]);
+    assert_finds(&url, &args, "failover-ttl", &["TTL of 18s", "cluster-node-timeout 4000"]);
     assert_finds(&url, &args, "full-coverage", &["cluster-require-full-coverage"]);
+
+    cluster[1..3]
+        .iter()
+        .for_each(|it| drop(it.command(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"])));
+    assert_finds(&url, &args, "no-failover", &["cluster-replica-no-failover yes"]);
+}
+
+#[test]
+fn a_sentinel_group_that_cannot_fail_over_is_reported() {
+    let group = Group::start(3, 1);
+    group[1..].iter().for_each(|replica| drop(replica.command(&["CONFIG", "SET", "replica-priority", "0"])));
+    assert_finds(&group.url(), &[], "no-failover", &["warning", "replica-priority 0"]);
+
+    group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "quorum", "5"]);
+    assert_finds(&group.url(), &[], "no-failover", &["its quorum is 5, but it has 1"]);
+}
+
+#[test]
+fn a_primary_that_only_a_minority_of_the_seeds_names_causes_a_warning() {
+    let group = Group::start(2, 1);
+    let dead = [(); 2].map(|()| harness::Port::reserve().expect("a port"));
+    let run = |url: &str| text(url, &["--no-restart-delay", "run", "job", "--", "true"]);
+    let warning = "no majority of the seeds";
+
+    let url =
+        format!("{}&addr=127.0.0.1:{}&addr=127.0.0.1:{}", group.url(), dead[0].number(), dead[1].number());
+    assert!(run(&url).contains(warning) && !run(&group.url()).contains(warning));
 }
 
 #[test]

@@ -257,6 +257,13 @@ pub const CHECKS: &[Check] = &[
         "after a failover the old primary may go on renewing a lock that its successor grants again"
     ),
     check!(
+        "no-failover",
+        Warning,
+        Needs::Nothing,
+        failover_checks::no_failover,
+        "if the primary fails, there are no locks until it is back"
+    ),
+    check!(
         "no-spare-replica",
         Warning,
         Needs::Nothing,

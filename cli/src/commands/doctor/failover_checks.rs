@@ -12,9 +12,12 @@ const ELECTION: Duration = Duration::from_secs(1);
 /// How long a confirmed primary waits before it extends locks.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(3);
 
-/// The fraction of the TTL that is available to survive a failover: what a renewed lock has left, minus the
-/// time to stop the work.
-const USABLE_SHARE: f64 = 0.8;
+/// The shortest TTL in multiples of an outage. `run` stops its command 0.74 TTL after the last renewal. That renewal may be
+/// an interval old when the outage begins, and the first retry after it comes up to 0.05 TTL late.
+const TTL_PER_OUTAGE: f64 = 1.8;
+
+/// The same without `confirm`, where the interval is a third of the TTL instead of a tenth.
+const TTL_PER_OUTAGE_UNCONFIRMED: f64 = 2.9;
 
 /// Reports the TTL that a held lock needs to survive a failover. Applies to a single node only: with several,
 /// the others keep the lock valid.
@@ -35,14 +38,15 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
             outage = outage.saturating_add(PREDECESSOR_WAIT).saturating_add(Duration::from_secs(delay));
             causes.extend((delay > 0).then(|| format!("repl-diskless-sync-delay {delay}")));
         }
-        let ttl = (outage.as_secs_f64() / USABLE_SHARE).ceil();
+        let factor = if group.confirm > Some(0) { TTL_PER_OUTAGE } else { TTL_PER_OUTAGE_UNCONFIRMED };
+        let ttl = (outage.as_secs_f64() * factor).ceil();
         let causes = causes.join(" and ");
         let what = match (&detection, causes.is_empty()) {
             (Some(_), _) => {
                 format!("needs a TTL of {ttl}s for held locks to outlast a failover, with {causes}")
             }
             (None, is_empty) => format!(
-                "needs a TTL of {ttl}s{}, plus 1.25 times the time to detect a failure, for held locks to outlast a \
+                "needs a TTL of {ttl}s{}, plus {factor} times the time to detect a failure, for held locks to outlast a \
                  failover. That time could not be read",
                 if is_empty { String::new() } else { format!(" with {causes}") }
             ),
@@ -79,6 +83,35 @@ fn sync_delay(survey: &Survey, index: usize) -> u64 {
     let diskless =
         survey.servers_of(index).filter(|(_, server)| setting(server, "repl-diskless-sync") == Some("yes"));
     diskless.filter_map(|(_, server)| setting_number(server, "repl-diskless-sync-delay")).max().unwrap_or(0)
+}
+
+/// Settings with which a failed primary is never replaced.
+pub fn no_failover(survey: &Survey) -> Vec<Finding> {
+    each_group(survey, |index, _| {
+        let seeds = &survey.members.get(index).filter(|members| !members.seeds.is_empty())?.seeds;
+        let all_replicas_have = |name, value| {
+            let mut settings = survey.replicas_of(index).map(|(_, server)| setting(server, name)).peekable();
+            settings.peek().is_some() && settings.all(|setting| setting == Some(value))
+        };
+        let quorums: Vec<_> = seeds.iter().filter_map(|seed| seed.quorum).collect();
+        let is_sentinel = seeds.iter().any(|seed| seed.down_after.is_some());
+        let (cause, fix) = match quorums.first() {
+            Some((needed, known)) if quorums.iter().all(|(needed, known)| needed > known) => (
+                format!("its quorum is {needed}, but it has {known} Sentinels"),
+                "start the missing Sentinels, or lower the quorum with SENTINEL SET on each",
+            ),
+            _ if is_sentinel && all_replicas_have("slave_priority", "0") => (
+                "every replica has replica-priority 0".to_owned(),
+                "raise it on the replicas that may be promoted",
+            ),
+            _ if !is_sentinel && all_replicas_have("cluster-replica-no-failover", "yes") => (
+                "every replica has cluster-replica-no-failover yes".to_owned(),
+                "set it to no on the replicas that may be promoted",
+            ),
+            _ => return None,
+        };
+        Some((format!("cannot fail over: {cause}"), Fix::advice(fix)))
+    })
 }
 
 pub fn full_coverage(survey: &Survey) -> Vec<Finding> {

@@ -43,11 +43,12 @@ const CLIENT_NAME: &str = "redquorum-doctor";
 const COUNTER_SUFFIX: &[u8] = b":redquorum:fence";
 
 /// The settings read with `CONFIG GET`.
-const SETTINGS: [&str; 15] = [
+const SETTINGS: [&str; 16] = [
     "aclfile",
     "aof-load-truncated",
     "appendfsync",
     "cluster-node-timeout",
+    "cluster-replica-no-failover",
     "cluster-require-full-coverage",
     "dir",
     "io-threads",

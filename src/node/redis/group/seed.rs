@@ -86,6 +86,8 @@ pub(crate) struct Reply {
     pub(crate) epoch: Option<u64>,
     /// How long a Sentinel takes to declare the primary down.
     pub(crate) down_after: Option<Duration>,
+    /// How many Sentinels must agree on that, and how many this one knows, including itself.
+    pub(crate) quorum: Option<(u64, u64)>,
     /// A cluster node's own ID.
     pub(crate) id: Option<Id>,
     /// A remembered replica's present and previous replication ID.
@@ -153,11 +155,13 @@ impl Asker<'_> {
             .and_then(|(host, port)| Endpoint::new(&host, port))
             .ok_or_else(|| Failed::refused("its reply is not a host and a port".into()))?;
         let state: HashMap<String, String> = redis::from_redis_value(state).unwrap_or_default();
-        let number = |field: &str| state.get(field)?.parse().ok();
+        let number = |field: &str| state.get(field)?.parse::<u64>().ok();
         Ok(Reply {
             primary: Server::new(primary),
             epoch: number("config-epoch"),
             down_after: number("down-after-milliseconds").map(Duration::from_millis),
+            quorum: number("quorum")
+                .zip(number("num-other-sentinels").map(|others| others.saturating_add(1))),
             id: None,
             histories: Default::default(),
         })
@@ -185,7 +189,14 @@ impl Asker<'_> {
         let mut info = Info::default();
         info.read(&value(replication));
         info.redact(self.address);
-        Ok(Reply { primary, epoch: None, down_after: None, id, histories: [info.replication, info.former] })
+        Ok(Reply {
+            primary,
+            epoch: None,
+            down_after: None,
+            quorum: None,
+            id,
+            histories: [info.replication, info.former],
+        })
     }
 
     /// One round trip on a connection of its own.

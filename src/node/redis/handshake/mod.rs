@@ -57,6 +57,7 @@ pub(super) struct Connector {
     /// The IDs of the cluster nodes that the server of the last attempt knew.
     members: Vec<Id>,
     has_connected: bool,
+    has_found_primary: bool,
     /// An error that is not about `HELLO`, since RESP2 got it as well.
     not_about_hello: Option<String>,
 }
@@ -153,6 +154,14 @@ impl Connector {
                     // A name that has led to the server is no echo of the password, even if it contains it.
                     let shown = Some(primary.to_string().into());
                     settings.node_table.update_group(settings.node, |group| group.primary = shown);
+                    if !named.choice.has_majority && !self.has_found_primary {
+                        tracing::warn!(
+                            safety = true, node = %settings.node, address = %address.name(), %primary,
+                            "no majority of the seeds has named this primary: if the others are down, and one that replied \
+                             has been given to another group, a lock can have two holders"
+                        );
+                    }
+                    self.has_found_primary = true;
                     locator.handle_connected(named.choice, std::mem::take(&mut self.members));
                     return Ok(Link { discovered: Some(Discovered { locator, primary }), ..link });
                 }
@@ -190,8 +199,8 @@ impl Connector {
             let scheme = if address.is_tls() { "rediss" } else { "redis" };
             let confirm = address.topology().confirm.unwrap_or(1);
             reason += &format!(
-                " (if the server runs, but clients need another address for it, as with published container ports: set \
-                 {settings}, or give the primary as {scheme}://HOST:PORT?confirm={confirm})"
+                " (if it has failed, locks resume after its failover. If it runs, but clients need another address for it, as \
+                 with published container ports: set {settings}, or give the primary as {scheme}://HOST:PORT?confirm={confirm})"
             );
         }
         Failed { reason: reason.into(), ..failed }
