@@ -12,7 +12,10 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
     let unconfirmed = group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
     let quoted = unconfirmed.as_deref().and_then(Kind::of_message);
     let is_delayed = shared.node_table.last_eligibility(node).objection(shared.clock.now()).is_some();
-    let evidence = shared.node_table.server_info(node).delayed_by.filter(|_| is_delayed);
+    let server = shared.node_table.server_info(node);
+    let evidence = server.delayed_by.filter(|_| is_delayed);
+    let uptime = server.uptime.map(|(uptime, read)| uptime.saturating_add(shared.clock.now().since(read)));
+    let has_restarted = uptime.zip(shared.delay).is_some_and(|(uptime, delay)| uptime < delay.min_age());
     let has_failed_over =
         group.is_group && matches!(evidence, Some(Evidence::Replaced | Evidence::RoleChanged));
     let cause = match (quoted.unwrap_or(kind), unconfirmed, evidence) {
@@ -26,6 +29,12 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
         (Kind::WritesNeedReplicas, ..) => "has fewer replicas than its min-replicas-to-write",
         (Kind::Demoted, ..) => "has become a replica, as after a failover",
         (Kind::KeyMissing, ..) if has_failed_over => "has failed over, and its new primary lacks the key",
+        (Kind::KeyMissing, ..) if has_restarted => "has lost the key in a restart",
+        (
+            Kind::KeyMissing,
+            _,
+            Some(Evidence::MarkerLost | Evidence::MarkerChanged | Evidence::MarkedLately),
+        ) => "has lost the key: it was flushed, or its address now leads to another server",
         (Kind::KeyMissing, _, Some(evidence)) => return format!("{node} has lost the key, since {evidence}"),
         (Kind::KeyMissing, _, None) => "no longer has the key",
         (Kind::TooYoung, ..) if group.is_group => {

@@ -43,8 +43,8 @@ pub enum Outcome {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unconfirmed {
-    /// Fewer than `confirm` replicas acknowledged. `had_spare` if the primary has been seen with more than that.
-    TooFewAcks { acks: u64, confirm: u64, had_spare: bool },
+    /// Fewer than `confirm` replicas acknowledged.
+    TooFewAcks { acks: u64, confirm: u64 },
     /// The primary has more replicas than `confirm` provides for, and no majority of them acknowledged.
     NoMajority { acks: u64, replicas: u64 },
     /// Replicas kept connecting, or other clients kept writing the record.
@@ -54,21 +54,13 @@ pub enum Unconfirmed {
 impl fmt::Display for Unconfirmed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::TooFewAcks { acks, confirm, had_spare } => {
-                write!(
-                    f,
-                    "{acks} of the {confirm} required replicas acknowledged a write, so a replica is missing or a failover \
-                     is under way. If a replica is down, restore it"
-                )?;
-                if had_spare {
-                    return Ok(());
-                }
-                let servers = confirm + 1;
-                write!(
-                    f,
-                    ". A group of only {servers} needs every server, unless confirm=0 accepts two holders"
-                )
-            }
+            // A primary that is cut off, or newly promoted, looks like one of a group that is too small.
+            Self::TooFewAcks { acks, confirm } => write!(
+                f,
+                "{acks} of the {confirm} required replicas acknowledged a write, so a replica is missing or a failover is \
+                 under way. confirm={confirm} needs {} running servers: if one is down, restore it",
+                confirm + 1
+            ),
             Self::NoMajority { acks, replicas } => {
                 write!(
                     f,
@@ -108,7 +100,6 @@ pub struct Confirmer {
     extension_wait: Duration,
     /// How many replicas had to acknowledge at the last reading.
     majority: u64,
-    had_spare: bool,
     /// The server's replication ID, and its time when this connection first saw it as the primary with that ID.
     first_seen: Option<(Id, u64)>,
     step: Step,
@@ -134,7 +125,6 @@ impl Confirmer {
             grant_wait,
             extension_wait,
             majority: confirm.into(),
-            had_spare: false,
             first_seen: None,
             step: Step::Read,
             steps: 0,
@@ -197,9 +187,8 @@ impl Confirmer {
         // A group that outgrows `confirm` breaks T1. Refusing to vote would protect no partition, in which each side
         // lists few replicas, but would end every lock whenever a replacement joins before the old server leaves.
         self.majority = confirm.max(replicas.div_ceil(2));
-        self.had_spare |= replicas > confirm;
         if acks < confirm {
-            return Outcome::Failed(Unconfirmed::TooFewAcks { acks, confirm, had_spare: self.had_spare });
+            return Outcome::Failed(Unconfirmed::TooFewAcks { acks, confirm });
         }
         if acks < self.majority {
             let failure = Outcome::Failed(Unconfirmed::NoMajority { acks, replicas });

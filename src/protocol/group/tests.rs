@@ -191,9 +191,8 @@ fn a_minority_is_not_confirmed() {
     };
     let alone = Reading { acks: 0, replicas: 0, ..reading() };
     let mut confirmer = confirmer(1);
-    assert!(failure(&mut confirmer, alone.clone()).contains("A group of only 2"));
+    assert!(failure(&mut confirmer, alone).contains("needs 2 running servers"));
     assert!(failure(&mut confirmer, Reading { replicas: 3, ..reading() }).contains("1 of its 3 replicas"));
-    assert!(!failure(&mut confirmer, alone).contains("A group of only"), "it is known to have more");
 }
 
 #[test]

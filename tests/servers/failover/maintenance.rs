@@ -79,13 +79,19 @@ async fn a_replica_that_returns_from_an_old_snapshot_starts_a_term() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_behind_a_proxy_connects_to_no_replica() {
+async fn a_client_behind_a_proxy_sends_no_password_to_a_replica() {
     let group = unused_group(2).await;
     let proxy = Proxy::start(&group[0]);
     reconnect_replicas(&group);
-    let connections = group[1].total_connections_received();
+    assert!(grants_at_once(proxy.url()).await, "without a password, it asks the replica");
 
-    assert!(!grants_at_once(proxy.url()).await);
+    group.iter().for_each(|server| drop(server.command(&["ACL", "SETUSER", "default", ">Zebra"])));
+    reconnect_replicas(&group);
+    assert!(grants_at_once(group[0].url_with(None, Some("Zebra"), 0)).await, "and without a proxy");
+
+    reconnect_replicas(&group);
+    let connections = group[1].total_connections_received();
+    assert!(!grants_at_once(group[0].url_at(proxy.port(), None, Some("Zebra"), 0)).await);
     assert_eq!(group[1].total_connections_received(), connections);
 }
 

@@ -30,6 +30,10 @@ const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 /// the cause.
 const SUSPEND_WINDOW: Duration = Duration::from_secs(1);
 
+/// The longest default grace period once the nodes have lost the key. A client with the default restart delay may start
+/// 10 s after that loss, whatever this one's TTL.
+const GRACE_AFTER_DATA_LOSS: Duration = Duration::from_secs(8);
+
 /// Advice shown after a lost lock, one for each cause.
 const OUTAGE_ADVICE: &str = "check the nodes with `redquorum doctor`; a longer --ttl survives longer outages";
 const TAKEOVER_ADVICE: &str =
@@ -262,10 +266,12 @@ impl<'a> Supervisor<'a> {
                         Lost::Forgotten => KEY_MISSING_ADVICE,
                         _ => OUTAGE_ADVICE,
                     };
-                    self.request_stop(StopReason::Lock {
-                        reason: self.lock.with_cause(&reason.to_string()),
-                        next,
-                    });
+                    let is_urgent = reason == Lost::Forgotten && self.job.args.grace.is_none();
+                    let why = StopReason::Lock { reason: self.lock.with_cause(&reason.to_string()), next };
+                    self.request_stop_within(
+                        why,
+                        if is_urgent { GRACE_AFTER_DATA_LOSS } else { Duration::MAX },
+                    );
                 }
                 None
             }
@@ -274,12 +280,18 @@ impl<'a> Supervisor<'a> {
 
     /// Sends the stop signal and schedules SIGKILL.
     fn request_stop(&mut self, cause: StopReason) {
+        self.request_stop_within(cause, Duration::MAX);
+    }
+
+    /// The same, with an upper limit for the grace period.
+    fn request_stop_within(&mut self, cause: StopReason, limit: Duration) {
         let signal = self.job.signal;
         let now = now();
         let kill_at = match cause {
             StopReason::MaxHold => self.job.deadlines.kill_after_max_hold_at(now, self.valid_until),
             _ => self.job.deadlines.kill_at(now, self.valid_until),
         };
+        let kill_at = kill_at.min(now.saturating_add(limit));
         // A second request must not postpone a SIGKILL that is already scheduled.
         let kill_at = self.stopping.as_ref().map_or(kill_at, |stopping| stopping.kill_at.min(kill_at));
         let reason = match &cause {

@@ -3,7 +3,7 @@
 use harness::{Group, Sharded};
 
 use super::Drill;
-use crate::support::{code, err};
+use crate::support::{cli, code, err, spawn};
 
 impl Drill {
     #[track_caller]
@@ -18,6 +18,21 @@ impl Drill {
         assert!(code(&cron) == 69 && err(&cron).contains(cause_for_cron), "{}", err(&cron));
         [err(&job), refusal, err(&cron)].concat()
     }
+}
+
+/// A rival with the default TTL may start 10 s after the restart.
+#[test]
+fn an_empty_restart_ends_a_slow_command_within_the_default_delay() {
+    let nodes = harness::Cluster::start(1);
+    let script = "trap '' TERM; echo started >&2; sleep 60";
+    let mut job = spawn(cli(&nodes, &["run", "--ttl", "55s", "job", "--", "sh", "-c", script]));
+    job.wait_for_stderr("started");
+
+    nodes[0].restart();
+
+    let job = job.end();
+    let told = ["n1 has lost the key in a restart", "SIGKILL in 8.0 s"].map(|part| err(&job).contains(part));
+    assert!(code(&job) == 76 && told == [true; 2], "{}", err(&job));
 }
 
 #[test]

@@ -46,8 +46,11 @@ pub(super) async fn uptimes(
     history: &str,
 ) -> Vec<Duration> {
     let limit = ACK_TIMEOUT.min(settings.stall_timeout() / 2);
-    let may_connect =
-        async { address.topology().discovery.is_some() || shares_network(primary, address).await };
+    let is_discovered = address.topology().discovery.is_some();
+    let is_verified = address.is_tls() && !address.is_insecure();
+    let may_connect = async {
+        is_discovered || is_verified || !address.has_password() || shares_network(primary, address).await
+    };
     if tokio::time::timeout(limit, may_connect).await != Ok(true) {
         return Vec::new();
     }
@@ -55,7 +58,14 @@ pub(super) async fn uptimes(
     let endpoints =
         replicas.iter().filter(|it| it.is_in_sync()).filter_map(|it| Endpoint::announced(&it.address, ""));
     let asker = Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout: limit };
-    let queries = endpoints.map(|endpoint| tokio::time::timeout(limit, info(asker, Server::new(endpoint))));
+    // Behind a plain address, a replica's certificate may have only the name that leads to the primary.
+    let name = own_endpoint(address).filter(|_| is_verified && !is_discovered);
+    let servers = endpoints.map(Server::new).flat_map(|replica| {
+        let mut renamed = name.clone().map(Server::new);
+        renamed.iter_mut().for_each(|server| server.addresses.clone_from(&replica.addresses));
+        renamed.into_iter().chain([replica])
+    });
+    let queries = servers.map(|server| tokio::time::timeout(limit, info(asker, server)));
     let replies = join_all(queries).await.into_iter().flatten().flatten();
     // By run ID, because two listed addresses may lead to one server.
     let by_server: BTreeMap<_, _> = replies
@@ -67,17 +77,22 @@ pub(super) async fn uptimes(
 }
 
 /// Whether the replicas reach the primary at the same address as this client. Otherwise a proxy or NAT lies in between, and
-/// the replicas' addresses may mean other machines here, which must not be sent the credentials.
+/// the replicas' addresses may mean other machines here, which must not be sent the password.
 async fn shares_network(primary: &MultiplexedConnection, address: &Address) -> bool {
-    let (ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. }) =
-        address.with_protocol(ProtocolVersion::RESP2).addr().clone()
-    else {
-        return false;
-    };
+    let Some(Endpoint { host, port }) = own_endpoint(address) else { return false };
     let own = Resolver::default().resolve(&host, port).await.unwrap_or_default();
     let Some(text) = query(primary, list()).await.ok().and_then(text) else { return false };
     let local = |line| field(line, "laddr")?.parse::<SocketAddr>().ok();
     !text.is_empty() && text.lines().all(|line| local(line).is_some_and(|local| own.contains(&local)))
+}
+
+fn own_endpoint(address: &Address) -> Option<Endpoint> {
+    match address.with_protocol(ProtocolVersion::RESP2).addr() {
+        ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+            Endpoint::new(host, *port)
+        }
+        _ => None,
+    }
 }
 
 async fn info(asker: Asker<'_>, replica: Server) -> Option<Info> {
