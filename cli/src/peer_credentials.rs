@@ -71,7 +71,8 @@ mod tests {
             let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
             let address = listener.local_addr().expect("an address");
             let (client, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
-            let (client, (accepted, _)) = (client.expect("connected"), accepted.expect("accepted"));
+            let client = client.expect("connected");
+            let (accepted, _) = accepted.expect("accepted");
             let accepted = admit(accepted).await.expect("this user's");
             drop(client);
             assert!(admit(accepted).await.is_err());

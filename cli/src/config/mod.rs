@@ -127,7 +127,8 @@ impl Config {
     /// them. Trimming them would separate this client's locks from those of clients that already run with
     /// that prefix.
     fn check_prefix(&self) -> Result<(), Failure> {
-        let (prefix, source) = (&self.prefix, self.origins.of("prefix"));
+        let prefix = &self.prefix;
+        let source = self.origins.of("prefix");
         let is_padded = prefix.trim().trim_matches(['"', '\'']) != prefix;
         let stray = match source {
             Source::Flag | Source::Environment if prefix.contains(needs_escape) => "an invisible character",

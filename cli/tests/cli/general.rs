@@ -42,7 +42,7 @@ fn every_command_has_help() {
     for shown in
         [run_to_end(cli_without_nodes(&["run", "--help"])), run_to_end(cli_without_nodes(&["man", "run"]))]
     {
-        assert!(out(&shown).contains("kept alive"), "{}", out(&shown));
+        assert!(out(&shown).contains("is renewed for as long"), "{}", out(&shown));
     }
 }
 

@@ -180,7 +180,7 @@ fn sharing_a_name_between_lock_and_semaphore_causes_a_warning() {
 }
 
 #[test]
-fn a_writer_blocked_by_readers_is_shown_as_waiting() {
+fn a_writer_that_holds_the_gate_is_shown_as_waiting() {
     let cluster = Cluster::start(3);
     // A writer has the gate, and has not reached the key's queue yet.
     cluster.command(&["SET", "app:{app:data}:redquorum:gate", &"F".repeat(32), "EX", "600"]);

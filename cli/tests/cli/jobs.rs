@@ -231,7 +231,7 @@ fn settings_that_would_silently_repeat_a_job_cause_a_warning() {
 }
 
 #[test]
-fn a_rerun_month_has_the_same_retention_as_with_the_every_flag() {
+fn a_month_named_with_once_gets_a_monthly_retention() {
     let cluster = Cluster::start(1);
     call(&cluster, "run --once 2026-12 job -- true", 0);
     let record = cluster[0].keys().into_iter().find(|key| key.ends_with("done"));

@@ -22,7 +22,7 @@ async fn metadata_lasts_as_long_as_its_holder_and_is_shown_escaped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extra_command_is_sent_only_for_metadata() {
+async fn extra_commands_are_sent_only_for_metadata() {
     let (cluster, [redlock]) = start().await;
     for (request, total) in [(redlock.lock("k"), 2), (redlock.lock("k").metadata("me"), 5)] {
         let (released, took) = timed(async { request.await.unwrap().release().await }).await;

@@ -172,7 +172,8 @@ mod tests {
         let mut samples = Vec::new();
         let mut lag = Series::new("");
         for number in 0..schedule.requests() {
-            let (scheduled, (latency, late, outcome)) = (ms(10 * number), request(number));
+            let scheduled = ms(10 * number);
+            let (latency, late, outcome) = request(number);
             samples.push(Sample {
                 scheduled,
                 ..Sample::new(scheduled + ms(late), scheduled + ms(latency), outcome)

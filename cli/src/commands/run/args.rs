@@ -132,7 +132,7 @@ pub struct Args {
     #[arg(long, requires = "period", help_heading = JOBS)]
     pub trust_exit_code: bool,
 
-    /// The lock's name. One that begins with a dash stands after a `--` of its own
+    /// The lock's name. If it begins with a dash, put an extra `--` before it
     #[arg(default_value = "", hide_default_value = true)]
     pub key: String,
 
@@ -216,7 +216,7 @@ Examples:
   redquorum run --schedule @daily --wait 1h bill -- ./bill.sh  # once a day
   redquorum run --fenced job -- sh -c 'curl -H \"X-Fence: $REDQUORUM_FENCING_TOKEN\" …'
 
-Exit codes: the command's own, 128+n if signal n ended it, and of the tool:
+Exit codes: the command's own, 128+n if signal n ended it, and of redquorum:
   75 held by another   69 no quorum   76 lost   79 no attempt left
   124 --max-hold   64 usage   126, 127 not run";
 
