@@ -17,6 +17,8 @@ pub(super) struct Permissions {
     pub(super) missing: Vec<&'static str>,
     /// Scripts cannot be used, because this permission is missing.
     no_scripts: Option<&'static str>,
+    /// Whether a script ran both by its digest and by its text.
+    pub(super) runs_scripts: bool,
     no_time: bool,
     batches: bool,
     /// The native commands; `None` where the server's version decides.
@@ -61,7 +63,8 @@ impl Permissions {
         missing.extend(error(mget).filter(|error| error.lacks("MGET")).map(|_| "MGET"));
         let no_time =
             matches!(time, Ok(Value::Int(0))) || (text.is_ok() && time.as_ref().is_err_and(is_withheld));
-        Ok(Self { missing, no_scripts, no_time, batches, ..Self::default() })
+        let runs_scripts = digest.is_ok() && text.is_ok();
+        Ok(Self { missing, no_scripts, runs_scripts, no_time, batches, ..Self::default() })
     }
 
     /// Checks the native commands, in one round trip. With scripts, only the delete that the version has: if the first release

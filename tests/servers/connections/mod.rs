@@ -1,5 +1,6 @@
 //! Slow, broken and exhausted connections, and the cleanup after lost replies.
 
+mod cold_start;
 mod dns;
 mod environment;
 mod leftovers;

@@ -90,21 +90,6 @@ async fn replies_received_while_blocked_do_not_time_out() {
     drop(tokio::join!(redlock.try_acquire("k"), block).0.expect("granted"));
 }
 
-/// The handshake on a node that was used before takes three round trips.
-#[tokio::test]
-async fn the_handshake_takes_three_round_trips() {
-    for acl in ["+@all", "-@scripting"] {
-        let cluster = Cluster::start(1);
-        cluster[0].command(&["ACL", "SETUSER", "default", acl]);
-        all_up(Redlock::builder().nodes(cluster.urls())).await;
-        let proxies = distant(&cluster, &[500]);
-
-        all_up(Redlock::builder().node(proxies[0].url()).connect_timeout(SOON)).await;
-
-        assert_eq!(proxies[0].round_trips(), 3, "{acl}");
-    }
-}
-
 /// Requests wait for one reconnect, whether or not the client has noticed that the connections ended.
 #[tokio::test]
 async fn requests_wait_for_a_reconnect() {

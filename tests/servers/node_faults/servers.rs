@@ -374,6 +374,17 @@ async fn a_misreported_version_never_grants_a_held_lock() {
             refused.as_ref().is_err_and(AcquireError::is_contention),
             "in queue: {in_queue}: {refused:?}"
         );
+        // A new client sends its first request before it knows the result of the check.
+        for fenced in [false, true] {
+            let first = async |key| {
+                let request =
+                    builder([url.clone()]).build().await.expect("a node").lock(key).without_waiting();
+                if fenced { request.fenced().await } else { request.await }
+            };
+            let refused = first("k").await;
+            assert!(refused.as_ref().is_err_and(AcquireError::is_contention), "{refused:?}");
+            first("free").await.expect("free").release().await.expect("released");
+        }
         guard.release().await.expect("released");
     }
 }

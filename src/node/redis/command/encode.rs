@@ -7,6 +7,7 @@ use super::form::Form;
 use super::scripts::{CLAIM, EXTEND, FENCED_CLAIM, HAND_OVER, INSPECT, QUEUE, RAISE, RELEASE, Source};
 use super::{batch, primitives};
 use crate::node::redis::names;
+use crate::node::redis::query::command;
 use crate::protocol::fencing::{Carry, Fence};
 use crate::protocol::message::{Operation, Owner, OwnerHex};
 use crate::protocol::primitives::slots::Semaphore;
@@ -204,13 +205,16 @@ fn source(operation: &Operation) -> Option<&'static Source> {
     })
 }
 
+/// A `SET … NX GET` of the marker, which must return its value. The version is no proof: if a server replied nil, every refusal
+/// would read as a grant. If the marker has just gone, this sets an empty value for a millisecond.
+pub(crate) fn holder_probe(prefix: &[u8]) -> Cmd {
+    command!("SET", names::marker(prefix), "", "NX", "GET", "PX", 1)
+}
+
 /// Commands that show whether scripts may be run, by digest and by text. They find no key, and do nothing.
 pub(crate) fn script_probes(key: &[u8]) -> [Cmd; 2] {
-    let (mut digest, mut text) = (Cmd::new(), Cmd::new());
-    digest.arg("EVALSHA").arg(EXTEND.digest.as_str());
-    text.arg("EVAL").arg(EXTEND.code);
-    [digest, text].map(|mut probe| {
-        probe.arg(1).arg(key).arg("").arg(1);
-        probe
-    })
+    let mut digest = Cmd::new();
+    digest.arg("EVALSHA").arg(EXTEND.digest.as_str()).arg(1).arg(key).arg("").arg(1);
+    // The shortest script that every lock needs. A proxy may allow only the scripts that it knows.
+    [digest, delete_if(key, b"-", Form::Text)]
 }

@@ -16,6 +16,8 @@ mod values;
 
 pub(super) use self::capabilities::{Capabilities, NativeDelete, RUN_SCRIPTS};
 pub(super) use self::decode::{decode, decode_error, joined, next_form, with_earlier_form};
-pub(super) use self::encode::{add_rest, delete_if, encode, end_of_counter, script_probes, with_room_for};
+pub(super) use self::encode::{
+    add_rest, delete_if, encode, end_of_counter, holder_probe, script_probes, with_room_for,
+};
 pub(super) use self::form::{Form, form, other_form, release_alone, without_scripts};
-pub(super) use self::scripts::sources;
+pub(super) use self::scripts::{release_probes, sources};

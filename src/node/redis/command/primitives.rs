@@ -1,6 +1,6 @@
 //! The commands of readers and of auxiliary requests, and their replies.
 //!
-//! Most clients never use these scripts, so the handshake does not load them. The first use on a server sends the text.
+//! Most clients never use these scripts, so the handshake loads only the releases. The first use of another sends its text.
 
 use std::sync::LazyLock;
 

@@ -2,9 +2,10 @@
 
 use std::sync::LazyLock;
 
-use redis::Script;
+use redis::{Cmd, Script};
 
 use super::primitives::{GATE_HAND_OVER, READER, SLOT_HAND_OVER};
+use crate::node::redis::query::command;
 
 /// A script from its parts, in their order.
 macro_rules! script {
@@ -40,12 +41,24 @@ impl Source {
     }
 }
 
-/// The scripts to load on a new connection. All releases are among them, because a program that exits after dropping its guard
-/// cannot resend one by its text.
+/// The scripts of all releases except [`RELEASE`], which the permission check sends as text.
+fn releases() -> [&'static Source; 4] {
+    [&HAND_OVER, &READER, &SLOT_HAND_OVER, &GATE_HAND_OVER]
+}
+
+/// The scripts to load on a node that lacks any. All releases are among them, because a program that exits after dropping its
+/// guard cannot resend one by its text.
 pub(crate) fn sources() -> impl Iterator<Item = &'static str> {
-    let releases = [&RELEASE, &HAND_OVER, &READER, &SLOT_HAND_OVER, &GATE_HAND_OVER];
-    releases
-        .into_iter()
-        .chain([&CLAIM, &FENCED_CLAIM, &RAISE, &EXTEND, &QUEUE, &INSPECT])
-        .map(|source| source.code)
+    let others: [&Source; 7] = [&RELEASE, &CLAIM, &FENCED_CLAIM, &RAISE, &EXTEND, &QUEUE, &INSPECT];
+    releases().into_iter().chain(others).map(|source| source.code)
+}
+
+/// Commands that fail if the node lacks the script of a release. They do nothing, since the key `none` never exists. Unlike
+/// `SCRIPT EXISTS`, they need no further permission.
+pub(crate) fn release_probes(none: &[u8]) -> [Cmd; 4] {
+    releases().map(|source| {
+        let keys = if source.digest == SLOT_HAND_OVER.digest { 5 } else { 3 };
+        // An action and an owner for the reader's script; an owner and a client for the others.
+        command!("EVALSHA", &source.digest, keys, vec![none; keys], "release", "-")
+    })
 }

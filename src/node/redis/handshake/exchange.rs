@@ -1,11 +1,12 @@
-//! The commands of a handshake: two round trips after `HELLO`, and more only if the node needs a marker.
+//! The commands of a handshake: one round trip after `HELLO` for a new client on a node that was used before, otherwise
+//! two. A missing marker and a group's confirmation take more.
 //!
 //! If an ACL forbids any of them, the client works without it: a lock needs only `SET` and scripts.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{OptionFuture, join5};
+use futures::future::{OptionFuture, join, join5};
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
 
@@ -13,7 +14,7 @@ use super::failure::{Aborted, Failed};
 use super::pushes::{Pushes, Subscription};
 use crate::config::LONGEST_CONNECT;
 use crate::node::redis::address::Address;
-use crate::node::redis::command::{Capabilities, sources};
+use crate::node::redis::command::{Capabilities, holder_probe, release_probes, sources};
 use crate::node::redis::group::confirm::{Confirming, Kind, Refusal, Verdict};
 use crate::node::redis::names;
 use crate::node::redis::permissions::Permissions;
@@ -35,6 +36,8 @@ const ADOPTED_BY_OTHERS: Duration = Duration::from_millis(200);
 #[derive(Debug, Default)]
 pub(crate) struct Negotiated {
     pub(crate) capabilities: Capabilities,
+    /// Whether the session must check the capabilities and increment the probe counter, ahead of its first request.
+    pub(crate) defers_checks: bool,
     pub(crate) subscription: Subscription,
     /// Whether the server announces the loss of the marker.
     pub(crate) tracked: bool,
@@ -42,6 +45,15 @@ pub(crate) struct Negotiated {
     pub(crate) client_id: Option<u64>,
     /// The first confirmation, if the node needs one.
     pub(crate) confirmation: Option<(Confirming, Verdict)>,
+}
+
+/// The result of the first round trip.
+struct Greeting {
+    probe: Probe,
+    permissions: Permissions,
+    client_id: Option<u64>,
+    /// Whether the node may lack scripts, and this user may load them.
+    needs_scripts: bool,
 }
 
 /// Shakes hands. `polls` is a reason not to subscribe.
@@ -53,8 +65,24 @@ pub(super) async fn run(
     pushes: Option<&Pushes>,
     polls: Option<ServerMessage>,
 ) -> Result<Negotiated, Aborted> {
-    let (mut probe, mut permissions, client_id) =
-        greet(connection, settings, health, pushes.is_some()).await?;
+    // Only a client that remembers a probe counter can learn of a rollback by incrementing it.
+    let is_first = health.run_to_count().is_none() && !health.has_marker();
+    // Last, because a subscription may shift the replies behind it.
+    let subscribe = async {
+        match (pushes, polls) {
+            _ if !settings.in_queue => Ok(Subscription::Ready),
+            (None, _) => Ok(Subscription::Absent("the server speaks RESP2 only".into())),
+            (_, Some(reason)) => Ok(Subscription::Absent(reason)),
+            (Some(pushes), None) => pushes.subscribe(connection, settings, address).await,
+        }
+    };
+    let (greeting, subscription) =
+        join(greet(connection, settings, health, pushes.is_some()), subscribe).await;
+    let Greeting { mut probe, mut permissions, client_id, needs_scripts } = greeting?;
+    let subscription = subscription?;
+    if matches!(subscription, Subscription::Unproven(_)) {
+        return Ok(Negotiated { subscription, ..Negotiated::default() });
+    }
     let (round_trip, tracked) = (probe.received.since(probe.sent), probe.tracked == Some(true));
     probe.info.redact(address);
     check_role(connection, settings, address, &probe.info).await?;
@@ -80,42 +108,52 @@ pub(super) async fn run(
 
     let (by_version, sent) = (probe.info.capabilities(), settings.clock.now());
     let lacks_canary = !needs_marker && health.may_leave_canary() && probe.has_canary == Some(false);
-    let (_, count, set_get, checked, subscription) = join5(
-        query_some(connection, [lacks_canary.then(|| Canary::of(settings).load())]),
-        OptionFuture::from(
-            health.run_to_count().map(|run| counter::increment(connection, settings, run, true)),
-        ),
-        OptionFuture::from(
-            (by_version.set_get && health.has_marker()).then(|| returns_holder(connection, settings)),
-        ),
-        permissions.check_native(connection, &settings.prefix, by_version),
-        // Last, because a subscription may shift the replies behind it.
-        async {
-            match (pushes, polls) {
-                _ if !settings.in_queue => Ok(Subscription::Ready),
-                (None, _) => Ok(Subscription::Absent("the server speaks RESP2 only".into())),
-                (_, Some(reason)) => Ok(Subscription::Absent(reason)),
-                (Some(pushes), None) => pushes.subscribe(connection, settings, address).await,
-            }
-        },
-    )
-    .await;
-    // The first round trip includes compiling the scripts, so the second is the better sample, if it carried any command.
-    let second = settings.clock.now().since(sent);
-    settings.node_table.note_round_trip(
-        settings.node,
-        if count.is_some() || set_get.is_some() { round_trip.min(second) } else { round_trip },
-    );
-    checked?;
-    if let Some(count) = count.transpose()? {
-        health.handle_count(&count);
+    let has_set_get = by_version.set_get && health.has_marker();
+    let defers_checks =
+        is_first && permissions.allow_scripts() && !(needs_marker || lacks_canary || needs_scripts);
+    let mut capabilities = Capabilities { set_get: has_set_get, ..permissions.capabilities(by_version) };
+    if defers_checks {
+        settings.node_table.note_round_trip(settings.node, round_trip);
+    } else {
+        let (_, count, set_get, loaded, checked) = join5(
+            query_some(connection, [lacks_canary.then(|| Canary::of(settings).load())]),
+            OptionFuture::from(
+                health.run_to_count().map(|run| counter::increment(connection, settings, run, true)),
+            ),
+            OptionFuture::from(has_set_get.then(|| query(connection, holder_probe(&settings.prefix)))),
+            query_all(
+                connection,
+                sources().filter(|_| needs_scripts).map(|code| command!("SCRIPT", "LOAD", code)),
+            ),
+            async {
+                // A user without `EVAL` can run scripts once they are loaded.
+                if needs_scripts && !permissions.allow_scripts() {
+                    permissions = Permissions::check(connection, &settings.prefix, settings.in_queue).await?;
+                }
+                permissions.check_native(connection, &settings.prefix, by_version).await
+            },
+        )
+        .await;
+        // The second round trip is a sample only if it carried a command.
+        let second = settings.clock.now().since(sent);
+        settings.node_table.note_round_trip(
+            settings.node,
+            if count.is_some() || set_get.is_some() { round_trip.min(second) } else { round_trip },
+        );
+        loaded?;
+        checked?;
+        health.log.note_missing(&permissions.missing);
+        if let Some(count) = count.transpose()? {
+            health.handle_count(&count);
+        }
+        let set_get = matches!(set_get.transpose()?, Some(Ok(Value::BulkString(_))));
+        capabilities = Capabilities { set_get, ..permissions.capabilities(by_version) };
     }
-    let capabilities =
-        Capabilities { set_get: set_get.transpose()? == Some(true), ..permissions.capabilities(by_version) };
     health.handle_capabilities(capabilities);
     Ok(Negotiated {
         capabilities,
-        subscription: subscription?,
+        defers_checks,
+        subscription,
         tracked,
         run_id: probe.info.run_id,
         client_id,
@@ -173,13 +211,13 @@ async fn check_role(
     }))
 }
 
-/// Names the client, loads the scripts, probes the server and checks permissions, in one round trip.
+/// Names the client, probes the server, and checks permissions and scripts, in one round trip.
 async fn greet(
     connection: &MultiplexedConnection,
     settings: &Settings,
     health: &Health,
     resp3: bool,
-) -> RedisResult<(Probe, Permissions, Option<u64>)> {
+) -> RedisResult<Greeting> {
     let plan = health.plan(settings, true, resp3);
     let setup = [
         Some(command!("CLIENT", "SETNAME", &settings.client_name)),
@@ -187,12 +225,14 @@ async fn greet(
         Some(command!("HELLO", if resp3 { 3 } else { 2 })),
         // Only for the key that the client names, which is the marker, and not for its own writes.
         plan.tracked.then(|| command!("CLIENT", "TRACKING", "ON", "OPTIN", "NOLOOP")),
+        // Shows the permission.
+        Some(command!("SCRIPT", "LOAD", "return 1")),
     ];
-    let (ping, setup, loads, probe, permissions) = join5(
+    let (ping, setup, releases, probe, permissions) = join5(
         // By itself, since a server that turns the client away may send one error and hang up.
         query(connection, command!("PING")),
         query_some(connection, setup),
-        query_all(connection, sources().map(|code| command!("SCRIPT", "LOAD", code))),
+        query_all(connection, release_probes(&names::none(&settings.prefix))),
         reading::read(connection, &settings.clock, &plan),
         Permissions::check(connection, &settings.prefix, settings.in_queue),
     )
@@ -202,7 +242,7 @@ async fn greet(
         Err(error) if !is_forbidden(&error) => return Err(error),
         ping => Some(ping),
     };
-    let ([name, hello, _], load) = (setup?, loads?.pop());
+    let [name, hello, _, load] = setup?;
     let is_missing =
         |response: &Option<Response>| matches!(response, Some(Err(error)) if is_forbidden(error));
     let missing = [("PING", &ping), ("CLIENT SETNAME", &name), ("SCRIPT LOAD", &load)]
@@ -212,16 +252,12 @@ async fn greet(
     if settings.delay.is_some() && !resp3 {
         probe.forbidden.push("CLIENT TRACKING (RESP2 only)");
     }
+    let may_load = matches!(load, Some(Ok(_)));
     // Clients that may load no scripts leave no canary.
-    probe.has_served = probe.has_canary.filter(|_| matches!(load, Some(Ok(_))));
-    Ok((probe, permissions, hello.and_then(|hello| old_connections::number(&hello.ok()?))))
-}
-
-/// Whether `SET … NX GET` returns the value of an existing key, tried on the marker. The version is no proof: if a server
-/// replied nil, every refusal would read as a grant. If the marker has just gone, this sets an empty value for a millisecond.
-async fn returns_holder(connection: &MultiplexedConnection, settings: &Settings) -> RedisResult<bool> {
-    let set = command!("SET", names::marker(&settings.prefix), "", "NX", "GET", "PX", 1);
-    Ok(matches!(query(connection, set).await?, Ok(Value::BulkString(_))))
+    probe.has_served = probe.has_canary.filter(|_| may_load);
+    let has_scripts = permissions.runs_scripts && releases?.iter().all(Result::is_ok);
+    let client_id = hello.and_then(|hello| old_connections::number(&hello.ok()?));
+    Ok(Greeting { probe, permissions, client_id, needs_scripts: may_load && !has_scripts })
 }
 
 /// Gives the node a marker, if enough is known of the other nodes to date it. Otherwise the session does this later, and the

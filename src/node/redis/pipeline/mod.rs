@@ -3,6 +3,7 @@
 //! It owns every call until it is answered, so a caller may be gone long before.
 
 mod batching;
+mod checks;
 pub(super) mod late_extensions;
 pub(super) mod long_values;
 mod wire;
@@ -16,6 +17,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant as TokioInstant;
 
 use self::batching::Batches;
+use self::checks::Check;
 use self::late_extensions::LateExtensions;
 use self::wire::Wire;
 use super::address::Address;
@@ -52,6 +54,7 @@ enum Pending {
     Upkeep,
     /// A reading of the record of node lists, with the node's last known time in microseconds.
     Lists(u64),
+    Check(Check),
 }
 
 /// What follows from a reply.
@@ -67,6 +70,8 @@ pub(super) struct Pipeline<'a> {
     pub(super) late: &'a mut LateExtensions,
     /// A reply suggests that the server's role has changed.
     pub(super) wants_probe: bool,
+    /// `SET … NX GET` has failed its check.
+    distrusts_set_get: bool,
     wire: Wire,
     pending: VecDeque<Pending>,
     batches: Batches,
@@ -80,7 +85,16 @@ impl<'a> Pipeline<'a> {
         late: &'a mut LateExtensions,
     ) -> Self {
         let (wire, pending, batches) = (Wire::new(connection), VecDeque::new(), Batches::default());
-        Self { settings, capabilities, late, wants_probe: false, wire, pending, batches }
+        Self {
+            settings,
+            capabilities,
+            late,
+            wants_probe: false,
+            distrusts_set_get: false,
+            wire,
+            pending,
+            batches,
+        }
     }
 
     /// Adds a call to the next write.
@@ -177,6 +191,7 @@ impl<'a> Pipeline<'a> {
                         )?;
                     }
                     Some(Pending::Ping(token)) if is_echo(&reply, token) => {}
+                    Some(Pending::Check(check)) => self.handle_check(&check, reply),
                     Some(Pending::Upkeep) if is_count(&reply) => {}
                     Some(Pending::Lists(time))
                         if matches!(reply, Value::Array(_) | Value::ServerError(_)) =>
@@ -224,6 +239,9 @@ impl<'a> Pipeline<'a> {
                 return Some(self.after_error(operation, form, &error, call.may_repeat()));
             }
         };
+        if let Some(next) = self.after_failed_check(form, call.may_repeat()) {
+            return Some(next);
+        }
         if let Some(form) =
             command::next_form(operation, form, &value, self.capabilities).filter(|_| call.may_repeat())
         {

@@ -115,6 +115,15 @@ impl<'a> Prober<'a> {
         }
     }
 
+    /// Increments the probe counter ahead of the first request, in place of the handshake.
+    pub(crate) fn count_first(&mut self) {
+        let settings = self.settings;
+        let Some(run) = self.health.run_to_count() else { return };
+        self.begin(|connection| async move {
+            Ok(Done::Counted(Some(counter::increment(&connection, settings, run, true).await?)))
+        });
+    }
+
     /// Probes at once, unless that was just done.
     pub(crate) fn probe_soon(&mut self) {
         self.probe_by(self.last.0 + LEAST_INTERVAL);

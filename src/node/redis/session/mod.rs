@@ -134,12 +134,19 @@ impl<'a> Session<'a> {
             late.forget();
             inbox.tell_forgotten();
         }
+        let mut pipeline = Pipeline::new(settings, connection.clone(), negotiated.capabilities, late);
+        let mut prober =
+            Prober::new(settings, health, old_connections, connection.clone(), negotiated.tracked);
+        if negotiated.defers_checks {
+            pipeline.push_checks();
+            prober.count_first();
+        }
         Self {
             settings,
             inbox,
             id: Some(id),
-            pipeline: Pipeline::new(settings, connection.clone(), negotiated.capabilities, late),
-            prober: Prober::new(settings, health, old_connections, connection.clone(), negotiated.tracked),
+            pipeline,
+            prober,
             monitor,
             replicator: Replicator::new(settings),
             watch: link.discovered.clone().map(|discovered| Watch::new(settings, discovered)),

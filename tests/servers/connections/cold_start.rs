@@ -1,0 +1,85 @@
+//! What a new client's first lock and first hand-over cost, in round trips and bytes.
+
+use clients::{SOON, client, ms};
+use harness::{Cluster, Mode, Proxy, Server, eventually};
+use redquorum::Redlock;
+
+/// Long enough that a busy machine does not split one round trip in two.
+fn distant(server: &Server) -> Proxy {
+    let proxy = Proxy::start(server);
+    proxy.replies(Mode::Delay(ms(500)));
+    proxy
+}
+
+async fn start(url: String) -> Redlock {
+    Redlock::builder().node(url).build().await.expect("connected")
+}
+
+/// On a node that was used before: `HELLO`, the handshake and the `SET`.
+#[tokio::test]
+async fn the_first_lock_takes_three_round_trips_and_8_kb() {
+    let server = Server::start();
+    client([server.url()]).await;
+    let proxy = distant(&server);
+
+    let guard = start(proxy.url()).await.try_acquire("k").await.expect("free");
+
+    let (round_trips, bytes) = (proxy.round_trips(), proxy.traffic().requests.received);
+    assert!(round_trips == 3 && bytes <= 8_000, "{round_trips} round trips, {bytes} bytes");
+    guard.release().await.expect("released");
+}
+
+/// Without scripts the client must know what replaces them before it sets a lock.
+#[tokio::test]
+async fn the_handshake_without_scripts_takes_three_round_trips() {
+    let server = Server::start();
+    server.command(&["ACL", "SETUSER", "default", "-@scripting"]);
+    start(server.url()).await;
+    let proxy = distant(&server);
+
+    start(proxy.url()).await;
+
+    assert_eq!(proxy.round_trips(), 3);
+}
+
+/// The checks that share a round trip with the first request still take effect.
+#[tokio::test]
+async fn the_first_request_names_the_holder_and_follows_a_probe_count() {
+    let server = Server::start();
+    let holder = client([server.url()]).await;
+    let guard = holder.try_acquire("k").await.expect("free");
+    let counts = server.commandstats("hincrby");
+
+    let refused = start(server.url()).await.try_acquire("k").await.expect_err("held");
+
+    assert!(server.commandstats("hincrby") > counts);
+    if server.version().at_least((7, 0), (0, 0)) {
+        let owner = server.get("k").expect("an owner");
+        assert!(format!("{refused:?}").contains(&owner[..8]), "{refused:?}");
+    }
+    guard.release().await.expect("released");
+}
+
+/// A process that exits cannot resend its release as text, so the handshake must notice the loss of the scripts.
+#[test]
+fn a_release_at_exit_works_after_a_script_flush() {
+    let cluster = Cluster::start(1);
+    for flushes in [false, true, false, true] {
+        if flushes {
+            cluster.command(&["SCRIPT", "FLUSH"]);
+        }
+        let runtime =
+            || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+
+        runtime().block_on(async {
+            let redlock = start(cluster[0].url()).await;
+            let lock = redlock.try_acquire("k").await.expect("free");
+            let permit = redlock.semaphore("s", 2).acquire().await.expect("free");
+            let reader = redlock.rw_lock("r").read().await.expect("free");
+            let writer = redlock.rw_lock("w").write().await.expect("free");
+            drop((lock, permit, reader, writer));
+        });
+
+        runtime().block_on(eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0));
+    }
+}
