@@ -120,7 +120,7 @@ async fn a_failed_acquire_cleans_up_first() {
     let ttl = Duration::from_secs(300);
     let redlock = all_up(Redlock::builder().node(proxies[0].url()).max_ttl(ttl)).await;
 
-    let error = redlock.lock("k").ttl(ttl).await.expect_err("the node is new");
+    let error = redlock.lock("k").ttl(ttl).wait(SOON).await.expect_err("the node is new");
 
     assert!(matches!(error, AcquireError::NodesTooYoung { .. }), "{error:#}");
     assert_eq!(keys_left(&cluster), 0);
