@@ -3,6 +3,7 @@
 //! To add a scenario, write a file with a `run` function and list it in [`SCENARIOS`].
 
 mod capacity;
+mod cold_start;
 mod confirm;
 mod contention;
 mod crowd;
@@ -37,6 +38,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("confirm", confirm::run),
     ("scaling", scaling::run),
     ("wide-area", wide_area::run),
+    ("cold-start", cold_start::run),
     ("contention", contention::run),
     ("multi-key", primitives::multi_key),
     ("semaphore", primitives::semaphore),

@@ -103,7 +103,7 @@ fn process(cli: &Path, flags: &[&str]) -> io::Result<Process> {
 }
 
 /// The CLI in this program's profile. Cargo gives a benchmark no path to the programs of another package.
-fn build_cli() -> io::Result<PathBuf> {
+pub fn build_cli() -> io::Result<PathBuf> {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--quiet", "--workspace", "--all-features", "--bins"]).current_dir(harness::top());
     cargo.args((!cfg!(debug_assertions)).then_some("--release"));
