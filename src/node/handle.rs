@@ -477,6 +477,15 @@ impl Call {
         })
     }
 
+    /// Turns a release that checks for waiters into its hand-over. Leaves any other call as it is.
+    pub(crate) fn hand_over_at_once(&mut self) {
+        if let Some(Outgoing { operation, cleanup: Some(cleanup), .. }) = &mut self.request
+            && let Some(hand_over) = cleanup.hand_over_for(operation)
+        {
+            *operation = hand_over;
+        }
+    }
+
     /// The hand-over that must follow this reply, if any, as a call on the same connection. It takes over the release's
     /// cleanup, and its reply goes to no caller.
     pub(crate) fn next(&mut self, reply: &Reply, at: Instant) -> Option<Call> {

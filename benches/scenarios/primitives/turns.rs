@@ -37,6 +37,10 @@ pub fn turns(settings: &Settings) -> crate::Outcome {
         let permit = turn(twelve, time, none, |_, it| it.semaphore("three", 3).acquire()).await?;
         let writer = turn(twelve, time, none, |_, it| it.rw_lock("writers").write()).await?;
         let pair = turn(twelve, time, none, |_, it| it.lock_all(["first", "second"])).await?;
+        let mut first = Vec::new();
+        for round in 0..5 * settings.rounds {
+            first.push(first_hand_over(twelve[0], twelve[1], &format!("first:{round}")).await?);
+        }
         let (mut few, mut many) = (Vec::new(), Vec::new());
         for _ in 0..settings.rounds {
             few.push(readers_enter(twelve).await?);
@@ -48,6 +52,7 @@ pub fn turns(settings: &Settings) -> crate::Outcome {
         let idle = idle_commands(cluster, time).await?;
         Ok(vec![
             ("round trips for a turn: plain lock", in_trips(plain), "≤ 2.1"),
+            ("a holder that did not wait", in_trips(percentile(first, 50)), "≤ 2.2"),
             ("twelve tasks of one client", in_trips(within), "≤ 1.2"),
             ("one of three permits", in_trips(3 * permit), "≤ 2.3"),
             ("a writer; two keys", format!("{}; {}", in_trips(writer), in_trips(pair)), "≤ 2.3"),
@@ -80,6 +85,21 @@ async fn turn<G: Guard>(
     };
     try_join_all(clients.iter().enumerate().map(task)).await?;
     Ok(time.checked_div(grants.get()).ok_or("no request was granted")?)
+}
+
+/// The time from the release of a lock that was free until its only waiter holds it.
+async fn first_hand_over(holder: &Redlock, waiter: &Redlock, key: &str) -> Fallible<Duration> {
+    let guard = holder.lock(key).await?;
+    let release = async {
+        sleep(10 * ROUND_TRIP).await;
+        let released = Instant::now();
+        guard.release().await?;
+        Fallible::Ok(released)
+    };
+    let wait = async { Ok((waiter.lock(key).await?, Instant::now())) };
+    let (released, (next, granted)) = tokio::try_join!(release, wait)?;
+    next.release().await?;
+    Ok(granted.saturating_duration_since(released))
 }
 
 /// The rate of a semaphore over that of as many plain locks, with three tasks for each and holds of two round trips.

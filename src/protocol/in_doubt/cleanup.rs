@@ -143,6 +143,14 @@ impl Cleanup {
         Some(self)
     }
 
+    /// The hand-over that `release` needs if it finds a waiter; `None` if it does not check for any.
+    ///
+    /// A node may be sent this in place of the release, which saves the waiter a round trip.
+    pub fn hand_over_for(&self, release: &Operation) -> Option<Operation> {
+        (self.queue.is_some() && matches!(release, Operation::Release { asks: true, .. }))
+            .then(|| self.operation())
+    }
+
     /// The command to retry.
     pub fn operation(&self) -> Operation {
         let (key, owner) = (self.key.clone(), self.owner);

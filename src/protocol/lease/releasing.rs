@@ -127,8 +127,9 @@ impl Lease {
 
     /// Whether queue nodes are sent a hand-over instead of a plain release.
     ///
-    /// If no waiters are known, a plain release is much cheaper: it deletes the key and only checks for waiters. If the
-    /// check finds a waiter, the release's cleanup stays pending and sends the hand-over.
+    /// If no waiters are known, the release only deletes the key and checks for waiters, so that it can join a batch. If
+    /// the check finds a waiter, the release's cleanup stays pending and sends the hand-over. Outside a batch, the node's
+    /// pipeline sends [`Cleanup::hand_over_for`] in place of a release script.
     pub(super) fn hands_over_at_once(&self) -> bool {
         self.contended || self.end() != Some(End::Released)
     }

@@ -426,10 +426,11 @@ impl Client {
                     continue;
                 }
                 let purpose = if releases { Purpose::Release } else { Purpose::Lease(send.call) };
+                let hand_over = cleanup.as_ref().and_then(|cleanup| cleanup.hand_over_for(&send.operation));
                 let call = Call {
                     connection: ConnectionId::default(),
                     purpose,
-                    operation: send.operation,
+                    operation: hand_over.filter(|_| scope.hands_over_at_once).unwrap_or(send.operation),
                     cleanup: send.cleanup,
                 };
                 self.falsify_send(scope, send.node, &call, now, effects);

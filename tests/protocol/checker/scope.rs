@@ -92,6 +92,8 @@ pub struct Scope {
     /// Whether there is a wait queue. If so, the first client starts with the lock, the others are queued in order, and
     /// one client may die unless the lock is transferred.
     pub queue: bool,
+    /// Whether the hand-over replaces a release that checks for waiters, as it does outside a batch.
+    pub hands_over_at_once: bool,
     /// Turns off the partial-order and symmetry reductions, for comparison.
     pub plain: bool,
     /// The injected bug, if any.

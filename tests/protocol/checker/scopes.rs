@@ -27,6 +27,7 @@ const CALM: Scope = Scope {
     fenced: false,
     joint: false,
     queue: false,
+    hands_over_at_once: false,
     plain: false,
     broken: None,
 };
@@ -58,6 +59,7 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
     use Seen::*;
     let full = size == Size::Full;
     let either = |small: u8, large: u8| if full { large } else { small };
+    let queue = Scope { clients: &[ONCE, WAITS, WAITS], steps: either(0, 1), life: 2, queue: true, ..CALM };
     vec![
         (Scope { name: "two lists", joint: true, ..CALM }, vec![Held, Contended]),
         (
@@ -188,15 +190,9 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
             },
             vec![HandedOn, Resumed, Exhausted],
         ),
+        (Scope { name: "in the queue", ..queue }, vec![HandedOver, VoteFound, DeadPassedOver]),
         (
-            Scope {
-                name: "in the queue",
-                clients: &[ONCE, WAITS, WAITS],
-                steps: either(0, 1),
-                life: 2,
-                queue: true,
-                ..CALM
-            },
+            Scope { name: "hand-over in place of the release", hands_over_at_once: true, ..queue },
             vec![HandedOver, VoteFound, DeadPassedOver],
         ),
         (

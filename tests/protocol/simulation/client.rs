@@ -351,6 +351,14 @@ impl World {
         }
         let owed = cleanup.clone();
         let purpose = Purpose::Lease { tenure, call };
+        // Half of the releases are in no batch. There the hand-over replaces a release script.
+        if owner.is_multiple_of(2)
+            && !self.nodes[node.index()].deletes_natively
+            && let Some(hand_over) = owed.as_ref().and_then(|owed| owed.hand_over_for(&operation))
+        {
+            self.counters.add(Seen::HandOverReplacedRelease);
+            operation = hand_over;
+        }
         let admitted = self.send(client, node.index(), owner, operation, purpose, cleanup);
         let (now, went) = (self.lease_now(tenure), admitted.is_ok());
         if !releases && matches!(admitted, Err(NotSent::Down(_) | NotSent::Suspect)) {

@@ -144,6 +144,8 @@ counters! {
     HandedOver,
     /// A release that checked for waiters found one.
     ReleaseAwaited,
+    /// A hand-over was sent in place of an unbatched release.
+    HandOverReplacedRelease,
     /// A poll found the key free, and reserved it for an earlier waiter.
     HandedOverByPoll,
     /// A waiter's claim was granted.

@@ -62,7 +62,7 @@ pub struct Node {
     durable: bool,
     number: usize,
     /// Whether it has a native compare-and-delete. A release that checks for waiters is then two commands.
-    deletes_natively: bool,
+    pub deletes_natively: bool,
     /// Nobody may publish on it.
     pub forbids_wake_ups: bool,
     /// When it last lost its memory.

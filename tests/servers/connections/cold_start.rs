@@ -83,3 +83,28 @@ fn a_release_at_exit_works_after_a_script_flush() {
         runtime().block_on(eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0));
     }
 }
+
+/// A holder that never waited wakes the first waiter without waiting for any reply, if it releases by script.
+#[tokio::test]
+async fn the_first_hand_over_needs_no_reply_to_the_holder() {
+    let server = Server::start();
+    for native in ["-delex", "-delifeq"] {
+        // Fails on a server that lacks the command.
+        let _ = server.try_command(&["ACL", "SETUSER", "default", native]);
+    }
+    let proxy = Proxy::start(&server);
+    let holder = client([proxy.url()]).await;
+    let waiter = client([server.url()]).await;
+    let guard = holder.try_acquire("k").await.expect("free");
+    let wake_ups = server.commandstats("publish");
+    let release = async {
+        clients::until_waiting(&waiter, "k", 1).await;
+        proxy.replies(Mode::Hold);
+        drop(guard);
+    };
+
+    let (next, ()) = tokio::join!(waiter.lock("k").wait(SOON).into_future(), release);
+
+    next.expect("handed over").release().await.expect("released");
+    assert_eq!(server.commandstats("publish"), wake_ups + 1);
+}

@@ -32,17 +32,18 @@ async fn a_late_wake_up_leaves_a_transferred_lock_alone() {
     assert_eq!(cluster[queue_node].get("k"), resumed.value());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_transferred_lock_leaves_no_queue_entry() {
     let cluster = Cluster::start(1);
     let proxy = Proxy::start(&cluster[0]);
     let giver = client([proxy.url()]).await;
-    let first = giver.acquire("k").await.expect("free");
+    let batch =
+        futures::future::try_join_all(["k", "a", "b"].map(|key| giver.acquire(key))).await.expect("free");
     let second = tokio::spawn(giver.lock("k").into_future());
     until_waiting(&giver, "k", 1).await;
-    // With late replies, the claim arrives before the hand-over that follows the release.
+    // With late replies, the claim arrives before the hand-over that follows a batched release.
     proxy.replies(Mode::Delay(ms(20)));
-    drop(first);
+    drop(batch);
     let second = second.await.expect("no panic").expect("handed over");
     assert!(cluster[0].exists(QUEUE));
 

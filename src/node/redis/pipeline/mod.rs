@@ -134,6 +134,11 @@ impl<'a> Pipeline<'a> {
         let Some(operation) = call.operation() else { return };
         match (self.capabilities.refuses(operation), command::form(operation, self.capabilities)) {
             (Some(why), _) => self.finish(&mut call, Reply::Forbidden(why), self.settings.clock.now()),
+            (None, Form::Digest) => {
+                // A release is a script here, and the hand-over script costs no more if nobody waits.
+                call.hand_over_at_once();
+                self.send_as(call, Form::Digest);
+            }
             (None, form) => self.send_as(call, form),
         }
     }
