@@ -246,7 +246,7 @@ impl RedlockBuilder {
     }
 
     /// How long an acquire waits for a lock, unless its request sets a limit. Default: 30 s, not counting a
-    /// restart delay of up to 5 minutes. A limit that is set here includes it.
+    /// restart delay of up to 3 minutes. A limit that is set here includes it.
     ///
     /// A wait longer than the TTL and the restart delay outlasts a crashed holder or a restart of the nodes. A shorter
     /// one reports contention and outages sooner.

@@ -34,7 +34,7 @@ pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(10);
 pub(crate) const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
 /// The most that restart delays add to the default wait. A caller is better served by an error than by hours of silence.
-const MAX_DEFAULT_DELAY_WAIT: Duration = Duration::from_secs(300);
+const MAX_DEFAULT_DELAY_WAIT: Duration = Duration::from_secs(180);
 
 /// By default, a connection attempt that keeps making progress may take this long.
 pub(crate) const LONGEST_CONNECT: Duration = Duration::from_secs(10);
