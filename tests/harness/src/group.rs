@@ -67,6 +67,11 @@ impl Group {
         group
     }
 
+    /// Waits until every server reports this uptime. A client cannot tell a younger replica from one that has restarted.
+    pub fn until_uptime(&self, uptime: Duration) {
+        settle("the servers are old enough", || self.iter().all(|server| server.uptime() >= uptime));
+    }
+
     /// Restarts a server empty, as a replica of `primary`, and waits until it has synchronised.
     pub fn rejoin(&self, server: usize, primary: usize) {
         self[server].restart();

@@ -10,6 +10,7 @@ async fn unused_group(servers: usize) -> Group {
     let first = client(confirmed(group[0].url())).await;
     first.acquire("k").await.expect("the first term is old enough").release().await.expect("released");
     first.close(PATIENCE).await;
+    group.until_uptime(std::time::Duration::from_secs(8));
     group
 }
 
