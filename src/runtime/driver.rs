@@ -10,13 +10,12 @@ mod transfer;
 
 use std::fmt;
 use std::future::poll_fn;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::task::coop::consume_budget;
 
 use super::loss::{LOSS_LEAD_TIME, Watched};
-use super::renewal::Slot;
 use super::timer::Timer;
 use crate::clock::Clock;
 use crate::metrics;
@@ -27,7 +26,7 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::round::{Round, Verdict};
 use crate::protocol::time::Instant;
 use crate::registry::{Answers, Listening, Mailbox};
-use crate::runtime::shared::{Counted, Shared};
+use crate::runtime::shared::{Counted, Shared, SlotRef};
 
 /// A lease and its calls in flight.
 pub(crate) struct Driver {
@@ -79,7 +78,7 @@ impl Driver {
     }
 
     /// Registers the lock as one that this client holds.
-    pub(super) fn register(&mut self, slot: Weak<Slot>) {
+    pub(super) fn register(&mut self, slot: SlotRef) {
         self.is_registered = true;
         self.shared.register(self.lease.owner(), self.watched.clone(), slot);
     }

@@ -251,7 +251,7 @@ impl Host for RequestHost<'_> {
     }
 
     fn hears_wake_ups(&self, node: NodeId) -> bool {
-        !self.node(node).is_some_and(Node::is_deaf)
+        !self.node(node).is_some_and(Node::needs_polling)
     }
 
     fn eligibility(&self, node: NodeId) -> Option<Eligibility> {

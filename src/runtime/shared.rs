@@ -1,6 +1,7 @@
 //! The state that a client's clones and guards share during one *epoch*: the time in which the client uses one set of
 //! nodes. `change_nodes` starts a new epoch.
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -24,15 +25,18 @@ use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::loss::Watched;
-use crate::runtime::renewal::Slot;
 
 /// The locks that guards hold, by owner.
 pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
 
+/// A reference to a held lease's slot. Only `renewal` knows its type, because a slot contains a driver, which depends
+/// on this module.
+pub(super) type SlotRef = Weak<dyn Any + Send + Sync>;
+
 /// A lock that a guard holds, or held until its validity ended.
 pub(crate) struct HeldLock {
     watched: Arc<Watched>,
-    pub(super) slot: Weak<Slot>,
+    pub(super) slot: SlotRef,
     /// The [`Shared::id`] of the epoch in which it was acquired.
     epoch: usize,
 }
@@ -182,7 +186,7 @@ impl Shared {
     }
 
     /// Records that this client holds the lock of `owner`, until its entry is removed from `held`.
-    pub(super) fn register(&self, owner: Owner, watched: Arc<Watched>, slot: Weak<Slot>) {
+    pub(super) fn register(&self, owner: Owner, watched: Arc<Watched>, slot: SlotRef) {
         self.held().insert(owner, HeldLock { watched, slot, epoch: self.id() });
     }
 

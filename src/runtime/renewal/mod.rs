@@ -11,7 +11,7 @@ mod slot;
 pub(crate) mod work;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use rand::random;
@@ -85,7 +85,7 @@ impl Renewal {
         let schedule = renew_to.map(|ttl| renewal::Renewal::new(driver.lease(), ttl, random()));
         let watched = driver.watched().clone();
         let started = driver.lease().round().started();
-        let slot = Arc::new_cyclic(|slot| {
+        let slot = Arc::new_cyclic(|slot: &Weak<Slot>| {
             driver.register(slot.clone());
             Slot {
                 id,
@@ -109,7 +109,8 @@ impl Renewal {
         // A round that started at the same clock reading may have come first.
         self.data_loss_seen.store(now.after(Duration::from_nanos(1)).as_nanos(), Ordering::SeqCst);
         let held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut slots: Vec<_> = held.values().filter_map(|lock| lock.slot.upgrade()).collect();
+        let mut slots: Vec<Arc<Slot>> =
+            held.values().filter_map(|lock| lock.slot.upgrade()?.downcast().ok()).collect();
         drop(held);
         // Leases of other epochs are on other nodes.
         slots.retain(|slot| std::ptr::eq(&*slot.renewal, self));

@@ -1,9 +1,9 @@
 //! The stored history of a job's runs, for reports. Whether a period runs never depends on it.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
-use super::records::{hex, stored};
-use crate::protocol::message::Reply;
+use crate::protocol::message::{Data, Reply};
 
 /// How many periods a history keeps.
 pub const MAX_HISTORY: usize = 10;
@@ -107,6 +107,14 @@ impl History {
         let runs = Self::of([run].into_iter().chain(&self.0).cloned().collect()).0;
         runs.iter().map(Run::encode).collect::<Vec<_>>().join("\n")
     }
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub(super) fn stored(reply: &Reply) -> Option<&Arc<[u8]>> {
+    if let Reply::Data(Data::Record(value)) = reply { Some(value) } else { None }
 }
 
 #[cfg(test)]

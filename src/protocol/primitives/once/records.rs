@@ -1,9 +1,8 @@
 //! The keys of a job, and what the nodes' replies say about one period.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::history::{History, Run};
+use super::history::{History, Run, hex, stored};
 use crate::protocol::fencing::Retention;
 use crate::protocol::message::{
     ATTEMPTS_SUFFIX, Auxiliary, DONE_SUFFIX, Data, HISTORY_SUFFIX, Key, Reply, auxiliary_key,
@@ -30,10 +29,6 @@ pub fn history_key(key: &Key, prefix: &[u8]) -> Key {
 /// The period's id is hex-encoded, so that no two pairs of key and id share a record.
 fn period_key(key: &Key, prefix: &[u8], period: &[u8], suffix: &[u8]) -> Key {
     auxiliary_key(key, prefix, &[b":", hex(period).as_bytes(), suffix].concat())
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// One request to some nodes.
@@ -118,10 +113,6 @@ pub fn is_read(quorum: Quorum, replies: &[Reply]) -> bool {
 /// The latest successful run in the replies to a read of the success record.
 pub fn success(replies: &[Reply]) -> Option<Run> {
     replies.iter().filter_map(|reply| Run::decode(stored(reply)?)).max_by_key(|run| run.started)
-}
-
-pub(super) fn stored(reply: &Reply) -> Option<&Arc<[u8]>> {
-    if let Reply::Data(Data::Record(value)) = reply { Some(value) } else { None }
 }
 
 /// The attempt count in one node's reply; `None` if the node gave no valid count.
