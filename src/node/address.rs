@@ -8,7 +8,7 @@ use super::redis::address::{self, AddressError};
 use super::topology::Topology;
 use crate::clock::Clock;
 
-/// A checked address of a node. Shows no credentials.
+/// A validated node address. Its `Debug` output has no credentials.
 #[derive(Clone, Debug)]
 pub(crate) enum Address {
     /// A Redis-compatible server.
@@ -19,7 +19,7 @@ pub(crate) enum Address {
 }
 
 impl Address {
-    /// How it relates to replication; `None` for a server in memory.
+    /// The node's replication settings; `None` for an in-memory server.
     pub(crate) fn topology(&self) -> Option<&Topology> {
         match self {
             Self::Redis(address) => Some(address.topology()),
@@ -28,12 +28,12 @@ impl Address {
         }
     }
 
-    /// The server at this URL.
+    /// Parses a URL or `host:port`.
     pub(crate) fn parse(url: &str) -> Result<Self, AddressError> {
         Ok(Self::Redis(Box::new(address::Address::parse(url)?)))
     }
 
-    /// The server that the `redis` crate would connect to.
+    /// Builds an address from the `redis` crate's connection settings.
     pub(crate) fn new(info: ::redis::ConnectionInfo) -> Result<Self, AddressError> {
         Ok(Self::Redis(Box::new(address::Address::new(info)?)))
     }
@@ -47,7 +47,7 @@ impl Address {
         }
     }
 
-    /// Whether both lead to the same keys of one server.
+    /// Whether both addresses refer to the same database on the same server.
     pub(crate) fn has_same_keys(&self, other: &Self) -> bool {
         let same_database = match (self, other) {
             (Self::Redis(mine), Self::Redis(theirs)) => mine.database() == theirs.database(),
@@ -57,7 +57,7 @@ impl Address {
         same_database && self.is_same_server(other)
     }
 
-    /// Whether both lead to the same keys of one server, in the same way and with the same credentials.
+    /// Whether both addresses have the same server, database, transport and credentials.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Redis(mine), Self::Redis(theirs)) => mine.is_same(theirs),
@@ -66,7 +66,7 @@ impl Address {
         }
     }
 
-    /// The clock that a client of this node has to use, if it is not the machine's.
+    /// The in-memory server's clock, which its clients must share. `None` for a real server.
     pub(crate) fn clock(&self) -> Option<Clock> {
         match self {
             Self::Redis(_) => None,
@@ -75,7 +75,7 @@ impl Address {
         }
     }
 
-    /// Whether it is reached by the network.
+    /// Whether this is a real server and not an in-memory one.
     pub(crate) fn is_remote(&self) -> bool {
         match self {
             Self::Redis(_) => true,
@@ -84,7 +84,7 @@ impl Address {
         }
     }
 
-    /// Whether both lead to one server, as far as their addresses tell.
+    /// Whether both addresses name the same server. Host names are compared without resolving them.
     pub(crate) fn is_same_server(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Redis(mine), Self::Redis(theirs)) => mine.is_same_server(theirs),

@@ -1,7 +1,7 @@
-//! Admission of calls to one node, and the inbox from which its task takes them.
+//! Admission control for calls to one node, and the inbox from which the node's task reads them.
 //!
-//! All callers share the admission state: the current connection, whether the node is suspect, and the number of calls
-//! in progress. From it they learn "not sent" without waiting.
+//! All callers share the admission state: the current connection, whether the node is suspect, and
+//! the number of calls in progress. So a caller knows immediately if its call cannot be sent.
 //!
 //! Calls pass through that task so that they outlive a cancelled caller and can be pipelined. Writing to the connection
 //! directly would need a lock, and lowers throughput under load.
@@ -31,7 +31,8 @@ use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, mpsc, watch, yield_
 /// Bounds of one node's admission.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// The most calls, queued or in flight, at which a write is still admitted. Other calls have twice this limit.
+    /// The number of queued or in-flight calls at which calls that may create a key are rejected.
+    /// Other calls are rejected at twice this number.
     pub(crate) backlog: usize,
 }
 
@@ -39,7 +40,7 @@ pub(crate) struct Limits {
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     pub(crate) operation: Operation,
-    /// For a release: the cleanup to queue if the reply does not settle it.
+    /// For a release: the cleanup to queue if the reply leaves open whether the key was deleted.
     pub(crate) cleanup: Option<Cleanup>,
     /// Where the reply goes.
     pub(crate) mailbox: Arc<Mailbox>,
@@ -72,25 +73,25 @@ struct Admission {
     id: NodeId,
     address: Arc<str>,
     limits: Limits,
-    /// The connection that takes calls; 0 while there is none.
+    /// The ID of the connection that new calls are assigned to; 0 while there is none.
     connection: AtomicU64,
     suspect: AtomicBool,
-    /// Whether a set or claim has ever been refused here.
+    /// Whether a set or claim ever failed admission, so that the node may lack a held lock's key.
     missed_lock: AtomicBool,
-    /// Whether a newer epoch's connection now reports this node's metrics.
+    /// Whether a newer configuration epoch has taken over reporting this node's metrics.
     replaced: AtomicBool,
-    inside: OpenCalls,
-    /// Whether the node's task must leave calls in the queue for now, and its waker for when that ends.
+    open_calls: OpenCalls,
+    /// Set while a [`Cork`] holds calls in the queue. `uncorked` wakes the node's task afterwards.
     corked: AtomicBool,
     uncorked: AtomicWaker,
     state: watch::Sender<State>,
-    trouble: Mutex<ServerMessage>,
+    error: Mutex<ServerMessage>,
     node_table: Arc<NodeTable>,
     cleanups: Arc<CleanupChannel>,
     /// [`NodeName`] as bits; 0 while it is not known.
     name: AtomicU64,
     /// Whether wake-ups from this node cannot reach this client.
-    deaf: AtomicBool,
+    needs_polling: AtomicBool,
     contended_keys: Arc<ContendedKeys>,
 }
 
@@ -121,17 +122,17 @@ impl Drop for Cork<'_> {
     }
 }
 
-/// The task's side of the admission.
+/// The receiving end of a [`Node`], owned by the node's task.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     admission: Arc<Admission>,
     queue: mpsc::UnboundedReceiver<Call>,
     connections: u64,
-    /// When the last sample of the round trip was taken.
+    /// When the round-trip time was last sampled.
     sampled: Instant,
 }
 
-/// An admitted call, which is answered exactly once. If its node's task drops it, the reply is "unknown".
+/// An admitted call, which gets exactly one reply. Dropping it replies [`Reply::Unknown`].
 #[derive(Debug)]
 pub(crate) struct Call {
     request: Option<Outgoing>,
@@ -149,7 +150,7 @@ pub(crate) fn node(
     contended_keys: Arc<ContendedKeys>,
     node_table: Arc<NodeTable>,
 ) -> (Node, Inbox) {
-    let trouble: ServerMessage = "connecting".into();
+    let error: ServerMessage = "connecting".into();
     metrics::node_listed(&address, true);
     let admission = Arc::new(Admission {
         id,
@@ -159,15 +160,15 @@ pub(crate) fn node(
         suspect: AtomicBool::new(false),
         missed_lock: AtomicBool::new(false),
         replaced: AtomicBool::new(false),
-        inside: OpenCalls(AtomicUsize::new(0)),
+        open_calls: OpenCalls(AtomicUsize::new(0)),
         corked: AtomicBool::new(false),
         uncorked: AtomicWaker::new(),
         state: watch::Sender::new(State::Connecting),
-        trouble: Mutex::new(trouble),
+        error: Mutex::new(error),
         node_table,
         cleanups,
         name: AtomicU64::new(0),
-        deaf: AtomicBool::new(false),
+        needs_polling: AtomicBool::new(false),
         contended_keys,
     });
     let (sender, queue) = mpsc::unbounded_channel();
@@ -200,12 +201,13 @@ impl Node {
             // The task has ended. The call must not report to its mailbox, because the caller is told here.
             let request = refused.0.request.take();
             self.admission.add_cleanup(request.and_then(|request| request.cleanup));
-            self.admission.inside.0.fetch_sub(1, Ordering::SeqCst);
+            self.admission.open_calls.0.fetch_sub(1, Ordering::SeqCst);
             NotSent::Closed
         })
     }
 
-    /// Calls that cannot create a key have twice the limit, so that overload never blocks the undo of an admitted set.
+    /// Reserves a place in the backlog. Calls that cannot create a key have twice the limit, so
+    /// that overload never blocks the release of an admitted set.
     fn admit(&self, creates: bool) -> Result<ConnectionId, NotSent> {
         let admission = &*self.admission;
         let connection = admission.connection.load(Ordering::Acquire);
@@ -213,14 +215,14 @@ impl Node {
             if self.queue.is_closed() {
                 return Err(NotSent::Closed);
             }
-            return Err(NotSent::Down(admission.trouble()));
+            return Err(NotSent::Down(admission.error()));
         }
         if admission.suspect.load(Ordering::Relaxed) {
             return Err(NotSent::Suspect);
         }
-        let most = if creates { admission.limits.backlog } else { 2 * admission.limits.backlog };
-        if admission.inside.0.fetch_add(1, Ordering::SeqCst) >= most {
-            admission.inside.0.fetch_sub(1, Ordering::SeqCst);
+        let limit = if creates { admission.limits.backlog } else { 2 * admission.limits.backlog };
+        if admission.open_calls.0.fetch_add(1, Ordering::SeqCst) >= limit {
+            admission.open_calls.0.fetch_sub(1, Ordering::SeqCst);
             return Err(NotSent::Backlog);
         }
         Ok(ConnectionId(connection))
@@ -235,14 +237,14 @@ impl Node {
         &self.admission.address
     }
 
-    /// Whether the node's task has ended, for good.
+    /// Whether the node's task has stopped accepting calls permanently.
     pub(crate) fn has_ended(&self) -> bool {
         self.queue.is_closed()
     }
 
     /// Whether every admitted call has been answered, and its cleanup, if any, passed to the [`CleanupChannel`].
     pub(crate) fn is_idle(&self) -> bool {
-        self.admission.inside.0.load(Ordering::SeqCst) == 0
+        self.admission.open_calls.0.load(Ordering::SeqCst) == 0
     }
 
     /// The node's name, which is the same for all clients; `None` before the first connection.
@@ -251,12 +253,12 @@ impl Node {
         (bits != 0).then(|| NodeName::from_bits(bits))
     }
 
-    /// Whether wake-ups of this node do not reach this client.
-    pub(crate) fn is_deaf(&self) -> bool {
-        self.admission.deaf.load(Ordering::Relaxed)
+    /// Whether wake-ups from this node cannot reach this client, so that its waiters must poll.
+    pub(crate) fn needs_polling(&self) -> bool {
+        self.admission.needs_polling.load(Ordering::Relaxed)
     }
 
-    /// Whether the node takes work now, as far as is known.
+    /// Whether the node has a connection and is not suspect.
     pub(crate) fn is_usable(&self) -> bool {
         self.admission.connection.load(Ordering::Relaxed) != 0
             && !self.admission.suspect.load(Ordering::Relaxed)
@@ -286,8 +288,8 @@ impl Admission {
         }
     }
 
-    fn trouble(&self) -> ServerMessage {
-        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn error(&self) -> ServerMessage {
+        self.error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn add_cleanup(&self, cleanup: Option<Cleanup>) {
@@ -309,13 +311,13 @@ impl Admission {
 }
 
 impl Inbox {
-    /// Starts admitting calls to a new connection, and returns its ID. `name` identifies the node to all clients, and
-    /// `deaf` means that it cannot wake this one.
-    pub(crate) fn open(&mut self, name: NodeName, deaf: bool) -> ConnectionId {
+    /// Starts admitting calls to a new connection, and returns its ID. `name` identifies the node
+    /// to all clients. `needs_polling` means that the connection receives no wake-ups.
+    pub(crate) fn open(&mut self, name: NodeName, needs_polling: bool) -> ConnectionId {
         self.connections += 1;
         let admission = &*self.admission;
         admission.name.store(name.to_bits(), Ordering::Relaxed);
-        admission.deaf.store(deaf, Ordering::Relaxed);
+        admission.needs_polling.store(needs_polling, Ordering::Relaxed);
         admission.suspect.store(false, Ordering::Relaxed);
         admission.connection.store(self.connections, Ordering::Release);
         admission.set_state(State::Up);
@@ -328,15 +330,15 @@ impl Inbox {
         self.admission.name.store(name.to_bits(), Ordering::Relaxed);
     }
 
-    /// Sets the node's vote eligibility.
     #[cfg(feature = "testing")]
     pub(crate) fn set_eligibility(&mut self, eligibility: Eligibility) {
         self.admission.node_table.set_eligibility(self.admission.id, eligibility);
     }
 
-    /// Records the round trip of a call.
+    /// Records a call's round-trip time in the node's estimate and in the metrics.
     pub(crate) fn note_round_trip(&mut self, round_trip: Duration, now: Instant) {
-        // One sample for each round trip, or a stall would count once for every request that it delayed.
+        // Take at most one sample per round trip. Otherwise a stall would count once for every
+        // request that it delayed.
         if now.before(round_trip) >= self.sampled {
             self.sampled = now;
             self.admission.node_table.note_round_trip(self.admission.id, round_trip);
@@ -352,23 +354,23 @@ impl Inbox {
 
     /// The connection has ended and the next one is being opened. New calls are admitted to that one, and wait in the
     /// inbox until [`Inbox::open`] or [`Inbox::close`].
-    pub(crate) fn reconnect(&mut self, trouble: ServerMessage) {
-        self.set_down(trouble, self.connections + 1);
+    pub(crate) fn reconnect(&mut self, error: ServerMessage) {
+        self.set_down(error, self.connections + 1);
     }
 
-    /// Stops admitting calls, because of this error.
-    pub(crate) fn close(&mut self, trouble: ServerMessage) {
-        // If calls were admitted to a connection that never came up, no later connection gets its number.
+    /// Stops admitting calls. Callers are given `error` as the reason.
+    pub(crate) fn close(&mut self, error: ServerMessage) {
+        // If calls were admitted to a connection that never came up, its ID must not be reused.
         self.connections = self.connections.max(self.admission.connection.load(Ordering::Relaxed));
-        self.set_down(trouble, 0);
+        self.set_down(error, 0);
     }
 
-    fn set_down(&mut self, trouble: ServerMessage, next: u64) {
+    fn set_down(&mut self, error: ServerMessage, next: u64) {
         let admission = &*self.admission;
-        *admission.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble.clone();
+        *admission.error.lock().unwrap_or_else(PoisonError::into_inner) = error.clone();
         admission.connection.store(next, Ordering::Release);
         admission.suspect.store(false, Ordering::Relaxed);
-        admission.set_state(State::Down(trouble));
+        admission.set_state(State::Down(error));
     }
 
     /// Marks the node as unresponsive, or as replying again.
@@ -424,16 +426,15 @@ impl Inbox {
 
     /// How many calls are queued or in flight.
     pub(crate) fn open_calls(&self) -> usize {
-        self.admission.inside.0.load(Ordering::Relaxed)
+        self.admission.open_calls.0.load(Ordering::Relaxed)
     }
 
-    /// Takes no new calls, and still serves the admitted ones.
+    /// Stops admitting calls. Those already admitted can still be received.
     pub(crate) fn shut(&mut self) {
         self.admission.connection.store(0, Ordering::Release);
         self.queue.close();
     }
 
-    /// The node's number.
     #[cfg(feature = "testing")]
     pub(crate) fn id(&self) -> NodeId {
         self.admission.id
@@ -465,12 +466,14 @@ impl Call {
         self.request().map(|request| &request.operation)
     }
 
-    /// Whether it may be resent in another form. Nothing that creates a key may follow its owner's release (rule 2).
+    /// Whether the call may be resent as a fallback command. A write that creates a key must not be
+    /// sent after its owner's release (rule 2).
     pub(crate) fn may_repeat(&self) -> bool {
         self.request().is_some_and(|request| !(request.operation.creates() && request.mailbox.is_over()))
     }
 
-    /// Whether it sets a TTL that its lease has since replaced, by a later extension, a release or a transfer.
+    /// Whether a later extension, release or transfer of the lease has made this call's TTL
+    /// obsolete.
     pub(crate) fn is_superseded(&self) -> bool {
         self.request().is_some_and(|request| {
             !request.operation.releases() && request.mailbox.has_superseded(request.call)
@@ -486,30 +489,32 @@ impl Call {
         }
     }
 
-    /// The hand-over that must follow this reply, if any, as a call on the same connection. It takes over the release's
-    /// cleanup, and its reply goes to no caller.
+    /// If a release found waiters, returns the hand-over call that must follow on the same
+    /// connection. That call inherits the release's cleanup, and its reply is discarded.
     pub(crate) fn next(&mut self, reply: &Reply, at: Instant) -> Option<Call> {
         let awaited = *reply == Reply::Awaited;
         let cleanup = self.request.as_mut().filter(|_| awaited)?.cleanup.take()?;
         let cleanup = cleanup.after(self.connection, reply, at)?;
-        self.admission.inside.0.fetch_add(1, Ordering::SeqCst);
-        let (operation, mailbox, call) = (cleanup.operation(), Mailbox::new(), CallId::default());
+        self.admission.open_calls.0.fetch_add(1, Ordering::SeqCst);
+        let operation = cleanup.operation();
+        let mailbox = Mailbox::new();
+        let call = CallId::default();
         let request = Some(Outgoing { operation, cleanup: Some(cleanup), mailbox, call });
         Some(Call { request, connection: self.connection, admission: self.admission.clone() })
     }
 
-    /// Answers that nothing was written, because the call's connection has ended or never came up.
+    /// Replies [`NotSent::Down`], because the call's connection has ended or never came up.
     pub(crate) fn refuse(self, at: Instant) {
-        let trouble = self.admission.trouble();
-        self.finish(Reply::NotSent(NotSent::Down(trouble)), at);
+        let error = self.admission.error();
+        self.finish(Reply::NotSent(NotSent::Down(error)), at);
     }
 
-    /// Answers the call.
+    /// Delivers the reply to the caller, and queues the cleanup if one is still needed.
     pub(crate) fn finish(mut self, reply: Reply, at: Instant) {
         self.answer(reply, at);
     }
 
-    /// Answers the call in place; afterwards [`Call::request`] is `None`.
+    /// Like [`Call::finish`], but by reference. Afterwards [`Call::request`] is `None`.
     pub(crate) fn answer(&mut self, reply: Reply, at: Instant) {
         let Some(request) = self.request.take() else { return };
         self.admission
@@ -519,7 +524,8 @@ impl Call {
         {
             self.admission.contended_keys.released(key, self.admission.id, as_hint(request.call, &reply));
         }
-        let (node, connection) = (self.admission.id, self.connection);
+        let node = self.admission.id;
+        let connection = self.connection;
         let eligibility = self.admission.node_table.eligibility(node, at);
         metrics::answered(&self.admission.address, request.operation.name(), &reply);
         request.mailbox.deliver(Answer {
@@ -531,8 +537,8 @@ impl Call {
             eligibility,
             read: at,
         });
-        // Last: the call counts until its cleanup is counted elsewhere.
-        self.admission.inside.0.fetch_sub(1, Ordering::SeqCst);
+        // Decrement last, so that the node does not appear idle before the cleanup is queued.
+        self.admission.open_calls.0.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Server {
     name: Arc<str>,
     clock: Clock,
     state: Mutex<ServerState>,
-    /// Changes whenever a fault is switched.
+    /// Notifies the connections whenever the faults change.
     changed: watch::Sender<u64>,
 }
 
@@ -43,7 +43,7 @@ struct ServerState {
     /// The connections of clients that listen for wake-ups.
     listeners: Vec<Listener>,
     /// Whether new connections get no wake-ups.
-    deaf: bool,
+    needs_polling: bool,
     /// A point in time, and the server's memory age at that time.
     memory: (Instant, Duration),
 }
@@ -89,7 +89,7 @@ impl Server {
         &self.name
     }
 
-    /// Runs a function on the server's data, with its current time.
+    /// Calls `access` with the server's data and its current time.
     pub(crate) fn with_store<T>(&self, access: impl FnOnce(&mut Store, Instant) -> T) -> T {
         access(&mut self.lock().store, self.clock.now())
     }
@@ -99,7 +99,7 @@ impl Server {
         self.lock().memory = (self.clock.now(), age);
     }
 
-    /// Deletes all data, and resets the memory age.
+    /// Deletes all data, and resets the time since the last data loss to zero.
     pub(crate) fn wipe(&self) {
         let mut state = self.lock();
         state.store.wipe();
@@ -109,7 +109,7 @@ impl Server {
         self.switch(|_| {});
     }
 
-    /// When the server's grants count, given its memory age.
+    /// The server's vote eligibility, given the time since it last lost data.
     fn eligibility(&self, delay: Option<RestartDelay>) -> Eligibility {
         let (at, age) = self.lock().memory;
         delay.map_or(Eligibility::COUNTS, |delay| {
@@ -157,19 +157,19 @@ impl Server {
     /// From now on this server can wake no waiter, as with an ACL that forbids publishing.
     pub(crate) fn forbid_wake_ups(&self) {
         let mut state = self.lock();
-        state.deaf = true;
+        state.needs_polling = true;
         state.store.set_may_publish(false);
     }
 
-    /// Subscribes a connection to wake-ups. Returns whether it will get none.
-    fn listen(&self, wakeups: &Arc<Wakeups>, node: NodeId) -> bool {
+    /// Subscribes a connection to wake-ups. Returns `true` if this server cannot publish them.
+    fn subscribe(&self, wakeups: &Arc<Wakeups>, node: NodeId) -> bool {
         let mut state = self.lock();
         state.store.subscribe(wakeups.client());
         state.listeners.push(Listener { wakeups: wakeups.clone(), node });
-        state.deaf
+        state.needs_polling
     }
 
-    fn listen_no_more(&self, wakeups: &Arc<Wakeups>) {
+    fn unsubscribe(&self, wakeups: &Arc<Wakeups>) {
         let mut state = self.lock();
         state.store.unsubscribe(wakeups.client());
         state.listeners.retain(|listener| !Arc::ptr_eq(&listener.wakeups, wakeups));
@@ -179,8 +179,8 @@ impl Server {
         self.lock().late.push(operation);
     }
 
-    /// Whether no call from a closed connection is still to be executed.
-    fn has_nothing_late(&self) -> bool {
+    /// Whether all calls from closed connections have been executed.
+    fn has_no_late_calls(&self) -> bool {
         self.lock().late.is_empty()
     }
 
@@ -190,10 +190,11 @@ impl Server {
 }
 
 impl ServerState {
-    /// Takes the published wake-ups, each with its subscriber. A server that loses replies loses these too.
+    /// Drains the published wake-ups, and pairs each with its subscriber. They are dropped while
+    /// the server loses replies.
     fn wake_ups(&mut self) -> Vec<(Listener, WakeUp)> {
-        let heard = !self.faults.loses_replies;
-        let wake_ups = self.store.take_wake_ups().into_iter().filter(|_| heard);
+        let is_delivered = !self.faults.loses_replies;
+        let wake_ups = self.store.take_wake_ups().into_iter().filter(|_| is_delivered);
         let listener = |wake_up: &WakeUp| {
             let listener = self.listeners.iter().find(|listener| listener.wakeups.client() == wake_up.client);
             listener.map(|Listener { wakeups, node }| Listener { wakeups: wakeups.clone(), node: *node })
@@ -273,16 +274,16 @@ struct Waiting {
 }
 
 impl Session<'_> {
-    /// Returns whether the client is gone.
+    /// Serves calls until the connection ends. Returns `true` if the client has shut down.
     async fn run(mut self, changed: &mut watch::Receiver<u64>, shutdown: &CancellationToken) -> bool {
-        let deaf = self.server.listen(self.wakeups, self.inbox.id());
+        let needs_polling = self.server.subscribe(self.wakeups, self.inbox.id());
         let name = NodeName::of(self.server.name().as_bytes());
-        let connection = self.inbox.open(name, deaf);
-        if self.server.has_nothing_late() {
+        let connection = self.inbox.open(name, needs_polling);
+        if self.server.has_no_late_calls() {
             self.inbox.tell_forgotten();
         }
         loop {
-            self.work();
+            self.execute_due();
             if self.server.faults().crashed {
                 self.end("connection reset");
                 self.inbox.tell_gone();
@@ -295,16 +296,19 @@ impl Session<'_> {
                 return false;
             }
             let now = self.clock.now();
-            let owed = self.waiting.front().map(|first| now.since(first.since));
-            if owed.is_some_and(|owed| owed >= self.timeouts().close_after()) {
+            let unanswered_for = self.waiting.front().map(|first| now.since(first.since));
+            if unanswered_for.is_some_and(|unanswered_for| unanswered_for >= self.timeouts().close_after()) {
                 self.end("no answer, connection given up");
                 return false;
             }
             let silent = !self.server.faults().is_reachable();
-            self.inbox
-                .set_suspect(silent && owed.is_some_and(|owed| owed >= self.timeouts().suspect_after()));
+            self.inbox.set_suspect(
+                silent
+                    && unanswered_for
+                        .is_some_and(|unanswered_for| unanswered_for >= self.timeouts().suspect_after()),
+            );
 
-            let wake = self.wake(now);
+            let next_deadline = self.next_deadline(now);
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {
@@ -312,7 +316,7 @@ impl Session<'_> {
                     while let Some(call) = self.inbox.call().await {
                         self.admit(call);
                     }
-                    self.work();
+                    self.execute_due();
                     self.end("client closed");
                     return true;
                 }
@@ -327,7 +331,7 @@ impl Session<'_> {
                     }
                 },
                 _ = changed.changed() => {}
-                () = self.clock.sleep_until(wake), if wake != Instant::FAR_FUTURE => {}
+                () = self.clock.sleep_until(next_deadline), if next_deadline != Instant::FAR_FUTURE => {}
             }
         }
     }
@@ -341,12 +345,13 @@ impl Session<'_> {
     }
 
     /// Executes and answers the calls that are due, in order.
-    fn work(&mut self) {
+    fn execute_due(&mut self) {
         let faults = self.server.faults();
         if faults.hung || faults.crashed {
             return;
         }
-        let (now, mut next) = (self.clock.now(), Vec::new());
+        let now = self.clock.now();
+        let mut next = Vec::new();
         // There are no probes here, so refresh the eligibility with every reply.
         self.inbox.set_eligibility(self.server.eligibility(self.delay));
         for waiting in self.waiting.iter_mut().filter(|waiting| !waiting.executed) {
@@ -365,12 +370,12 @@ impl Session<'_> {
         self.waiting.retain(|waiting| waiting.call.request().is_some());
         if !next.is_empty() {
             next.into_iter().for_each(|call| self.admit(call));
-            self.work();
+            self.execute_due();
         }
     }
 
-    /// The time of the next execution or silence timeout.
-    fn wake(&self, now: Instant) -> Instant {
+    /// When the next call is due, or the oldest unanswered call reaches a timeout.
+    fn next_deadline(&self, now: Instant) -> Instant {
         let Some(first) = self.waiting.front() else { return Instant::FAR_FUTURE };
         let delay = self.server.faults().delay;
         let execution =
@@ -384,15 +389,15 @@ impl Session<'_> {
     }
 
     /// Closes the connection. A hung server keeps the calls that it received, and executes them when it resumes.
-    fn end(&mut self, trouble: &str) {
-        self.server.listen_no_more(self.wakeups);
-        self.inbox.close(trouble.into());
+    fn end(&mut self, error: &str) {
+        self.server.unsubscribe(self.wakeups);
+        self.inbox.close(error.into());
         let hung = self.server.faults().hung;
         for waiting in self.waiting.drain(..) {
             if let (true, false, Some(request)) = (hung, waiting.executed, waiting.call.request()) {
                 self.server.execute_later(request.operation.clone());
             }
-            let reply = Reply::Unknown(Unknown::ConnectionLost(trouble.into()));
+            let reply = Reply::Unknown(Unknown::ConnectionLost(error.into()));
             waiting.call.finish(reply, self.clock.now());
         }
     }
@@ -410,10 +415,10 @@ mod tests {
         let clock = Clock::Tokio(tokio::time::Instant::now());
         let server = Server::new("n1", clock.clone());
         let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock, CleanupChannel::channel().0);
-        server.listen(&wakeups, NodeId::new(0));
+        server.subscribe(&wakeups, NodeId::new(0));
         assert_eq!(Arc::strong_count(&wakeups), 2);
 
-        server.listen_no_more(&wakeups);
+        server.unsubscribe(&wakeups);
 
         assert_eq!(Arc::strong_count(&wakeups), 1);
     }

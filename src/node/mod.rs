@@ -4,8 +4,8 @@
 //! owns the call until its reply arrives, so dropping a future changes nothing on the wire. The task talks to a real
 //! server (`redis`) or an in-memory one (`memory`); the layers above cannot tell which.
 //!
-//! Replies go to the caller's `Mailbox`. If the reply to a release does not settle its cleanup, the cleanup goes to the
-//! janitor, so no caller has to stay alive.
+//! Replies go to the caller's `Mailbox`. If a release may have failed, its cleanup goes to the
+//! janitor, so the caller need not stay alive to retry it.
 
 #[cfg(feature = "runtime")]
 mod address;

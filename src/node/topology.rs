@@ -9,13 +9,13 @@ use std::sync::Arc;
 const SENTINEL_PORT: u16 = 26379;
 const CLUSTER_PORT: u16 = 6379;
 
-/// The most seeds of an address, and the most addresses of one seed that are asked.
+/// The maximum number of seeds in an address, and of IP addresses queried per seed.
 pub(crate) const MAX_SEEDS: usize = 16;
 
 pub(super) const SENTINEL_FORM: &str = "write redis+sentinel://host1:26379,host2:26379/NAME, where NAME is the name \
                                         under which the Sentinels monitor the primary";
 
-/// How a node relates to replication. The default is a plain address without `confirm`.
+/// A node's replication settings. The default is a single server without `confirm`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Topology {
     /// How many replicas must acknowledge; `None` if the address does not say.
@@ -28,11 +28,11 @@ pub(crate) struct Topology {
 pub(crate) struct Discovery {
     /// `None` for a cluster.
     pub(crate) sentinel: Option<Sentinel>,
-    /// At least one.
+    /// Never empty.
     pub(crate) seeds: Vec<Endpoint>,
 }
 
-/// What Sentinels need to be asked.
+/// The group name and the credentials for querying Sentinels.
 #[derive(Default, PartialEq, Eq)]
 pub(crate) struct Sentinel {
     pub(crate) group: String,
@@ -54,7 +54,8 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// `None` unless `host` is a host name or an IP address. Servers supply these, too.
+    /// Returns `None` unless `host` is a valid host name or IP address. It may come from an
+    /// untrusted server.
     pub(crate) fn new(host: &str, port: u16) -> Option<Self> {
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         let is_name = (1..=253).contains(&host.len())
@@ -103,7 +104,7 @@ impl Topology {
 }
 
 impl Discovery {
-    /// Whether both certainly find the same primary.
+    /// Whether both have the same group name and share a seed, and so find the same primary.
     pub(crate) fn is_same_group(&self, other: &Self) -> bool {
         let [mine, theirs] =
             [self, other].map(|discovery| discovery.sentinel.as_ref().map(|sentinel| &sentinel.group));
@@ -111,7 +112,7 @@ impl Discovery {
     }
 }
 
-/// What the suffix of a scheme selects.
+/// The discovery mode, selected by the scheme's suffix.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
     Sentinel,
@@ -147,14 +148,14 @@ pub(super) struct Parser {
 }
 
 impl Parser {
-    /// For an address with discovery, from its first seed and its path.
+    /// Starts parsing a Sentinel or cluster address, given its first seed and its path.
     pub(super) fn with_discovery(mode: Mode, host: &str, port: u16, path: &str) -> Result<Self, String> {
         let seed = Endpoint::new(host, port).ok_or("the host or the port is not valid")?;
         let mut parser = Self { mode: Some(mode), seeds: vec![seed], ..Self::default() };
         let mut segments = path.split('/').filter(|segment| !segment.is_empty());
         if mode == Mode::Sentinel {
             let group = segments.next().ok_or(format!("the group's name is missing: {SENTINEL_FORM}"))?;
-            // The name is shown everywhere, and misplaced options may include a password.
+            // The name appears in logs and reports, and misplaced options may include a password.
             if group.contains(['&', '=']) {
                 return Err("the group's name must not contain & or =: start the options with ?".into());
             }
@@ -171,7 +172,7 @@ impl Parser {
         Ok(parser)
     }
 
-    /// Takes a query option. Returns `false` if it has nothing to do with groups.
+    /// Consumes a query option. Returns `false` if it is not a group option.
     pub(super) fn take_option(&mut self, name: &str, value: &str) -> Result<bool, String> {
         match (name.to_ascii_lowercase().replace('-', "_").as_str(), self.mode) {
             ("confirm", _) => {
@@ -220,7 +221,8 @@ impl Parser {
         }
         let is_sentinel = self.mode == Some(Mode::Sentinel);
         let discovery = Discovery { sentinel: is_sentinel.then_some(self.sentinel), seeds: self.seeds };
-        // Sentinel never stops a replaced primary, so it is unsafe without confirmation.
+        // Sentinel does not stop a replaced primary from accepting writes, so `confirm` defaults to
+        // 1.
         Ok(Topology {
             confirm: self.confirm.or(is_sentinel.then_some(1)),
             discovery: self.mode.map(|_| Arc::new(discovery)),

@@ -1,4 +1,4 @@
-//! Parses node addresses, and lists of them, as people write them.
+//! Parses node addresses, and lists of addresses, from user input.
 //!
 //! Errors never quote the input: once an address is malformed, any part of it may be a password.
 
@@ -9,7 +9,7 @@ use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 use super::topology::{Mode, Parser, SENTINEL_FORM, Topology};
 
-/// Why an address cannot be used. Holds no secret.
+/// Why an address cannot be used. Never contains a password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AddressError {
     /// It is not the URL of a server.
@@ -22,7 +22,8 @@ fn malformed(reason: impl Into<String>) -> AddressError {
     AddressError::Malformed { url: "***".into(), reason: reason.into() }
 }
 
-/// The most bytes of an address. That leaves room for a cloud provider's token as the password.
+/// The maximum length of an address, in bytes. It leaves room for a cloud provider's token as the
+/// password.
 const MAX_LENGTH: usize = 16 << 10;
 
 const EXPECTED: &str = "expected host:port or redis://[user:password@]host[:port][/database]";
@@ -34,7 +35,7 @@ const SEPARATORS: &str = "in a password, write a comma as %2C and a space as %20
 /// If a separator may have cut a password in two, returns the index of that address and the error.
 pub(crate) fn split_list(list: &str) -> Result<Vec<Cow<'_, str>>, (usize, AddressError)> {
     let list = trim(list);
-    // Only quotes around the whole list: in `"a","b"` they belong to the entries.
+    // Strip only quotes that enclose the whole list. In `"a","b"` they belong to the entries.
     let inner = unquote(list);
     let list = if list.chars().next().is_some_and(|quote| inner.contains(quote)) { list } else { inner };
     let inner = list.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
@@ -82,7 +83,7 @@ fn check_length(address: &str) -> Result<(), AddressError> {
     Ok(())
 }
 
-/// Takes the further seeds out of `//first,second/path`. Returns what is left, and those seeds.
+/// Splits `//first,second/path` into `//first/path` and the remaining seeds.
 fn split_seeds(after_scheme: &str) -> (String, Vec<&str>) {
     let start = after_scheme.rfind('@').map_or(after_scheme.len().min(2), |at| at + 1);
     let Some((before, rest)) = after_scheme.split_at_checked(start) else {
@@ -166,8 +167,9 @@ pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), Address
         url.set_path(parser.database.as_deref().unwrap_or_default());
     }
     let info = url.clone().into_connection_info().map_err(|error| {
-        // The description is fixed text; what follows it may quote the input.
-        let (text, kind) = (error.to_string(), format!("{:?}", error.kind()));
+        // Keep only the fixed description, because the details after it may quote the input.
+        let text = error.to_string();
+        let kind = format!("{:?}", error.kind());
         malformed(
             text.split_once(&kind)
                 .map_or(EXPECTED, |(description, _)| description.trim_end_matches([' ', '-'])),
@@ -211,7 +213,8 @@ fn scheme(address: &str) -> Option<(&str, &str)> {
     (is_scheme && rest.starts_with('/')).then_some((scheme, rest))
 }
 
-/// The URL for `host:port`. A lone word is refused: it may be a stray password, which must not reach a name server.
+/// Turns `host:port` into a URL. A bare word is rejected: it may be a stray password, which must
+/// not be sent to a DNS server.
 fn with_scheme(address: &str) -> Result<String, AddressError> {
     let server = address.split('?').next().unwrap_or_default();
     if address.contains('@') || server.contains('=') {
@@ -229,7 +232,7 @@ fn with_scheme(address: &str) -> Result<String, AddressError> {
     Ok(format!("redis://{address}"))
 }
 
-/// Names the mistakes that a URL parser would misread, or reject without a cause.
+/// Checks for common mistakes that the URL parser would misread, or reject without explanation.
 fn check_authority(after_scheme: &str) -> Result<(), AddressError> {
     let rest = after_scheme.strip_prefix("//").ok_or_else(|| malformed(EXPECTED))?;
     if rest.contains("://") {
@@ -264,8 +267,9 @@ fn check_authority(after_scheme: &str) -> Result<(), AddressError> {
 
 /// Whether a query option has no effect here.
 ///
-/// Options with which other clients choose the server, keys, credentials or encryption are refused. Ignoring them would
-/// separate this client's locks from theirs, and obeying them from those of running clients that ignore them.
+/// Returns an error for options that other libraries use to select the server, keys, credentials or
+/// encryption. Ignoring those would put this client's locks apart from such libraries' locks.
+/// Obeying them would put its locks apart from those of earlier releases, which ignore them.
 fn is_ignored(name: &str, value: &str, info: &ConnectionInfo) -> Result<bool, AddressError> {
     let is_socket = matches!(info.addr(), ConnectionAddr::Unix(_));
     let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
@@ -287,7 +291,7 @@ fn is_ignored(name: &str, value: &str, info: &ConnectionInfo) -> Result<bool, Ad
             Err(_) => malformed("write the database as /NUMBER after the port"),
         },
         "ssl" | "tls" | "usessl" | "usetls" | "secure" if is_on == is_tls => return Ok(false),
-        // Certificates are verified whatever these say.
+        // Certificates are verified regardless of these options.
         "sslcertreqs" | "sslcheckhostname" if is_tls => return Ok(true),
         _ if has(&["ssl", "tls", "secure", "cert", "scheme"]) => malformed(
             "the query does not configure TLS: use rediss:// for TLS and redis:// without, and give certificates in the \

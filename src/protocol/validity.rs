@@ -56,8 +56,8 @@ impl Ttl {
         Ok(checked)
     }
 
-    /// A TTL that no validity depends on, such as a reservation's. The duration is not validated, only rounded down to
-    /// whole milliseconds, with a minimum of 1 ms.
+    /// A TTL that is not checked against the drift allowance or a maximum. The duration is only rounded down to whole
+    /// milliseconds, with a minimum of 1 ms.
     pub fn unchecked(duration: Duration) -> Self {
         Self(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).clamp(1, (i64::MAX / 2) as u64))
     }

@@ -237,8 +237,8 @@ pub struct Drawing {
 impl Drawing {
     fn new(seed: u64, compares: bool) -> Self {
         let mut store = Store::default();
-        store.set_most_queued(MOST);
-        store.set_most_passed(MAX_SKIPPED_ENTRIES);
+        store.set_max_queued(MOST);
+        store.set_max_skipped(MAX_SKIPPED_ENTRIES);
         LISTENING.iter().for_each(|byte| store.subscribe(client(*byte)));
         let history = History { steps: Vec::new(), scripts: BTreeSet::new(), wake_ups: Vec::new() };
         Self {

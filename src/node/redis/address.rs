@@ -1,4 +1,4 @@
-//! The address of a server: parsed once, shown without secrets, compared with others.
+//! A Redis server's address: parsing, comparison, and display without credentials.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::node::topology::{Endpoint, Topology};
 pub(crate) use crate::node::url::AddressError;
 use crate::protocol::message::ServerMessage;
 
-/// What stands in place of a secret.
+/// The placeholder that replaces a password in output.
 const REDACTED: &str = "***";
 
 /// One server's address with its credentials, which never show in any output.
@@ -23,14 +23,15 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// Reads a URL, or `host:port`.
+    /// Parses a URL or `host:port`.
     pub(crate) fn parse(url: &str) -> Result<Self, AddressError> {
         let (info, topology) = crate::node::url::parse(url)?;
         let address = Self::new(info)?;
         Ok(Self { name: group_name(&address, &topology).unwrap_or(address.name), topology, ..address })
     }
 
-    /// Takes connection info made elsewhere, with TLS certificates for instance.
+    /// Validates connection settings that were built with the `redis` crate. They may include TLS
+    /// certificates.
     pub(crate) fn new(info: ConnectionInfo) -> Result<Self, AddressError> {
         let name = name(&info);
         if !info.addr().is_supported() {
@@ -39,7 +40,7 @@ impl Address {
         if info.redis_settings().db() < 0 {
             return Err(AddressError::Malformed { url: name, reason: "negative database number".into() });
         }
-        // A lock sends small packets, and must not wait until there are more.
+        // Requests are small and latency-sensitive, so disable Nagle's algorithm.
         let tcp = info.tcp_settings().clone().set_nodelay(true);
         let redis = info.redis_settings().clone().set_skip_set_lib_name();
         let info = info.set_tcp_settings(tcp).set_redis_settings(redis);
@@ -83,9 +84,11 @@ impl Address {
         &self.topology
     }
 
-    /// A server that discovery has named, with this address's name, credentials and TLS settings.
+    /// The address of a discovered server. It inherits this address's name, credentials and TLS
+    /// settings.
     pub(crate) fn at(&self, Endpoint { host, port }: &Endpoint) -> Self {
-        let (host, port) = (host.clone(), *port);
+        let host = host.clone();
+        let port = *port;
         let addr = match self.info.addr().clone() {
             ConnectionAddr::TcpTls { insecure, tls_params, .. } => {
                 ConnectionAddr::TcpTls { host, port, insecure, tls_params }
@@ -95,7 +98,7 @@ impl Address {
         Self { info: self.info.clone().set_addr(addr), ..self.clone() }
     }
 
-    /// The same server with only these credentials and no database, as a Sentinel needs it.
+    /// This address with the given credentials and no database, for connecting to a Sentinel.
     pub(crate) fn with_login(&self, user: Option<&str>, password: Option<&str>) -> Self {
         let anonymous = redis::RedisConnectionInfo::default().set_skip_set_lib_name();
         let address = Self { info: self.info.clone().set_redis_settings(anonymous), ..self.clone() };
@@ -105,7 +108,8 @@ impl Address {
         }
     }
 
-    /// Whether both lead to the same server, even with another database or user. Then they are not independent.
+    /// Whether both addresses name the same server, ignoring database and user. Such nodes would
+    /// not be independent.
     pub(crate) fn is_same_server(&self, other: &Address) -> bool {
         match (&self.topology.discovery, &other.topology.discovery) {
             (Some(mine), Some(theirs)) => return mine.is_same_group(theirs),
@@ -118,8 +122,8 @@ impl Address {
         }
     }
 
-    /// Whether nothing differs: neither the way to the server, nor the user or the password. Certificates cannot be
-    /// compared, so they may always differ.
+    /// Whether the server, transport, database, topology and credentials are all equal. Addresses
+    /// with certificates never are, because certificates cannot be compared.
     pub(crate) fn is_same(&self, other: &Address) -> bool {
         let [mine, theirs] = [&self.info, &other.info].map(ConnectionInfo::redis_settings);
         let has_certificates =
@@ -131,12 +135,11 @@ impl Address {
             && (mine.username(), mine.password()) == (theirs.username(), theirs.password())
     }
 
-    /// The number of the database.
     pub(crate) fn database(&self) -> i64 {
         self.info.redis_settings().db()
     }
 
-    /// The same address, spoken to with this protocol version.
+    /// The connection settings for this RESP version.
     pub(crate) fn with_protocol(&self, protocol: ProtocolVersion) -> ConnectionInfo {
         let redis = self.info.redis_settings().clone().set_protocol(protocol);
         self.info.clone().set_redis_settings(redis)
@@ -152,37 +155,35 @@ impl Address {
         self
     }
 
-    /// The user and the password.
+    /// The user name and the password, in that order.
     pub(crate) fn credentials(&self) -> (Option<&str>, Option<&str>) {
         (self.info.redis_settings().username(), self.info.redis_settings().password())
     }
 
-    /// Whether it is a plain TCP address: a hint for errors.
+    /// Whether the transport is TCP without TLS. Used to choose the hint in a connection error.
     pub(crate) fn is_plain_tcp(&self) -> bool {
         matches!(self.info.addr(), ConnectionAddr::Tcp(..))
     }
 
-    /// Whether it comes with a password.
     pub(crate) fn has_password(&self) -> bool {
         self.info.redis_settings().password().is_some()
     }
 
-    /// Whether its password is so long that no random value has it in it by chance.
+    /// Whether the password is too long to occur by chance in a random value, such as an owner.
     pub(crate) fn has_long_password(&self) -> bool {
         self.info.redis_settings().password().is_some_and(|password| password.len() >= 16)
     }
 
-    /// Whether it is an address with TLS: a hint for errors.
     pub(crate) fn is_tls(&self) -> bool {
         matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
     }
 
-    /// Whether it has TLS without certificate verification.
+    /// Whether the address uses TLS without verifying the server's certificate.
     pub(crate) fn is_insecure(&self) -> bool {
         matches!(self.info.addr(), ConnectionAddr::TcpTls { insecure: true, .. })
     }
 
-    /// Bytes of the server's without this node's password, if it is in them.
+    /// Masks every occurrence of this node's password in `bytes`. Returns `None` if there is none.
     pub(crate) fn redact_bytes(&self, bytes: &[u8]) -> Option<Vec<u8>> {
         let password =
             self.info.redis_settings().password().filter(|password| !password.is_empty())?.as_bytes();
@@ -196,8 +197,8 @@ impl Address {
         (rest.len() < bytes.len()).then(|| [redacted.as_slice(), rest].concat())
     }
 
-    /// A message of the server's or the network's without this node's password: a server that does not know HELLO
-    /// answers with its arguments.
+    /// Masks this node's password in an error message. A server that does not know `HELLO` echoes
+    /// the command's arguments, including the password.
     pub(crate) fn redact(&self, message: &str) -> ServerMessage {
         match self.info.redis_settings().password() {
             Some(password) if !password.is_empty() => message.replace(password, REDACTED).into(),
@@ -215,7 +216,7 @@ impl fmt::Debug for Address {
 fn name(info: &ConnectionInfo) -> String {
     let db = info.redis_settings().db();
     let db = if db == 0 { String::new() } else { format!("/{db}") };
-    // As in a URL: else the port of an IPv6 address looks like a part of it.
+    // Bracket an IPv6 address as in a URL, or the port would read as part of it.
     let host_of = |host: &str| if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     match info.addr() {
         ConnectionAddr::Tcp(host, port) => format!("{}:{port}{db}", host_of(host)),
@@ -225,10 +226,12 @@ fn name(info: &ConnectionInfo) -> String {
     }
 }
 
-/// The name of a node with discovery. It names the first seed, so it survives a failover.
+/// The display name of a Sentinel or cluster node. It is based on the first seed, so a failover
+/// does not change it.
 fn group_name(address: &Address, topology: &Topology) -> Option<Arc<str>> {
     let discovery = topology.discovery.as_ref()?;
-    let (seed, tls) = (discovery.seeds.first()?, if address.is_tls() { "+tls" } else { "" });
+    let seed = discovery.seeds.first()?;
+    let tls = if address.is_tls() { "+tls" } else { "" };
     let name = match (&discovery.sentinel, address.database()) {
         (Some(sentinel), 0) => format!("sentinel{tls}://{seed}/{}", sentinel.group),
         (Some(sentinel), db) => format!("sentinel{tls}://{seed}/{}/{db}", sentinel.group),
@@ -296,7 +299,7 @@ mod tests {
         }
     }
 
-    /// An empty password is no secret: what a server says is shown as it is.
+    /// An empty password must not match at every position of a server's message.
     #[test]
     fn an_empty_password_is_not_masked() {
         let info = address("redis://127.0.0.1:7000").info;
@@ -305,7 +308,7 @@ mod tests {
         assert_eq!((&*address.redact("ERR no"), address.redact_bytes(b"ERR no")), ("ERR no", None));
     }
 
-    /// Two addresses of one server are not two nodes, whatever the database, the user or the spelling of the case.
+    /// Addresses that differ only in database, user or letter case name the same server.
     #[test]
     fn same_server_is_recognised() {
         let one = address("redis://LOCALHOST:7000/1");

@@ -4,8 +4,8 @@
 //! | --- | --- |
 //! | [`address`], [`settings`] | where and how to connect |
 //! | [`connect`] | DNS, TCP and TLS, and the bounds on what a server may send |
-//! | [`handshake`], [`permissions`] | authentication, and what the server can do for this user |
-//! | [`command`], [`names`], [`server_error`], [`sanitize`] | encoding operations and decoding replies |
+//! | [`handshake`], [`permissions`], [`failure`] | authentication, and what the server can do for this user |
+//! | [`command`], [`names`], [`server_error`], [`sanitize`], [`redact`] | encoding operations and decoding replies |
 //! | [`pipeline`] | the requests in flight |
 //! | [`probe`], [`query`] | what the client asks a server about itself |
 //! | [`group`] | finding and confirming the primary of a replicated group |
@@ -14,6 +14,7 @@
 pub(crate) mod address;
 mod command;
 mod connect;
+mod failure;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod group;
@@ -23,6 +24,7 @@ mod permissions;
 mod pipeline;
 mod probe;
 mod query;
+mod redact;
 mod sanitize;
 mod server_error;
 mod session;
@@ -40,11 +42,11 @@ pub(crate) use self::command::batch::MAX_BATCH;
 #[cfg(feature = "testing")]
 use self::command::{Form, batch::Batch};
 pub(crate) use self::connect::diagnostic_connection;
+pub(crate) use self::failure::REJECTED;
 pub(crate) use self::group::discovery::resolve_primaries;
 pub(crate) use self::group::poll::ask_all;
 pub(crate) use self::group::seed::Asker;
 use self::handshake::Connector;
-pub(crate) use self::handshake::REJECTED;
 pub(crate) use self::permissions::permission_probes;
 pub(crate) use self::session::LINGER;
 use self::session::{Ended, History, Session};
@@ -60,10 +62,12 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
     let mut backoff = Reconnect::default();
     let mut connector = Connector::new(&settings);
     let mut history = History::new(&settings);
-    let (node, address) = (settings.node, settings.address.name());
+    let node = settings.node;
+    let address = settings.address.name();
     let (mut logged, mut last): (Option<ServerMessage>, Option<ServerMessage>) = (None, None);
-    let (mut attempt, mut pause) = (TokioInstant::now(), Duration::ZERO);
-    // Whether calls wait for the next connection, instead of being refused.
+    let mut attempt = TokioInstant::now();
+    let mut pause = Duration::ZERO;
+    // Whether new calls are queued for the next connection instead of being rejected.
     let mut calls_wait = false;
     loop {
         let connected = {
@@ -87,7 +91,8 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
         let (reason, failure) = match connected {
             Ok(link) => {
                 backoff.handle_connected();
-                (logged, last) = (None, None);
+                logged = None;
+                last = None;
                 match Session::new(&mut inbox, link, &mut history, &settings).run(&shutdown).await {
                     Ended::ClientGone => return,
                     Ended::Closed(reason) => {
@@ -95,7 +100,8 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                         (reason, Failure::Away)
                     }
                     Ended::Unconfirmed(_) => {
-                        (calls_wait, pause) = (true, Duration::ZERO);
+                        calls_wait = true;
+                        pause = Duration::ZERO;
                         continue;
                     }
                     Ended::GivenUp(reason) => (reason, Failure::Away),
@@ -109,8 +115,9 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                 (failed.reason, failed.failure)
             }
         };
-        // Logged once per outage, and again for another reason that lasts.
-        let (is_logged, is_new) = (logged.as_ref() == Some(&reason), last.as_ref() != Some(&reason));
+        // Log once per outage, and again if the error changes and persists.
+        let is_logged = logged.as_ref() == Some(&reason);
+        let is_new = last.as_ref() != Some(&reason);
         if backoff.handle_failure(failure, is_logged, is_new, settings.clock.now()) {
             tracing::warn!(%node, %address, trouble = %reason, "not connected, trying again");
             logged = Some(reason.clone());
@@ -127,7 +134,8 @@ async fn refuse_calls(inbox: &mut Inbox, settings: &Settings) {
     }
 }
 
-/// The words of the `EVAL` command for one operation, or for a batch of extensions. Tests replace the script's text.
+/// The arguments of the `EVAL` command for one operation, or for a batch of extensions. Tests
+/// substitute the script's text.
 #[cfg(feature = "testing")]
 pub(crate) fn script_command(operations: &[Operation]) -> Vec<Vec<u8>> {
     let mut command = redis::Cmd::new();
@@ -142,10 +150,10 @@ pub(crate) fn script_command(operations: &[Operation]) -> Vec<Vec<u8>> {
     words.collect()
 }
 
-/// What an answer to [`script_command`] means.
+/// Decodes the reply to a [`script_command`].
 #[cfg(feature = "testing")]
-pub(crate) fn script_reply(operation: &Operation, answer: redis::Value) -> Reply {
-    match server_error::read(Ok(answer)) {
+pub(crate) fn script_reply(operation: &Operation, reply: redis::Value) -> Reply {
+    match server_error::read(Ok(reply)) {
         Ok(Ok(value)) => command::decode(operation, Form::Text, &value),
         Ok(Err(error)) => command::decode_error(Form::Text, &error),
         Err(error) => Reply::Unknown(Unknown::ConnectionLost(error.to_string().into())),

@@ -1,6 +1,7 @@
-//! Commands outside the request pipeline, as the handshake and the probes send them.
+//! Sends commands outside the request pipeline, for the handshake and the probes.
 //!
-//! A future of this module queues its commands when it is first polled, so joined futures share one round trip, in order.
+//! These futures queue their commands on the first poll, so joined futures keep their order and
+//! share one round trip.
 
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
@@ -18,7 +19,7 @@ macro_rules! command {
 }
 pub(super) use command;
 
-/// Sends one command. The outer error is the connection's.
+/// Sends one command. The outer error is a connection failure, and the inner one an error reply.
 pub(super) async fn query(connection: &MultiplexedConnection, command: Cmd) -> RedisResult<Response> {
     connection.clone().send_packed_command(&command).await.map(Value::extract_error)
 }
@@ -49,13 +50,14 @@ pub(super) async fn query_some<const N: usize>(
     Ok(present.map(|is_present| is_present.then(|| responses.next()).flatten()))
 }
 
-/// A command that this user must not use, or that was renamed away, says nothing about the server's health.
+/// Whether an ACL forbids the command, or the server does not know it. Neither indicates an
+/// unhealthy server.
 pub(super) fn is_forbidden(error: &RedisError) -> bool {
     error.code() == Some("NOPERM") || is_unknown_command(error)
 }
 
-/// Whether a command is refused for good, by a server or a proxy. Each has its own words for that. A server that is not ready has
-/// another code.
+/// Whether a server or proxy refuses the command permanently. The wording varies, so any `ERR`
+/// counts. A server that is not ready yet uses other codes, such as `LOADING`.
 pub(super) fn is_withheld(error: &RedisError) -> bool {
     is_forbidden(error) || error.code() == Some("ERR")
 }

@@ -1,4 +1,4 @@
-//! An error that a server answered with, and what it is about. What follows from it for an operation is in [`super::command`].
+//! Classifies a server's error replies. [`super::command`] decides what they mean for an operation.
 
 use redis::{RedisError, RedisResult, Value};
 
@@ -6,9 +6,9 @@ use super::address::Address;
 use super::sanitize::shown;
 use crate::protocol::message::ServerMessage;
 
-/// What an error of a connection or of a server says, fit to be shown.
+/// Formats a connection or server error for display, sanitized and without the password.
 pub(super) fn describe(error: &RedisError, address: &Address) -> ServerMessage {
-    // Redacted first: shortening may cut through a long token.
+    // Redact first, because truncation could cut a long password so that it no longer matches.
     shown(
         &address.redact(
             &ServerError::of(error)
@@ -17,34 +17,36 @@ pub(super) fn describe(error: &RedisError, address: &Address) -> ServerMessage {
     )
 }
 
-/// An answer of the server, an error of the server, or the end of the connection.
-pub(super) fn read(answer: RedisResult<Value>) -> Result<Result<Value, ServerError>, RedisError> {
+/// Splits a result into a value, an error reply (inner error), or a connection failure (outer
+/// error).
+pub(super) fn read(reply: RedisResult<Value>) -> Result<Result<Value, ServerError>, RedisError> {
     // Most replies are scalars, which have no nested error to search for.
-    if matches!(answer, Ok(Value::Nil | Value::Int(_) | Value::Okay)) {
-        return answer.map(Ok);
+    if matches!(reply, Ok(Value::Nil | Value::Int(_) | Value::Okay)) {
+        return reply.map(Ok);
     }
-    let error = match answer.and_then(Value::extract_error) {
+    let error = match reply.and_then(Value::extract_error) {
         Ok(value) => return Ok(Ok(value)),
         Err(error) => error,
     };
     ServerError::of(&error).map(Err).ok_or(error)
 }
 
-/// An error that a server answered with.
+/// An error reply from a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ServerError {
     pub(super) code: String,
     pub(super) detail: String,
-    /// What may be shown of it, if that is not all.
+    /// The message to display, if it differs from the raw text.
     pub(super) shown: Option<ServerMessage>,
 }
 
 impl ServerError {
-    /// The error of a server, if it is one.
+    /// Returns `None` if `error` is not an error reply, such as an I/O error.
     pub(super) fn of(error: &RedisError) -> Option<Self> {
         let code = error.code()?.to_owned();
         let detail = error.detail().unwrap_or_default();
-        // A server quotes the start of an unknown command's arguments, which may be a part of the password.
+        // An "unknown command" error quotes the start of the arguments, which may include part of
+        // the password.
         let detail = match detail.split_once(", with args") {
             Some((command, _)) if command.contains("AUTH") || command.contains("HELLO") => command,
             _ => detail,
@@ -52,8 +54,8 @@ impl ServerError {
         Some(Self { code, detail: detail.to_owned(), shown: None })
     }
 
-    /// The same error, whose message does not show this node's password. Code and detail stay: what they mean must not depend
-    /// on the password.
+    /// Masks the node's password in the display message. `code` and `detail` are unchanged, so that
+    /// classification does not depend on the password.
     pub(super) fn without_password(self, address: &Address) -> Self {
         let is_cluster = address.topology().is_cluster();
         let shown =
@@ -61,12 +63,13 @@ impl ServerError {
         Self { shown, ..self }
     }
 
-    /// The error in one line of bounded length, whatever the server sent.
+    /// The sanitized message for display.
     pub(super) fn message(&self) -> ServerMessage {
         self.shown.clone().unwrap_or_else(|| shown(&self.text(false)))
     }
 
-    /// `is_cluster` says whether the node has a cluster address.
+    /// The error's text, with advice for cluster redirects. `is_cluster` says whether the node has
+    /// a cluster address.
     fn text(&self, is_cluster: bool) -> String {
         let separator = if self.detail.is_empty() { "" } else { " " };
         let cause = match self.code.as_str() {
@@ -79,22 +82,22 @@ impl ServerError {
         [self.code.as_str(), separator, self.detail.as_str(), cause].concat()
     }
 
-    /// Whether this command was refused before a script began, by the server, its access list, or something in between.
+    /// Whether the server, an ACL or a proxy rejected `command` before any script code ran.
     pub(super) fn refuses(&self, command: &str) -> bool {
         self.forbids(command) || (self.code == "ERR" && !self.is_from_inside())
     }
 
-    /// Whether this command is unknown or forbidden, and not only for the key, which may lie outside of the user's pattern.
+    /// Whether `command` itself is unknown or forbidden, as opposed to just its key.
     pub(super) fn lacks(&self, command: &str) -> bool {
         self.forbids(command) || (self.code == "ERR" && self.detail.starts_with("unknown command"))
     }
 
-    /// Whether this user must not use this command itself, whatever the key.
+    /// Whether an ACL forbids `command` for every key.
     pub(super) fn forbids(&self, command: &str) -> bool {
         self.code == "NOPERM" && self.detail.contains(&format!("'{}'", command.to_lowercase()))
     }
 
-    /// Whether it comes from inside a script, which may have written before.
+    /// Whether the error was raised inside a script, which may already have written something.
     pub(super) fn is_from_inside(&self) -> bool {
         let marks = [
             "script: ",
@@ -107,12 +110,14 @@ impl ServerError {
         marks.iter().any(|mark| self.detail.contains(mark))
     }
 
-    /// Whether a plain command found data of another type under its key. `DELEX` has its own words for that.
+    /// Whether a native command found a key of the wrong type. `DELEX` words this error
+    /// differently.
     pub(super) fn is_of_wrong_type(&self) -> bool {
         self.code == "WRONGTYPE" || (self.code == "ERR" && self.detail.contains("should be of string type"))
     }
 
-    /// Whether the server refused a command because of some of its keys: asked for each alone, it takes the others.
+    /// Whether the error may concern only some of the command's keys, so that retrying them
+    /// separately can succeed.
     pub(super) fn is_about_keys(&self) -> bool {
         ["CROSSSLOT", "NOPERM"].contains(&self.code.as_str())
     }
@@ -122,7 +127,7 @@ impl ServerError {
 mod tests {
     use super::*;
 
-    /// A script was refused before it began only if no error comes from inside it. Else it may have written.
+    /// A script that fails partway may have written, so its error must not count as a refusal.
     #[test]
     fn an_error_inside_a_script_is_not_a_refusal() {
         let refuses = |code: &str, detail: &str| {

@@ -1,4 +1,4 @@
-//! What a node's task is given when it starts.
+//! The configuration and shared state that a node's task starts with.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,36 +13,39 @@ use crate::protocol::restart::RestartDelay;
 use crate::protocol::timeout::Timeouts;
 use crate::registry::{ListsInUse, NodeTable, Wakeups};
 
-/// The settings of one node.
+/// The settings of one node, and its handles to client-wide state.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) node: NodeId,
     pub(crate) clock: Clock,
     pub(crate) address: Address,
-    /// For resolving, connecting and the handshake together, if the user has fixed it.
+    /// The total time for DNS, connecting and the handshake, if the user has set one.
     pub(crate) connect_timeout: Option<Duration>,
     pub(crate) timeouts: Timeouts,
     pub(crate) connection: ConnectionOptions,
-    /// Most open calls. The connection's buffer must hold more, so that no call waits for room.
+    /// The limit on open calls. The connection's buffer must be larger, so that sending never
+    /// blocks.
     pub(crate) backlog: usize,
     /// The client's name, as `CLIENT LIST` shows it.
     pub(crate) client_name: String,
-    /// The prefix of every name on the server.
+    /// The prefix of all keys and channels.
     pub(crate) prefix: Arc<[u8]>,
-    /// The waiters to wake.
+    /// Routes wake-up messages to this client's waiters.
     pub(crate) wakeups: Arc<Wakeups>,
-    /// Whether the client uses queues. If not, the node needs neither a name nor a channel.
+    /// Whether the client uses wait queues. Otherwise it needs neither the node's name nor a
+    /// wake-up channel.
     pub(crate) in_queue: bool,
-    /// How old the node's memory must be.
+    /// How long a node must have kept its data before it may vote.
     pub(crate) delay: Option<RestartDelay>,
-    /// The client's nodes, this one among them.
+    /// The shared state of all the client's nodes.
     pub(crate) node_table: Arc<NodeTable>,
-    /// The lists of nodes that clients use.
+    /// Collects the node lists that other clients have recorded, to detect mismatches.
     pub(crate) lists_in_use: Arc<ListsInUse>,
 }
 
 impl Settings {
-    /// The prefix of the marker, if the client needs one: to rank the nodes, to date their data, or to follow a group.
+    /// The marker's prefix, or `None` if the client needs no marker. Wait queues, the restart delay
+    /// and groups each need one.
     pub(super) fn marker_prefix(&self) -> Option<&Arc<[u8]>> {
         (self.in_queue || self.delay.is_some() || self.address.topology().is_group()).then_some(&self.prefix)
     }
@@ -57,7 +60,7 @@ impl Settings {
         self.connect_timeout.unwrap_or_else(|| self.timeouts().close_after().min(Duration::from_secs(2)))
     }
 
-    /// The address with the credentials that are valid now.
+    /// The address with fresh credentials from the credentials provider, if there is one.
     pub(super) fn current_address(&self) -> impl Future<Output = Result<Address, ServerMessage>> + use<> {
         let address = self.address.clone();
         let fetch = self.connection.credentials.as_ref().map(|provider| (provider.0)(address.name()));

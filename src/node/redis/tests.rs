@@ -1,4 +1,4 @@
-//! What a client asks a server about itself, with the answers in the test's hand.
+//! Tests of the probe and permission commands against a scripted server.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,7 +12,8 @@ use super::probe::marker;
 use super::probe::reading::{self, MarkerValue, Plan, Probe};
 use crate::clock::Clock;
 
-/// The first command in these bytes, in words, and its length. Its arguments have no line ends.
+/// Parses the first command in `input`. Returns its arguments joined by spaces, and its length in
+/// bytes. Arguments must not contain line breaks.
 fn command(input: &str) -> Option<(String, usize)> {
     let count: usize = input.lines().next()?.strip_prefix('*')?.parse().ok()?;
     let lines: Vec<_> = input.split_inclusive("\r\n").take(1 + 2 * count).collect();
@@ -23,36 +24,36 @@ fn command(input: &str) -> Option<(String, usize)> {
 }
 
 /// Answers each command on this connection, until it ends.
-pub(super) async fn serve(mut stream: DuplexStream, mut answer: impl FnMut(&str) -> String) {
+pub(super) async fn serve(mut stream: DuplexStream, mut reply: impl FnMut(&str) -> String) {
     let mut input = Vec::new();
     while stream.read_buf(&mut input).await.is_ok_and(|count| count > 0) {
         while let Some((command, length)) = command(&String::from_utf8_lossy(&input)) {
             input.drain(..length);
-            stream.write_all(answer(&command).as_bytes()).await.unwrap();
+            stream.write_all(reply(&command).as_bytes()).await.unwrap();
         }
     }
 }
 
-/// A connection to a server that answers so, and the commands that came.
+/// Connects to a scripted server. Also returns a log of the commands that it receives.
 async fn connected(
-    answer: impl Fn(&str) -> &'static str + Send + 'static,
+    reply: impl Fn(&str) -> &'static str + Send + 'static,
 ) -> (MultiplexedConnection, Arc<Mutex<Vec<String>>>) {
     let (here, there) = tokio::io::duplex(64 * 1024);
-    let came = Arc::<Mutex<Vec<String>>>::default();
-    let note = came.clone();
+    let received = Arc::<Mutex<Vec<String>>>::default();
+    let log = received.clone();
     tokio::spawn(serve(there, move |command| {
-        note.lock().unwrap().push(command.to_owned());
-        format!("{}\r\n", answer(command))
+        log.lock().unwrap().push(command.to_owned());
+        format!("{}\r\n", reply(command))
     }));
     let info = RedisConnectionInfo::default().set_skip_set_lib_name();
     let connected = MultiplexedConnection::new_with_config(&info, here, AsyncConnectionConfig::new()).await;
     let (connection, driver) = connected.unwrap();
     tokio::spawn(driver);
-    (connection, came)
+    (connection, received)
 }
 
-async fn mark(answer: fn(&str) -> &'static str, replaces: Option<&str>) -> (Probe, Vec<String>) {
-    let (connection, came) = connected(answer).await;
+async fn mark(reply: fn(&str) -> &'static str, replaces: Option<&str>) -> (Probe, Vec<String>) {
+    let (connection, received) = connected(reply).await;
     let clock = Clock::Tokio(tokio::time::Instant::now());
     let plan = Plan {
         prefix: Some(Arc::default()),
@@ -60,27 +61,28 @@ async fn mark(answer: fn(&str) -> &'static str, replaces: Option<&str>) -> (Prob
         ..Plan::default()
     };
     let probe = marker::set(&connection, &clock, &plan, std::time::Duration::from_secs(2)).await.unwrap();
-    let came = came.lock().unwrap().clone();
-    (probe, came)
+    let received = received.lock().unwrap().clone();
+    (probe, received)
 }
 
-/// A marker is as old as the node's memory, on the node's clock. One in place of another is dated a little ahead, so that
-/// no client replaces it once more.
+/// A marker is dated, by the server's clock, to when the node last lost data. A replacement is
+/// dated slightly later, so that other clients do not replace it again.
 #[tokio::test]
 async fn a_marker_is_dated_to_the_start_of_the_nodes_data() {
-    let answer = |command: &str| match command {
+    let reply = |command: &str| match command {
         "TIME" => "*2\r\n$2\r\n10\r\n$1\r\n5",
         "GET redquorum:node" => "$3\r\na:1",
         _ => "+OK",
     };
     for (replaces, date) in [(None, ":8000005 NX"), (Some("old"), ":8200005")] {
-        let (probe, came) = mark(answer, replaces).await;
-        assert!(came[1].ends_with(date), "{came:?}");
+        let (probe, received) = mark(reply, replaces).await;
+        assert!(received[1].ends_with(date), "{received:?}");
         assert_eq!(probe.marker, MarkerValue::Found(b"a:1"[..].into()));
     }
 }
 
-/// If the server refuses a marker, the one that it has counts. If it tells no time, nothing is known of a marker.
+/// If the write is refused, the existing marker is used. If `TIME` is refused, the marker stays
+/// unread.
 #[tokio::test]
 async fn a_refused_marker_write_keeps_the_existing_marker() {
     let (probe, _) = mark(|_| "-NOPERM no", None).await;
@@ -97,7 +99,7 @@ async fn a_refused_marker_write_keeps_the_existing_marker() {
     );
 }
 
-/// A refused deletion of a marker is no error. The end of the connection is.
+/// An error reply only returns `false`; a broken connection is an error.
 #[tokio::test]
 async fn a_refused_marker_deletion_is_not_an_error() {
     let (full, _) = connected(|_| "-OOM no").await;
@@ -107,7 +109,8 @@ async fn a_refused_marker_deletion_is_not_an_error() {
     marker::delete(&ended, b"", b"a:1", None).await.unwrap_err();
 }
 
-/// What replaces scripts is found out by asking, whatever the version says.
+/// If scripts are forbidden, native commands are detected by trying them, regardless of the
+/// version.
 #[tokio::test]
 async fn native_commands_are_detected_by_probing() {
     let (connection, _) = connected(|command| match command.split(' ').next().unwrap() {
@@ -127,19 +130,20 @@ async fn native_commands_are_detected_by_probing() {
     assert_eq!(capabilities.delete, Some(NativeDelete::Delifeq));
 }
 
-/// A lock needs no answer to what a probe asks beside the marker. So a server or proxy may refuse these questions in its own
-/// words. A server that is not ready refuses everything.
+/// Locking works without `INFO`, `TIME` and `CONFIG`, so any `ERR` reply to them is tolerated.
+/// `LOADING` still fails the probe.
 #[tokio::test]
 async fn optional_probe_commands_may_fail_with_any_error() {
-    let answer = |command: &str| match command.split(' ').next() {
+    let reply = |command: &str| match command.split(' ').next() {
         Some("INFO") => "-ERR Command is not available: 'INFO'",
         Some("TIME") => "-ERR command not allowed",
         Some("CONFIG") => "-ERR Unsupported CONFIG parameter: *appendfsync*",
         _ => "$-1",
     };
-    let (prefix, clock) = (Some(Arc::default()), Clock::Tokio(tokio::time::Instant::now()));
+    let prefix = Some(Arc::default());
+    let clock = Clock::Tokio(tokio::time::Instant::now());
     let plan = Plan { prefix, whole: true, ..Plan::default() };
-    let (connection, _) = connected(answer).await;
+    let (connection, _) = connected(reply).await;
     let probe = reading::read(&connection, &clock, &plan).await.unwrap();
     assert_eq!((probe.marker, probe.forbidden), (MarkerValue::Absent, vec!["INFO", "TIME", "CONFIG"]));
 

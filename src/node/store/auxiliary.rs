@@ -1,4 +1,4 @@
-//! Records, revocation, probes and scans.
+//! The model of the auxiliary operations: records, revocation, existence checks and scans.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +71,8 @@ impl Store {
 
     fn revoke(&mut self, key: &Key, value: &[u8], now: Instant) -> Reply {
         let Some(entry) = self.live(key, now) else { return Reply::Absent };
-        let (held, tombstone) = (entry.holder(), [TOMBSTONE, value].concat());
+        let held = entry.holder();
+        let tombstone = [TOMBSTONE, value].concat();
         match entry.remaining(now) {
             Some(remaining) if [value, &tombstone].map(HolderValue::read).contains(&held) => {
                 entry.value = StoredValue::Foreign(tombstone.into());
@@ -93,7 +94,7 @@ impl Store {
 
 /// Whether a name matches a pattern with the wildcards `*` and `?`.
 fn matches(pattern: &[u8], name: &[u8]) -> bool {
-    // Whether the pattern so far matches each prefix of the name, by its length.
+    // `matched[n]` is whether the pattern so far matches the first `n` bytes of the name.
     let mut matched: Vec<_> = (0..=name.len()).map(|length| length == 0).collect();
     for symbol in pattern {
         if *symbol == b'*' {

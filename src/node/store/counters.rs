@@ -1,4 +1,4 @@
-//! The fencing counters of one server, as the scripts keep them beside the keys.
+//! The model of one server's fencing counters.
 
 use super::{Store, StoredValue, millis};
 use crate::protocol::fencing::{Carry, Counter, Fence, FencingToken, Retention};
@@ -29,7 +29,13 @@ impl Store {
 
     /// The `ZADD` of a fenced set, which runs even if the set was refused. Returns the reply for a granted set, or
     /// `None` if a claim must follow.
-    pub fn meet(&mut self, key: &Key, candidate: u64, retention: Retention, now: Instant) -> Option<Reply> {
+    pub fn offer_candidate(
+        &mut self,
+        key: &Key,
+        candidate: u64,
+        retention: Retention,
+        now: Instant,
+    ) -> Option<Reply> {
         let (met, taken) =
             Counter::after_fenced_set(self.counter(key, now), candidate, retention, micros(now));
         self.counters.insert(key.clone(), met);
@@ -96,14 +102,17 @@ mod tests {
     fn claim(store: &mut Store, who: u8, candidate: u64, now: Instant) -> Reply {
         let retention = Retention::new(Duration::from_secs(3_600));
         let fence = Some(Fence::Advance { candidate, retention });
-        let (key, owner, ttl) = (Key::new(*b"k"), Owner::from_bytes([who; 16]), Ttl::unchecked(TTL));
+        let key = Key::new(*b"k");
+        let owner = Owner::from_bytes([who; 16]);
+        let ttl = Ttl::unchecked(TTL);
         store.execute(&Operation::Claim { key, owner, ttl, fence }, now)
     }
 
     /// A counter outlives its lock, and rises with each claim.
     #[test]
     fn counters_rise_from_owner_to_owner() {
-        let (mut store, key) = (Store::default(), Key::new(*b"k"));
+        let mut store = Store::default();
+        let key = Key::new(*b"k");
         assert_eq!(claim(&mut store, 1, 100, at(0)), Reply::Fenced(FencingToken::new(100)));
         assert_eq!(claim(&mut store, 1, 90, at(1)), Reply::Fenced(FencingToken::new(101)));
         assert!(matches!(claim(&mut store, 2, 900, at(1)), Reply::Held(_)), "a refusal leaves it alone");
@@ -118,17 +127,19 @@ mod tests {
     /// A counter is gone after its retention, and only then.
     #[test]
     fn counters_expire() {
-        let (mut store, key) = (Store::default(), Key::new(*b"k"));
+        let mut store = Store::default();
+        let key = Key::new(*b"k");
         claim(&mut store, 1, 100, at(0));
-        let life = Retention::new(Duration::from_secs(3_600)).given_millis();
-        assert!(store.counter(&key, at(life)).is_some());
-        assert_eq!(store.counter(&key, at(life + 1)), None);
+        let ttl = Retention::new(Duration::from_secs(3_600)).given_millis();
+        assert!(store.counter(&key, at(ttl)).is_some());
+        assert_eq!(store.counter(&key, at(ttl + 1)), None);
     }
 
     /// A raise changes the counter only if the key has this owner.
     #[test]
     fn only_the_lock_owner_can_raise_the_counter() {
-        let (mut store, key) = (Store::default(), Key::new(*b"k"));
+        let mut store = Store::default();
+        let key = Key::new(*b"k");
         claim(&mut store, 1, 100, at(0));
         let raise = |who, token| Operation::Raise {
             key: key.clone(),

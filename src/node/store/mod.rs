@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::queue::{Ask, WaitQueue};
+use self::queue::{PollRequest, WaitQueue};
 use crate::protocol::fencing::{Carry, Counter, Fence};
 use crate::protocol::message::{ClientId, Found, Holder, HolderValue, Key, Operation, Owner, READERS, Reply};
 use crate::protocol::primitives::slots::Semaphore;
@@ -28,13 +28,13 @@ pub struct Store {
     entries: BTreeMap<Key, Stored>,
     queues: BTreeMap<Key, WaitQueue>,
     counters: BTreeMap<Key, Counter>,
-    /// Each record, with the last millisecond of its lifetime.
+    /// Each record's value, and its expiry time in milliseconds.
     records: BTreeMap<Key, (Arc<[u8]>, u64)>,
     /// The clients that are subscribed to wake-ups, with their number of connections.
     subscribers: BTreeMap<ClientId, usize>,
     may_publish: bool,
-    most_queued: u64,
-    most_passed: u64,
+    max_queued: u64,
+    max_skipped: u64,
     wake_ups: Vec<WakeUp>,
 }
 
@@ -47,8 +47,8 @@ impl Default for Store {
             records: BTreeMap::new(),
             subscribers: BTreeMap::new(),
             may_publish: true,
-            most_queued: MAX_QUEUED_WAITERS,
-            most_passed: MAX_SKIPPED_ENTRIES,
+            max_queued: MAX_QUEUED_WAITERS,
+            max_skipped: MAX_SKIPPED_ENTRIES,
             wake_ups: Vec::new(),
         }
     }
@@ -57,7 +57,7 @@ impl Default for Store {
 #[derive(Clone, Debug)]
 struct Stored {
     value: StoredValue,
-    /// The last millisecond of the key's lifetime; `None` if it never expires.
+    /// The expiry time in milliseconds, inclusive; `None` if the key never expires.
     expires: Option<u64>,
 }
 
@@ -76,7 +76,7 @@ impl Store {
             Operation::Set { key, owner, ttl } => self.set(key, *owner, *ttl, now),
             Operation::SetFenced { key, owner, ttl, candidate, retention } => {
                 let reply = self.set(key, *owner, *ttl, now);
-                let follows = self.meet(key, *candidate, *retention, now);
+                let follows = self.offer_candidate(key, *candidate, *retention, now);
                 match reply {
                     Reply::Granted => follows.unwrap_or_else(|| {
                         let fence = Fence::Advance { candidate: *candidate, retention: *retention };
@@ -100,12 +100,20 @@ impl Store {
                 self.hand_over(key, (*owner, *client), *hand_over, now)
             }
             Operation::Queue { key, owner, client, polls, rename_from, score, hand_over } => {
-                let (owner, client, hand_over) = (*owner, *client, *hand_over);
-                let ask =
-                    Ask { owner, client, polls: *polls, earlier: *rename_from, score: *score, hand_over };
+                let owner = *owner;
+                let client = *client;
+                let hand_over = *hand_over;
+                let request = PollRequest {
+                    owner,
+                    client,
+                    polls: *polls,
+                    earlier: *rename_from,
+                    score: *score,
+                    hand_over,
+                };
                 match Semaphore::of_waiter(key, owner) {
-                    Some(semaphore) => self.semaphore_queue(&semaphore, &ask, now),
-                    None => self.queue(key, &ask, now),
+                    Some(semaphore) => self.semaphore_queue(&semaphore, &request, now),
+                    None => self.queue(key, &request, now),
                 }
             }
             Operation::Reader { key, owner, action } => self.reader(key, *owner, action, now),
@@ -132,7 +140,7 @@ impl Store {
     fn claim(&mut self, key: &Key, owner: Owner, ttl: Ttl, now: Instant) -> Reply {
         match self.live(key, now) {
             Some(entry) if entry.value == StoredValue::Owner(owner) => {
-                entry.lengthen(ttl, now);
+                entry.extend_ttl(ttl, now);
                 Reply::Granted
             }
             Some(entry) => Reply::Held(Holder { value: entry.holder(), remaining: entry.remaining(now) }),
@@ -146,7 +154,7 @@ impl Store {
     fn extend(&mut self, key: &Key, owner: Owner, ttl: Ttl, carry: Option<Carry>, now: Instant) -> Reply {
         match self.live(key, now) {
             Some(entry) if entry.value == StoredValue::Owner(owner) => {
-                entry.lengthen(ttl, now);
+                entry.extend_ttl(ttl, now);
                 if let Some(carry) = carry {
                     self.carry(key, carry, now);
                 }
@@ -244,8 +252,8 @@ impl Stored {
         self.expires.map(|expires| Duration::from_millis(expires.saturating_sub(millis(now))))
     }
 
-    /// Extends the TTL, but never shortens it. A key without one (after `PERSIST`) gets one.
-    fn lengthen(&mut self, ttl: Ttl, now: Instant) {
+    /// Extends the TTL, but never shortens it. A key without a TTL (after `PERSIST`) is given one.
+    fn extend_ttl(&mut self, ttl: Ttl, now: Instant) {
         let until = millis(now.after(ttl.duration()));
         self.expires = Some(self.expires.map_or(until, |expires| expires.max(until)));
     }
@@ -263,7 +271,9 @@ mod tests {
     /// A key exists during the millisecond of its expiry, and is gone in the next.
     #[test]
     fn keys_expire_in_whole_milliseconds() {
-        let (key, mine, other) = (Key::new(*b"k"), Owner::from_bytes([1; 16]), Owner::from_bytes([2; 16]));
+        let key = Key::new(*b"k");
+        let mine = Owner::from_bytes([1; 16]);
+        let other = Owner::from_bytes([2; 16]);
         let mut store = Store::default();
         let set = |owner| Operation::Set { key: key.clone(), owner, ttl: ttl(10) };
 
@@ -285,7 +295,8 @@ mod tests {
     /// Rule 7: an extension lengthens and never shortens; a claim by the same owner does too.
     #[test]
     fn extending_never_shortens_the_ttl() {
-        let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([1; 16]));
+        let key = Key::new(*b"k");
+        let owner = Owner::from_bytes([1; 16]);
         let mut store = Store::default();
         store.execute(&Operation::Set { key: key.clone(), owner, ttl: ttl(1_000) }, at(0));
 
@@ -298,7 +309,8 @@ mod tests {
     /// Foreign data of any kind counts as held and is never touched.
     #[test]
     fn foreign_data_counts_as_held_and_is_not_modified() {
-        let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([1; 16]));
+        let key = Key::new(*b"k");
+        let owner = Owner::from_bytes([1; 16]);
         let mut store = Store::default();
         store.put_foreign(&key, b"cache", None, at(0));
         let operations = [

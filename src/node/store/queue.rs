@@ -10,7 +10,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{QUEUE_TTL, SILENT_AFTER};
 
-/// One owner in the queue, and its client.
+/// A queue entry: the waiter's owner and client ID.
 type Member = (Owner, ClientId);
 
 /// A wake-up that a hand-over published.
@@ -24,7 +24,7 @@ pub struct WakeUp {
     pub key: Key,
 }
 
-/// A snapshot of one key's queue. Times are in whole milliseconds, and an expiry is the last millisecond of a lifetime.
+/// A snapshot of one key's queue. Times are in milliseconds, and expiry times are inclusive.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QueueRecord {
     /// The waiters and their scores, in order.
@@ -46,38 +46,38 @@ pub struct QueueRecord {
 pub(super) struct WaitQueue {
     scores: BTreeMap<Member, u64>,
     order: BTreeSet<(u64, Member)>,
-    /// The last millisecond of the sorted set.
+    /// The sorted set's expiry time, in milliseconds.
     expires: u64,
-    lives: BTreeMap<ClientId, Poll>,
+    last_polls: BTreeMap<ClientId, Poll>,
     /// The recipient of the last hand-over, until it releases.
     last: Option<Member>,
-    /// For a semaphore, by slot.
+    /// A semaphore's outstanding offers, by slot.
     offers: BTreeMap<u8, turns::Offer>,
-    /// The last millisecond of the hash.
-    lives_expire: u64,
+    /// The hash's expiry time, in milliseconds.
+    polls_expire: u64,
 }
 
 /// The last poll of a client that has entries in the queue.
 #[derive(Clone, Copy, Debug)]
 struct Poll {
-    /// `None` while the client counts as unresponsive.
+    /// The time of the poll; `None` while the client counts as unresponsive.
     at: Option<u64>,
     polls: bool,
     entries: u64,
 }
 
-/// Who gets a free key.
+/// The outcome of handing over a free key.
 enum Turn {
-    /// The waiter that is polling.
+    /// The polling waiter is first, and gets the key.
     Asking,
-    /// The first live waiter, or nobody if none can be woken.
+    /// The first live waiter got the key, or there is none that can be woken.
     Settled,
-    /// Nobody yet, because there are more dead entries than one poll may skip.
+    /// Undecided, because the queue has more dead entries than one call may skip.
     Unfinished,
 }
 
 /// The arguments of a [`crate::protocol::message::Operation::Queue`].
-pub(super) struct Ask {
+pub(super) struct PollRequest {
     pub(super) owner: Owner,
     pub(super) client: ClientId,
     pub(super) polls: bool,
@@ -92,8 +92,8 @@ impl WaitQueue {
             self.scores.clear();
             self.order.clear();
         }
-        if now > self.lives_expire {
-            self.lives.clear();
+        if now > self.polls_expire {
+            self.last_polls.clear();
             self.offers.clear();
             self.last = None;
         }
@@ -110,33 +110,35 @@ impl WaitQueue {
         Some(score)
     }
 
-    /// Records that `member` has the reservation. Also removes the entry of its earlier owner, which may have claimed
-    /// the key while still queued.
-    fn vote(&mut self, member: Member, earlier: Option<Owner>, at: u64, polls: bool) {
+    /// Records that the key is reserved for `member`, and dequeues it. Also dequeues the waiter's
+    /// previous owner, which may have claimed the key while still queued.
+    fn record_reservation(&mut self, member: Member, earlier: Option<Owner>, at: u64, polls: bool) {
         let (_, client) = member;
         let earlier = earlier.filter(|earlier| *earlier != member.0).map(|earlier| (earlier, client));
-        let gone =
+        let removed =
             [Some(member), earlier].into_iter().flatten().filter_map(|member| self.remove(member)).count();
-        if let Some(poll) = self.lives.get_mut(&client) {
-            (poll.at, poll.polls) = (Some(at), polls);
+        if let Some(poll) = self.last_polls.get_mut(&client) {
+            poll.at = Some(at);
+            poll.polls = polls;
         }
-        self.leave(client, gone as u64);
+        self.leave(client, removed as u64);
         self.last = Some(member);
     }
 
     /// Subtracts `count` entries of a client, and forgets the client once it has none.
     fn leave(&mut self, client: ClientId, count: u64) {
-        if let Some(poll) = self.lives.get_mut(&client) {
+        if let Some(poll) = self.last_polls.get_mut(&client) {
             poll.entries = poll.entries.saturating_sub(count);
             if poll.entries == 0 {
-                self.lives.remove(&client);
+                self.last_polls.remove(&client);
             }
         }
     }
 
-    /// The client is unresponsive, and this many of its entries were dropped. It may return while the others are still queued.
+    /// Marks a client as unresponsive, and subtracts `count` dropped entries. Its other entries
+    /// stay valid if it polls again before they are reached.
     fn suspend(&mut self, client: ClientId, count: u64) {
-        if let Some(poll) = self.lives.get_mut(&client) {
+        if let Some(poll) = self.last_polls.get_mut(&client) {
             poll.at = None;
         }
         self.leave(client, count);
@@ -151,14 +153,14 @@ impl WaitQueue {
     /// A client's last poll, if it counts as alive.
     fn live(&self, client: ClientId, now: u64) -> Option<Poll> {
         let silent = SILENT_AFTER.as_millis() as u64;
-        self.lives
+        self.last_polls
             .get(&client)
             .copied()
             .filter(|poll| poll.at.is_some_and(|at| now.saturating_sub(at) <= silent))
     }
 
-    /// Forgets the last hand-over. If its recipient is not the one that `released`, it let its reservation expire, and
-    /// its client counts as unresponsive.
+    /// Clears the last hand-over. Unless its recipient is the owner that `released` the key, the
+    /// reservation expired unclaimed, so that client is marked as unresponsive.
     fn forget_last(&mut self, released: Option<Owner>) {
         if let Some((owner, client)) = self.last.take()
             && Some(owner) != released
@@ -167,11 +169,12 @@ impl WaitQueue {
         }
     }
 
-    /// As `enter.lua`. Returns whether the entry is new, or `None` if the queue is full.
-    fn enter(&mut self, ask: &Ask, capacity: u64, now: Instant) -> Option<bool> {
-        let member = (ask.owner, ask.client);
-        if let (None, Some(earlier)) = (self.scores.get(&member), ask.earlier)
-            && let Some(score) = self.remove((earlier, ask.client))
+    /// Adds or refreshes the waiter's entry, as `enter.lua` does. Returns whether the entry is new,
+    /// or `None` if the queue is full.
+    fn enter(&mut self, request: &PollRequest, capacity: u64, now: Instant) -> Option<bool> {
+        let member = (request.owner, request.client);
+        if let (None, Some(earlier)) = (self.scores.get(&member), request.earlier)
+            && let Some(score) = self.remove((earlier, request.client))
         {
             self.insert(member, score);
         }
@@ -181,33 +184,36 @@ impl WaitQueue {
                 return None;
             }
             let last = self.order.last().map_or(0, |(score, _)| score + 1);
-            self.insert(member, ask.score.unwrap_or((now.as_nanos() / 1_000).max(last)));
+            self.insert(member, request.score.unwrap_or((now.as_nanos() / 1_000).max(last)));
         }
         self.expires = millis(now.after(QUEUE_TTL));
-        let entries = self.lives.get(&ask.client).map_or(0, |poll| poll.entries) + u64::from(entered);
-        self.lives
-            .insert(ask.client, Poll { at: Some(millis(now)), polls: ask.polls, entries: entries.max(1) });
+        let entries =
+            self.last_polls.get(&request.client).map_or(0, |poll| poll.entries) + u64::from(entered);
+        self.last_polls.insert(
+            request.client,
+            Poll { at: Some(millis(now)), polls: request.polls, entries: entries.max(1) },
+        );
         Some(entered)
     }
 
-    /// The position of an entry, without a holder.
+    /// An entry's position in the queue. The caller fills in the holder.
     fn place(&self, member: Member, entered: bool, now: Instant) -> Place {
         let score = self.scores.get(&member).copied().unwrap_or_default();
         let mut earlier = self.order.range(..(score, member));
-        let (before, ahead) =
-            (earlier.clone().count() as u32, earlier.next_back().map(|(_, (owner, _))| *owner));
+        let before = earlier.clone().count() as u32;
+        let ahead = earlier.next_back().map(|(_, (owner, _))| *owner);
         Place { before, ahead, score, entered, time: millis(now), holder: None, unfinished: false }
     }
 
-    fn is_over(&self) -> bool {
-        self.scores.is_empty() && self.lives.is_empty() && self.last.is_none() && self.offers.is_empty()
+    fn is_empty(&self) -> bool {
+        self.scores.is_empty() && self.last_polls.is_empty() && self.last.is_none() && self.offers.is_empty()
     }
 }
 
 impl Store {
-    pub(super) fn queue(&mut self, key: &Key, ask: &Ask, now: Instant) -> Reply {
+    pub(super) fn queue(&mut self, key: &Key, request: &PollRequest, now: Instant) -> Reply {
         let at = millis(now);
-        let member = (ask.owner, ask.client);
+        let member = (request.owner, request.client);
         let held = self.live(key, now).map(|entry| entry.value.clone());
         let held_by = |owner: Owner| held == Some(StoredValue::Owner(owner));
         let mut queue = self.queues.remove(key).unwrap_or_default();
@@ -215,29 +221,29 @@ impl Store {
         if held.is_none() {
             queue.forget_last(None);
         }
-        queue.lives_expire = millis(now.after(QUEUE_TTL));
-        let renamed = ask.earlier.is_some_and(held_by);
-        if renamed || held_by(ask.owner) {
-            queue.vote(member, ask.earlier, at, ask.polls);
-            self.keep(key, queue);
+        queue.polls_expire = millis(now.after(QUEUE_TTL));
+        let renamed = request.earlier.is_some_and(held_by);
+        if renamed || held_by(request.owner) {
+            queue.record_reservation(member, request.earlier, at, request.polls);
+            self.store_queue(key, queue);
             match self.live(key, now).filter(|_| !renamed) {
-                Some(entry) => entry.lengthen(ask.hand_over, now),
-                None => self.give(key, ask.owner, ask.hand_over, now),
+                Some(entry) => entry.extend_ttl(request.hand_over, now),
+                None => self.reserve(key, request.owner, request.hand_over, now),
             }
             return Reply::Reserved;
         }
 
-        let Some(entered) = queue.enter(ask, self.most_queued, now) else {
-            self.keep(key, queue);
+        let Some(entered) = queue.enter(request, self.max_queued, now) else {
+            self.store_queue(key, queue);
             return Reply::QueueFull;
         };
         let mut unfinished = false;
         if held.is_none() {
-            match self.give_to_first(key, &mut queue, ask.hand_over, Some(member), now) {
+            match self.reserve_for_first(key, &mut queue, request.hand_over, Some(member), now) {
                 Turn::Asking => {
-                    queue.vote(member, ask.earlier, at, ask.polls);
-                    self.keep(key, queue);
-                    self.give(key, ask.owner, ask.hand_over, now);
+                    queue.record_reservation(member, request.earlier, at, request.polls);
+                    self.store_queue(key, queue);
+                    self.reserve(key, request.owner, request.hand_over, now);
                     return Reply::Reserved;
                 }
                 Turn::Settled => {}
@@ -245,12 +251,13 @@ impl Store {
             }
         }
         let place = Place { holder: self.holder(key, now), unfinished, ..queue.place(member, entered, now) };
-        self.keep(key, queue);
+        self.store_queue(key, queue);
         Reply::Queued(place)
     }
 
-    /// Reserves the free key for the first live waiter and wakes it. If that is `asking`, the caller does so instead.
-    fn give_to_first(
+    /// Reserves the free key for the first live waiter, and wakes it. If that waiter is `asking`,
+    /// the reservation is left to the caller.
+    fn reserve_for_first(
         &mut self,
         key: &Key,
         queue: &mut WaitQueue,
@@ -258,7 +265,7 @@ impl Store {
         asking: Option<Member>,
         now: Instant,
     ) -> Turn {
-        for _ in 0..self.most_passed {
+        for _ in 0..self.max_skipped {
             let Some((next, score)) = queue.pop() else { return Turn::Settled };
             if Some(next) == asking {
                 queue.insert(next, score);
@@ -282,7 +289,7 @@ impl Store {
                 self.wake_ups.push(WakeUp { client: next.1, owner: next.0, key: key.clone() });
             }
             queue.leave(next.1, 1);
-            self.give(key, next.0, hand_over, now);
+            self.reserve(key, next.0, hand_over, now);
             return Turn::Settled;
         }
         Turn::Unfinished
@@ -294,7 +301,7 @@ impl Store {
         if queue.remove(member).is_some() {
             queue.leave(member.1, 1);
         }
-        self.keep(key, queue);
+        self.store_queue(key, queue);
         Reply::Granted
     }
 
@@ -322,7 +329,7 @@ impl Store {
         }
         match held {
             Some(Holder { value, .. }) if !ours => {
-                self.keep(key, queue);
+                self.store_queue(key, queue);
                 return Reply::Held(Holder { value, remaining: None });
             }
             None if !waiting => return Reply::Absent,
@@ -335,8 +342,8 @@ impl Store {
         }
         queue.forget_last(Some(owner));
         self.entries.remove(key);
-        self.give_to_first(key, &mut queue, hand_over, None, now);
-        self.keep(key, queue);
+        self.reserve_for_first(key, &mut queue, hand_over, None, now);
+        self.store_queue(key, queue);
         let handed = self.live(key, now).is_some();
         if ours && handed { Reply::HandedOver } else { released }
     }
@@ -370,7 +377,7 @@ impl Store {
     pub fn is_awaited(&mut self, key: &Key, now: Instant) -> bool {
         self.queues.get_mut(key).is_some_and(|queue| {
             queue.expire(millis(now));
-            !queue.lives.is_empty() || queue.last.is_some()
+            !queue.last_polls.is_empty() || queue.last.is_some()
         })
     }
 
@@ -398,18 +405,18 @@ impl Store {
             entries: queue.order.iter().map(|(score, (owner, client))| (*owner, *client, *score)).collect(),
             entries_end: queue.expires,
             polls: queue
-                .lives
+                .last_polls
                 .iter()
                 .filter_map(|(client, poll)| Some((*client, poll.at?, poll.polls, poll.entries)))
                 .collect(),
             suspended: queue
-                .lives
+                .last_polls
                 .iter()
                 .filter(|(_, poll)| poll.at.is_none())
                 .map(|(client, poll)| (*client, poll.entries))
                 .collect(),
             last: queue.last,
-            polls_end: queue.lives_expire,
+            polls_end: queue.polls_expire,
         }
     }
 
@@ -422,21 +429,21 @@ impl Store {
     }
 
     /// Overrides [`MAX_QUEUED_WAITERS`](crate::protocol::wait_queue::rank::MAX_QUEUED_WAITERS), for tests.
-    pub fn set_most_queued(&mut self, most: u64) {
-        self.most_queued = most;
+    pub fn set_max_queued(&mut self, limit: u64) {
+        self.max_queued = limit;
     }
 
     /// Overrides [`MAX_SKIPPED_ENTRIES`](crate::protocol::wait_queue::rank::MAX_SKIPPED_ENTRIES), for tests.
-    pub fn set_most_passed(&mut self, most: u64) {
-        self.most_passed = most;
+    pub fn set_max_skipped(&mut self, limit: u64) {
+        self.max_skipped = limit;
     }
 
-    fn give(&mut self, key: &Key, owner: Owner, life: Ttl, now: Instant) {
-        self.insert(key, StoredValue::Owner(owner), Some(life.duration()), now);
+    fn reserve(&mut self, key: &Key, owner: Owner, ttl: Ttl, now: Instant) {
+        self.insert(key, StoredValue::Owner(owner), Some(ttl.duration()), now);
     }
 
-    fn keep(&mut self, key: &Key, queue: WaitQueue) {
-        if !queue.is_over() {
+    fn store_queue(&mut self, key: &Key, queue: WaitQueue) {
+        if !queue.is_empty() {
             self.queues.insert(key.clone(), queue);
         }
     }
@@ -469,13 +476,20 @@ mod tests {
         store
     }
 
-    fn plain_ask(who: u8, whose: u8) -> Ask {
+    fn plain_request(who: u8, whose: u8) -> PollRequest {
         let hand_over = Ttl::unchecked(Duration::from_millis(HAND_OVER));
-        Ask { owner: owner(who), client: client(whose), polls: false, earlier: None, score: None, hand_over }
+        PollRequest {
+            owner: owner(who),
+            client: client(whose),
+            polls: false,
+            earlier: None,
+            score: None,
+            hand_over,
+        }
     }
 
     fn queue(store: &mut Store, who: u8, whose: u8, now: Instant) -> Reply {
-        store.queue(&Key::new(*b"k"), &plain_ask(who, whose), now)
+        store.queue(&Key::new(*b"k"), &plain_request(who, whose), now)
     }
 
     fn release(store: &mut Store, who: u8, whose: u8, now: Instant) -> Reply {
@@ -507,7 +521,8 @@ mod tests {
         assert_eq!(holder(&mut store, at(3)), None);
     }
 
-    /// An abandoned entry of a live client never polls, so anyone's poll must hand it a free key to pass on.
+    /// An abandoned entry never polls. So any poll must hand it the free key, which its client then
+    /// passes on.
     #[test]
     fn any_poll_hands_a_free_key_to_the_first_waiter() {
         let mut store = held();
@@ -542,8 +557,10 @@ mod tests {
         assert_eq!(holder(&mut store, at(2)), Some(HolderValue::Owner(owner(10))));
 
         assert_eq!(queue(&mut store, 1, 1, at(2 + HAND_OVER + 1)), Reply::Reserved, "client 5 hangs");
-        let ask = Ask { score: Some(place.score), ..plain_ask(11, 5) };
-        let Reply::Queued(back) = store.queue(&Key::new(*b"k"), &ask, at(600)) else { panic!("not back") };
+        let request = PollRequest { score: Some(place.score), ..plain_request(11, 5) };
+        let Reply::Queued(back) = store.queue(&Key::new(*b"k"), &request, at(600)) else {
+            panic!("not back")
+        };
         assert!(back.entered && back.score == place.score);
     }
 
@@ -566,16 +583,16 @@ mod tests {
     fn silent_clients_are_skipped_and_pollers_are_not_woken() {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
-        let ask = Ask { polls: true, ..plain_ask(2, 77) };
-        store.queue(&Key::new(*b"k"), &ask, at(3_500));
+        let request = PollRequest { polls: true, ..plain_request(2, 77) };
+        store.queue(&Key::new(*b"k"), &request, at(3_500));
 
         assert_eq!(release(&mut store, 99, 9, at(3_501)), Reply::HandedOver);
         assert_eq!(holder(&mut store, at(3_501)), Some(HolderValue::Owner(owner(2))));
         assert!(store.take_wake_ups().is_empty());
     }
 
-    /// A release that checks for waiters deletes the key and reports them. The hand-over that follows gives the key to
-    /// the first, or clears an unclaimed earlier hand-over.
+    /// A release that checks for waiters deletes the key and reports them. The hand-over that
+    /// follows gives the key to the first waiter, or clears an unclaimed earlier hand-over.
     #[test]
     fn a_release_that_finds_waiters_is_followed_by_a_hand_over() {
         let mut store = held();
@@ -617,14 +634,15 @@ mod tests {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
         release(&mut store, 99, 9, at(1));
-        let ask = |who, earlier| Ask { earlier: Some(owner(earlier)), ..plain_ask(who, 1) };
+        let request = |who, earlier| PollRequest { earlier: Some(owner(earlier)), ..plain_request(who, 1) };
 
-        assert_eq!(store.queue(&Key::new(*b"k"), &ask(2, 1), at(2)), Reply::Reserved);
+        assert_eq!(store.queue(&Key::new(*b"k"), &request(2, 1), at(2)), Reply::Reserved);
         assert_eq!(release(&mut store, 1, 1, at(3)), held_by(2), "the old owner is nobody's");
         assert_eq!(release(&mut store, 2, 1, at(4)), Reply::Granted);
     }
 
-    /// A rename leaves nothing of the earlier owner, even if that had claimed the key while queued.
+    /// A rename removes the previous owner's entry, even if that owner claimed the key while
+    /// queued.
     #[test]
     fn take_over_leaves_no_entry_behind() {
         let mut store = held();
@@ -634,9 +652,9 @@ mod tests {
         store.remove(&key);
         let ttl = Ttl::unchecked(Duration::from_secs(10));
         store.execute(&Operation::Claim { key: key.clone(), owner: owner(1), ttl, fence: None }, at(1));
-        let ask = Ask { earlier: Some(owner(1)), ..plain_ask(3, 1) };
+        let request = PollRequest { earlier: Some(owner(1)), ..plain_request(3, 1) };
 
-        assert_eq!(store.queue(&key, &ask, at(2)), Reply::Reserved);
+        assert_eq!(store.queue(&key, &request, at(2)), Reply::Reserved);
         assert_eq!(store.in_queue(&key, at(2)), [owner(2)]);
         assert_eq!(release(&mut store, 3, 1, at(3)), Reply::HandedOver);
         assert_eq!(holder(&mut store, at(3)), Some(HolderValue::Owner(owner(2))));

@@ -1,4 +1,4 @@
-//! The readers of a key, as `reader.lua` keeps them.
+//! The model of a read lock's holders, as `reader.lua` stores them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-/// Each reader's last millisecond.
+/// Each reader's expiry time, in milliseconds.
 pub(super) type Members = BTreeMap<Owner, u64>;
 
 impl Store {
@@ -58,7 +58,7 @@ impl Store {
         self.members(key, now).map(|members| members.keys().copied().collect()).unwrap_or_default()
     }
 
-    /// How much longer `owner` is one of the key's readers.
+    /// The remaining TTL of `owner`'s read lock.
     pub fn reader_ttl(&mut self, key: &Key, owner: Owner, now: Instant) -> Option<Duration> {
         let deadline = self.members(key, now)?.get(&owner)?;
         Some(Duration::from_millis(deadline.saturating_sub(millis(now) + 1)))
@@ -72,7 +72,7 @@ impl Store {
 
     fn join(&mut self, key: &Key, owner: Owner, ttl: Ttl, now: Instant) -> Reply {
         let empty = Stored { value: StoredValue::Readers(Members::new()), expires: None };
-        self.entries.entry(key.clone()).or_insert(empty).lengthen(ttl, now);
+        self.entries.entry(key.clone()).or_insert(empty).extend_ttl(ttl, now);
         if let Some(members) = self.members(key, now) {
             let deadline = members.entry(owner).or_default();
             *deadline = (millis(now.after(ttl.duration())) + 1).max(*deadline);

@@ -309,12 +309,22 @@ impl Acquisition {
             self.allow_for_delay(Failure::TooYoung { until });
         }
         let until = match availability {
-            Availability::Open if again && queued => return self.state = State::Queueing,
-            Availability::Open if again => return self.state = State::Attempting,
+            Availability::Open if again && queued => {
+                self.state = State::Queueing;
+                return;
+            }
+            Availability::Open if again => {
+                self.state = State::Attempting;
+                return;
+            }
             Availability::Open => return self.pause(random, now),
-            _ if now >= self.deadline => return self.state = State::Attempting,
+            _ if now >= self.deadline => {
+                self.state = State::Attempting;
+                return;
+            }
             Availability::Surely(until) if until > self.deadline && !again => {
-                return self.state = State::Over { waited: None };
+                self.state = State::Over { waited: None };
+                return;
             }
             Availability::Surely(until) => until,
             Availability::Perhaps => Instant::FAR_FUTURE,

@@ -264,7 +264,10 @@ impl Contender {
                 )
             }
         };
-        let Some(owner) = host.new_owner(kind) else { return self.activity = Activity::Stopped };
+        let Some(owner) = host.new_owner(kind) else {
+            self.activity = Activity::Stopped;
+            return;
+        };
         let (terms, options) = (spec.terms(role, host), spec.options(role, host));
         // The clock is read last, so that the preparation does not shorten the validity.
         let mut lease = Lease::acquire(terms, key, owner, asking, options, host.now());
@@ -282,7 +285,8 @@ impl Contender {
         match self.retries.after(&failed.round, spec.terms.quorum, spec.terms.timeouts, host, now) {
             Retry::Now => return,
             Retry::CheckAt(check_at) => {
-                return self.activity = Activity::AwaitingNodes { failed: Box::new(failed), check_at };
+                self.activity = Activity::AwaitingNodes { failed: Box::new(failed), check_at };
+                return;
             }
             Retry::No => {}
         }
@@ -291,7 +295,8 @@ impl Contender {
             match &self.candidates {
                 None if self.probes(semaphore, now) => {
                     host.probe(semaphore.slots().map(|slot| semaphore.slot(slot)).collect());
-                    return self.activity = Activity::Probing(Box::new(failed));
+                    self.activity = Activity::Probing(Box::new(failed));
+                    return;
                 }
                 Some(candidates) if !candidates.is_empty() && !self.acquisition.is_overdue(now) => return,
                 _ => {}

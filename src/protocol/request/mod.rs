@@ -243,7 +243,8 @@ impl Request {
                     return;
                 }
                 if self.spec.target.leases() == 1 {
-                    return self.phase = Phase::Acquired;
+                    self.phase = Phase::Acquired;
+                    return;
                 }
                 // A restart delay that has postponed this key's deadline does so for the following keys.
                 if contender.deadline() > self.spec.wait.deadline(self.started).max(host.now()) {

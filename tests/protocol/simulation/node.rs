@@ -79,7 +79,7 @@ impl Node {
         store.set_may_publish(!forbids_wake_ups);
         // Low enough that some polls hit the limit for skipping dead entries: one on the first node, three on the
         // third.
-        store.set_most_passed(1 + number as u64 % 3);
+        store.set_max_skipped(1 + number as u64 % 3);
         Self {
             store,
             number,
@@ -312,7 +312,7 @@ impl World {
             return set;
         };
         let place = &mut self.nodes[node];
-        let taken = place.store.meet(&key, candidate, retention, place.clock.at(self.now));
+        let taken = place.store.offer_candidate(&key, candidate, retention, place.clock.at(self.now));
         let taken = match self.broken {
             Some(Bug::CandidateAlwaysTaken) => Some(Reply::Fenced(FencingToken::new(candidate))),
             _ => taken,

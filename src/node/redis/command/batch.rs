@@ -2,8 +2,8 @@
 
 use redis::{Cmd, Value};
 
-use super::encode::ttl;
 use super::scripts::{COUNT_MANY, EXTEND, RELEASE_MANY};
+use super::values::ttl;
 use crate::node::redis::names;
 use crate::protocol::fencing::Carry;
 use crate::protocol::message::Operation;

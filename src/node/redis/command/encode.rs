@@ -4,7 +4,10 @@ use redis::{Cmd, Pipeline, Value};
 
 use super::capabilities::NativeDelete;
 use super::form::Form;
-use super::scripts::{CLAIM, EXTEND, FENCED_CLAIM, HAND_OVER, INSPECT, QUEUE, RAISE, RELEASE, Source};
+use super::scripts::{
+    CLAIM, EXTEND, FENCED_CLAIM, HAND_OVER, INSPECT, QUEUE, RAISE, READER, RELEASE, Source,
+};
+use super::values::ttl;
 use super::{batch, primitives};
 use crate::node::redis::names;
 use crate::node::redis::query::command;
@@ -180,16 +183,6 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
     }
 }
 
-pub(super) fn ttl(operation: &Operation) -> Option<u64> {
-    match operation {
-        Operation::Set { ttl, .. }
-        | Operation::SetFenced { ttl, .. }
-        | Operation::Claim { ttl, .. }
-        | Operation::Extend { ttl, .. } => Some(ttl.as_millis()),
-        _ => None,
-    }
-}
-
 fn source(operation: &Operation) -> Option<&'static Source> {
     Some(match operation {
         Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. } => &FENCED_CLAIM,
@@ -200,7 +193,7 @@ fn source(operation: &Operation) -> Option<&'static Source> {
         Operation::HandOver { .. } => primitives::queue_source(operation).unwrap_or(&HAND_OVER),
         Operation::Queue { .. } => primitives::queue_source(operation).unwrap_or(&QUEUE),
         Operation::Inspect { .. } => &INSPECT,
-        Operation::Reader { .. } => &primitives::READER,
+        Operation::Reader { .. } => &READER,
         Operation::Auxiliary { request, .. } => return primitives::source(request),
     })
 }

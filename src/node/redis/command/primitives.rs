@@ -1,12 +1,11 @@
 //! The commands of readers and of auxiliary requests, and their replies.
-//!
-//! Most clients never use these scripts, so the handshake loads only the releases. The first use of another sends its text.
-
-use std::sync::LazyLock;
 
 use redis::{Cmd, Value};
 
-use super::scripts::{RELEASE, Source, script};
+use super::scripts::{
+    GATE_HAND_OVER, LEAVE_QUEUE, PROBE, RAISE_COUNT, READER, RELEASE, REVOKE, SCAN, SLOT_HAND_OVER,
+    SLOT_QUEUE, Source,
+};
 use super::values::{holder, remaining};
 use crate::node::redis::names;
 use crate::protocol::message::{
@@ -14,19 +13,6 @@ use crate::protocol::message::{
     POLLS_SUFFIX, READERS_SUFFIX, ReaderAction, Reply, Scanned, TOMBSTONE, auxiliary_key,
 };
 use crate::protocol::primitives::slots::Semaphore;
-
-pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "primitives/reader");
-static SLOT_QUEUE: LazyLock<Source> =
-    script!("found", "leave", "primitives/offer", "primitives/slot_queue", "enter", "primitives/slot_turn");
-pub(super) static SLOT_HAND_OVER: LazyLock<Source> =
-    script!("found", "leave", "primitives/offer", "primitives/slot_hand_over", "nobody_waits", "hand_over");
-pub(super) static GATE_HAND_OVER: LazyLock<Source> =
-    script!("found", "leave", "primitives/wake_readers", "nobody_waits", "hand_over");
-static REVOKE: LazyLock<Source> = script!("found", "primitives/revoke");
-static RAISE_COUNT: LazyLock<Source> = script!("primitives/raise_count");
-static LEAVE_QUEUE: LazyLock<Source> = script!("leave", "primitives/leave_queue");
-static PROBE: LazyLock<Source> = script!("primitives/probe");
-static SCAN: LazyLock<Source> = script!("primitives/scan");
 
 /// The script of a request. Records use plain commands.
 pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {

@@ -4,7 +4,6 @@ use std::sync::LazyLock;
 
 use redis::{Cmd, Script};
 
-use super::primitives::{GATE_HAND_OVER, READER, SLOT_HAND_OVER};
 use crate::node::redis::query::command;
 
 /// A script from its parts, in their order.
@@ -16,8 +15,6 @@ macro_rules! script {
     };
 }
 
-pub(super) use script;
-
 pub(super) static CLAIM: LazyLock<Source> = script!("found", "lengthen", "claim");
 pub(super) static FENCED_CLAIM: LazyLock<Source> = script!("found", "lengthen", "keep", "fenced_claim");
 pub(super) static RAISE: LazyLock<Source> = script!("found", "ours", "keep", "lift", "raise");
@@ -28,6 +25,18 @@ pub(super) static QUEUE: LazyLock<Source> = script!("found", "lengthen", "leave"
 pub(super) static INSPECT: LazyLock<Source> = script!("found", "inspect");
 pub(super) static RELEASE_MANY: LazyLock<Source> = script!("found", "ours", "batch/release");
 pub(super) static COUNT_MANY: LazyLock<Source> = script!("batch/count");
+pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "primitives/reader");
+pub(super) static SLOT_QUEUE: LazyLock<Source> =
+    script!("found", "leave", "primitives/offer", "primitives/slot_queue", "enter", "primitives/slot_turn");
+pub(super) static SLOT_HAND_OVER: LazyLock<Source> =
+    script!("found", "leave", "primitives/offer", "primitives/slot_hand_over", "nobody_waits", "hand_over");
+pub(super) static GATE_HAND_OVER: LazyLock<Source> =
+    script!("found", "leave", "primitives/wake_readers", "nobody_waits", "hand_over");
+pub(super) static REVOKE: LazyLock<Source> = script!("found", "primitives/revoke");
+pub(super) static RAISE_COUNT: LazyLock<Source> = script!("primitives/raise_count");
+pub(super) static LEAVE_QUEUE: LazyLock<Source> = script!("leave", "primitives/leave_queue");
+pub(super) static PROBE: LazyLock<Source> = script!("primitives/probe");
+pub(super) static SCAN: LazyLock<Source> = script!("primitives/scan");
 
 /// A script and its digest.
 pub(super) struct Source {

@@ -1,11 +1,11 @@
-//! Blocking calls of a connection attempt, each on a thread of its own. Tokio's blocking pool would panic if the system has no
-//! thread to give, and the end of a runtime would wait for the call.
+//! Runs the blocking calls of a connection attempt on dedicated threads. Tokio's blocking pool is
+//! not used: it panics if no thread can be spawned, and runtime shutdown would wait for the call.
 
 use std::{io, thread};
 
 use tokio::sync::oneshot;
 
-/// At most one call in progress: it may outlast the attempt that began it.
+/// Runs at most one blocking call at a time. The call continues if its caller is cancelled.
 #[derive(Debug)]
 pub(super) struct Blocking<T>(Option<oneshot::Receiver<io::Result<T>>>);
 
@@ -16,7 +16,8 @@ impl<T> Default for Blocking<T> {
 }
 
 impl<T: Send + 'static> Blocking<T> {
-    /// The result of the call in progress, or else of this one on a thread with this name.
+    /// Runs `call` on a new thread named `name`. If an earlier call is still in progress, waits for
+    /// its result instead.
     pub(super) async fn run(
         &mut self,
         name: &str,
@@ -45,30 +46,31 @@ mod tests {
 
     use super::*;
 
-    /// A slow resolver gets one question at a time. The attempts that follow wait for its answer.
+    /// While a slow lookup is in progress, later attempts wait for it instead of starting another.
     #[tokio::test]
     async fn concurrent_attempts_share_one_dns_lookup() {
-        let (answer, answers) = mpsc::channel::<()>();
-        let (asked, answers) = (Arc::<AtomicU64>::default(), Arc::new(Mutex::new(answers)));
+        let (finish, finished) = mpsc::channel::<()>();
+        let started = Arc::<AtomicU64>::default();
+        let finished = Arc::new(Mutex::new(finished));
         let address = SocketAddr::from(([192, 0, 2, 1], 6379));
-        let question = || {
-            let (asked, answers) = (asked.clone(), answers.clone());
+        let lookup = || {
+            let started = started.clone();
+            let finished = finished.clone();
             move || {
-                asked.fetch_add(1, Ordering::SeqCst);
-                answers.lock().unwrap().recv().map_err(io::Error::other)?;
+                started.fetch_add(1, Ordering::SeqCst);
+                finished.lock().unwrap().recv().map_err(io::Error::other)?;
                 Ok(vec![address])
             }
         };
         let mut resolver = Blocking::default();
-        for questions in 1..=2 {
+        for lookups in 1..=2 {
             for _ in 0..5 {
-                let attempt =
-                    tokio::time::timeout(Duration::from_millis(5), resolver.run("test", question()));
+                let attempt = tokio::time::timeout(Duration::from_millis(5), resolver.run("test", lookup()));
                 assert!(attempt.await.is_err(), "it has not answered");
             }
-            answer.send(()).unwrap();
-            assert_eq!(resolver.run("test", question()).await.unwrap(), [address]);
-            assert_eq!(asked.load(Ordering::SeqCst), questions);
+            finish.send(()).unwrap();
+            assert_eq!(resolver.run("test", lookup()).await.unwrap(), [address]);
+            assert_eq!(started.load(Ordering::SeqCst), lookups);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A stream that passes what it receives through a [`Bound`].
+//! A stream wrapper that enforces the reply size limits of a [`ReplyLimiter`].
 
 use std::io;
 use std::pin::Pin;
@@ -7,62 +7,71 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::bounds::{Bound, Unread};
+use super::bounds::{ReplyLimiter, Unread};
 
-/// Bytes received at once.
-const PIECE: usize = 8 << 10;
+/// The size of the socket read buffer, in bytes.
+const READ_BUFFER_SIZE: usize = 8 << 10;
 
-/// Bytes received before other tasks get their turn. Otherwise a server that sends without end would keep a thread busy.
-const TURN: usize = 16 << 10;
+/// Bytes to read before yielding to other tasks. Otherwise a server that never stops sending would
+/// monopolize a thread.
+const MAX_BYTES_PER_POLL: usize = 16 << 10;
 
-/// A stream with a bound on what it receives.
+/// A stream whose incoming data passes through a [`ReplyLimiter`].
 pub(super) struct Bounded<S> {
     stream: S,
-    bound: Bound,
+    limiter: ReplyLimiter,
     received: Box<[u8]>,
-    /// The bytes to read, and how many of them were read.
+    /// Bytes that have passed the limiter. The first `read` of them have been given to the caller.
     out: Vec<u8>,
     read: usize,
-    /// How much was received in this turn.
-    turn: usize,
+    /// Bytes received since the task last yielded.
+    since_yield: usize,
 }
 
 impl<S> Bounded<S> {
     pub(super) fn new(stream: S, unread: Arc<Unread>) -> Self {
-        let received = vec![0; PIECE].into_boxed_slice();
-        Self { stream, bound: Bound::new(unread), received, out: Vec::with_capacity(PIECE), read: 0, turn: 0 }
+        let received = vec![0; READ_BUFFER_SIZE].into_boxed_slice();
+        Self {
+            stream,
+            limiter: ReplyLimiter::new(unread),
+            received,
+            out: Vec::with_capacity(READ_BUFFER_SIZE),
+            read: 0,
+            since_yield: 0,
+        }
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, bound, received, out, read, turn } = self.get_mut();
-        // Many pieces of a cut string give nothing to read, and an empty read would mean the end.
+        let Self { stream, limiter, received, out, read, since_yield } = self.get_mut();
+        // Chunks inside a truncated string produce no output. Keep reading, because an empty read
+        // would signal end of file.
         while *read == out.len() {
             out.clear();
             *read = 0;
-            ready!(bound.poll_room(cx))?;
-            if *turn >= TURN {
-                *turn = 0;
+            ready!(limiter.poll_room(cx))?;
+            if *since_yield >= MAX_BYTES_PER_POLL {
+                *since_yield = 0;
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            let mut piece = ReadBuf::new(received);
-            let Poll::Ready(done) = Pin::new(&mut *stream).poll_read(cx, &mut piece) else {
-                *turn = 0;
+            let mut chunk = ReadBuf::new(received);
+            let Poll::Ready(done) = Pin::new(&mut *stream).poll_read(cx, &mut chunk) else {
+                *since_yield = 0;
                 return Poll::Pending;
             };
             done?;
-            *turn += piece.filled().len();
-            if piece.filled().is_empty() {
+            *since_yield += chunk.filled().len();
+            if chunk.filled().is_empty() {
                 return Poll::Ready(Ok(()));
             }
-            bound.received(piece.filled(), out)?;
+            limiter.received(chunk.filled(), out)?;
         }
         let unread = out.get(*read..).unwrap_or_default();
-        let now = unread.len().min(buf.remaining());
-        buf.put_slice(&unread[..now]);
-        *read += now;
+        let count = unread.len().min(buf.remaining());
+        buf.put_slice(&unread[..count]);
+        *read += count;
         Poll::Ready(Ok(()))
     }
 }

@@ -1,10 +1,12 @@
-//! How much a server may send: in one string, in one answer, and before the client reads it.
+//! Limits on what a server may send: per string, per reply, and in total before the client reads
+//! it.
 //!
-//! Knows how answers are framed and what they cost in memory, not what they mean. It is below the parser of the `redis`
-//! crate, which has no bound: it keeps an answer until its end, and an answer may have no end.
+//! The `redis` crate's parser buffers a reply until it is complete, however large it grows. This
+//! module sits in front of that parser. It follows the RESP framing and estimates each reply's
+//! memory use, but does not interpret replies.
 //!
-//! A string that is too long is cut: the server is not to blame for another client's value or message. Everything else
-//! beyond a bound ends the connection.
+//! An overlong string is truncated, because it may be another client's value or message and is not
+//! the server's fault. An oversized reply closes the connection.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -15,18 +17,19 @@ use smallvec::SmallVec;
 
 use crate::protocol::message::ServerMessage;
 
-/// The most bytes of a string: a wake-up about the longest key. A longer one is cut to [`KEPT`], and in a push to nothing.
-const LONGEST_STRING: usize = (64 << 10) + 64;
+/// The maximum string length, which fits a wake-up message for the longest key. A longer string is
+/// truncated to [`TRUNCATED_LEN`], or emptied if it is in a push message.
+const MAX_STRING_LEN: usize = (64 << 10) + 64;
 
-/// The length of a cut string: as much as is shown of a value.
-pub(crate) const KEPT: usize = 64;
+/// The length to which an overlong string is truncated. Reports show no more of a value anyway.
+pub(crate) const TRUNCATED_LEN: usize = 64;
 
-/// The most that one answer may weigh. The heaviest honest ones are `INFO` of a section, some 10 KB, and the extension of a
-/// hundred lost leases, some 35 KB.
-const HEAVIEST_ANSWER: usize = 256 << 10;
+/// The maximum estimated memory use of one reply. The largest legitimate replies are an `INFO`
+/// section (about 10 KB) and a full batch of failed extensions (about 20 KB).
+const MAX_REPLY_SIZE: usize = 256 << 10;
 
-/// The most that unread answers may weigh together. A handshake needs a tenth of it.
-const MOST_UNREAD: usize = 1 << 20;
+/// The maximum estimated memory use of all unread replies. A handshake needs a tenth of this.
+const MAX_UNREAD_SIZE: usize = 1 << 20;
 
 /// The size limits of one connection, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -37,104 +40,111 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// For a short connection that examines a server. `CLIENT LIST` takes some 400 bytes for each client.
+    /// Larger limits for a short-lived diagnostic connection: `CLIENT LIST` returns about 400 bytes
+    /// per client.
     pub(crate) const DIAGNOSTIC: Self = Self { string: 2 << 20, reply: 4 << 20, unread: 4 << 20 };
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { string: LONGEST_STRING, reply: HEAVIEST_ANSWER, unread: MOST_UNREAD }
+        Self { string: MAX_STRING_LEN, reply: MAX_REPLY_SIZE, unread: MAX_UNREAD_SIZE }
     }
 }
 
-/// What a value takes in memory beside its bytes.
-const VALUE: usize = 96;
+/// The estimated memory overhead of one parsed value, in bytes.
+const VALUE_OVERHEAD: usize = 96;
 
-/// The first bytes of a line that are kept, for its number.
-const NUMBER: usize = 32;
+/// How many bytes of a header line are buffered in order to parse its length field.
+const MAX_HEADER_LEN: usize = 32;
 
-/// How long the end of a line is.
-const LINE_END: usize = 2;
+/// The length of `\r\n`.
+const CRLF_LEN: usize = 2;
 
-/// An answer weighs more than it may.
+/// A reply exceeds the size limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct TooHeavy;
+struct TooLarge;
 
-/// Finds the beginning and the end of each answer, and its weight. Cuts strings that are too long.
+/// An incremental RESP scanner. It finds reply boundaries, estimates each reply's memory use, and
+/// truncates overlong strings.
 #[derive(Debug, Default)]
-struct Scale {
+struct Scanner {
     limits: Limits,
-    /// How many values are to come, on each level that is open.
-    open: SmallVec<[u64; 8]>,
-    place: Place,
-    /// Of this answer so far.
-    weight: usize,
-    /// Whether this answer is a push, which is read at once.
+    /// The number of elements still expected in each enclosing aggregate, outermost first.
+    aggregates: SmallVec<[u64; 8]>,
+    state: State,
+    /// The estimated memory use of the current reply so far.
+    size: usize,
+    /// Whether the current reply is a push message. Those are handled on arrival, so they never
+    /// count as unread.
     is_push: bool,
-    /// Whether a string of an answer that is no push was cut.
-    has_cut: bool,
+    /// Whether a string was truncated, other than in a push message.
+    has_truncated: bool,
 }
 
 #[derive(Debug, Default)]
-enum Place {
+enum State {
     /// Before the first byte of a value.
     #[default]
     Start,
-    /// Within the first line of a value of this kind, with its beginning. That of a string is passed on when it is complete.
-    Line { kind: u8, text: SmallVec<[u8; NUMBER]>, ends: bool },
-    /// Within a string or similar value: this many bytes are still to come, with its line end.
-    Text(usize),
-    /// Within a string that is cut: this many bytes are passed on, and this many after them are not.
-    Cut { kept: usize, cut: usize },
-    /// In data that is not an answer of the protocol. The parser ends the connection.
-    Confused,
+    /// In the header line of a value of type `kind`; `text` is the start of the line. A bulk
+    /// string's header is held back until it is complete, because its length may be rewritten.
+    Header { kind: u8, text: SmallVec<[u8; MAX_HEADER_LEN]>, after_cr: bool },
+    /// In the body of a string, with this many bytes left, including the final `\r\n`.
+    Body(usize),
+    /// In the body of an overlong string: forward `forward` more bytes, then discard `discard`
+    /// bytes.
+    Truncating { forward: usize, discard: usize },
+    /// The input is not valid RESP. It is forwarded unchanged, so that the parser rejects it and
+    /// closes the connection.
+    Invalid,
 }
 
-impl Scale {
-    /// Takes in received bytes, and puts into `out` those for the parser. Returns the weight of the answers that ended in
-    /// them, without pushes.
-    fn take(&mut self, mut bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, TooHeavy> {
-        let mut ended = 0;
+impl Scanner {
+    /// Scans received bytes, and appends to `out` what the parser should see. Returns the total
+    /// size of the replies that these bytes complete, excluding push messages.
+    fn scan(&mut self, mut bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, TooLarge> {
+        let mut completed = 0;
         while let Some((first, rest)) = bytes.split_first() {
-            if let (Place::Start, true, Some(length)) =
-                (&self.place, self.open.is_empty(), short_answer(bytes))
+            if let (State::Start, true, Some(length)) =
+                (&self.state, self.aggregates.is_empty(), short_reply_len(bytes))
             {
-                let (answer, after) = bytes.split_at(length);
-                out.extend_from_slice(answer);
-                ended += VALUE + length;
+                let (reply, after) = bytes.split_at(length);
+                out.extend_from_slice(reply);
+                completed += VALUE_OVERHEAD + length;
                 bytes = after;
                 continue;
             }
-            match &mut self.place {
-                Place::Start => {
-                    if self.open.is_empty() {
+            match &mut self.state {
+                State::Start => {
+                    if self.aggregates.is_empty() {
                         self.is_push = *first == b'>';
                     }
                     if *first != b'$' {
                         out.push(*first);
                     }
-                    self.place = Place::Line { kind: *first, text: SmallVec::new(), ends: false };
-                    self.add(1 + VALUE)?;
+                    self.state = State::Header { kind: *first, text: SmallVec::new(), after_cr: false };
+                    self.add(1 + VALUE_OVERHEAD)?;
                     bytes = rest;
                 }
-                Place::Line { kind, text, ends } => {
-                    let length = rest_of_line(bytes, ends);
+                State::Header { kind, text, after_cr } => {
+                    let length = rest_of_line(bytes, after_cr);
                     let (line, after) = bytes.split_at(length);
-                    let room = NUMBER.saturating_sub(text.len());
+                    let room = MAX_HEADER_LEN.saturating_sub(text.len());
                     text.extend_from_slice(&line[..length.min(room)]);
-                    let line_ended = *ends && line.ends_with(b"\n");
+                    let line_ended = *after_cr && line.ends_with(b"\n");
                     match (*kind, line_ended) {
                         (b'$', true) if text.ends_with(b"\n") => {
-                            let (number, text) = (number(text), std::mem::take(text));
+                            let number = number(text);
+                            let text = std::mem::take(text);
                             self.begin_string(number, &text, out)?;
-                            ended += self.settle();
+                            completed += self.finish_reply();
                         }
-                        // No number is this long.
+                        // The length field is too long to be a valid number.
                         (b'$', _) if length > room => {
                             out.push(b'$');
                             out.extend_from_slice(text);
                             out.extend_from_slice(&line[room..]);
-                            self.place = Place::Confused;
+                            self.state = State::Invalid;
                         }
                         (b'$', _) => {}
                         (kind, line_ended) => {
@@ -142,78 +152,78 @@ impl Scale {
                             out.extend_from_slice(line);
                             self.add(length)?;
                             if line_ended {
-                                self.begin(kind, number)?;
-                                ended += self.settle();
+                                self.begin_value(kind, number)?;
+                                completed += self.finish_reply();
                             }
                         }
                     }
                     bytes = after;
                 }
-                Place::Text(left) => {
-                    let (now, after) = bytes.split_at(bytes.len().min(*left));
-                    out.extend_from_slice(now);
-                    *left -= now.len();
+                State::Body(left) => {
+                    let (chunk, after) = bytes.split_at(bytes.len().min(*left));
+                    out.extend_from_slice(chunk);
+                    *left -= chunk.len();
                     if *left == 0 {
-                        self.place = Place::Start;
+                        self.state = State::Start;
                         self.value_ended();
-                        ended += self.settle();
+                        completed += self.finish_reply();
                     }
                     bytes = after;
                 }
-                Place::Cut { kept, cut } => {
-                    let (now, after) = bytes.split_at(bytes.len().min(*kept));
-                    out.extend_from_slice(now);
-                    *kept -= now.len();
-                    let left_out = after.len().min(*cut);
-                    *cut -= left_out;
-                    if (*kept, *cut) == (0, 0) {
-                        self.place = Place::Text(LINE_END);
+                State::Truncating { forward, discard } => {
+                    let (chunk, after) = bytes.split_at(bytes.len().min(*forward));
+                    out.extend_from_slice(chunk);
+                    *forward -= chunk.len();
+                    let discarded = after.len().min(*discard);
+                    *discard -= discarded;
+                    if (*forward, *discard) == (0, 0) {
+                        self.state = State::Body(CRLF_LEN);
                     }
-                    bytes = &after[left_out..];
+                    bytes = &after[discarded..];
                 }
-                Place::Confused => {
+                State::Invalid => {
                     out.extend_from_slice(bytes);
                     self.add(bytes.len())?;
                     break;
                 }
             }
         }
-        Ok(ended)
+        Ok(completed)
     }
 
-    /// The first line of a string is there.
-    fn begin_string(&mut self, number: Option<i64>, line: &[u8], out: &mut Vec<u8>) -> Result<(), TooHeavy> {
+    /// Handles a bulk string's complete header, and rewrites its length if the string is too long.
+    fn begin_string(&mut self, number: Option<i64>, line: &[u8], out: &mut Vec<u8>) -> Result<(), TooLarge> {
         let too_long =
             number.and_then(|length| usize::try_from(length).ok()).filter(|n| *n > self.limits.string);
         let Some(length) = too_long else {
             out.push(b'$');
             out.extend_from_slice(line);
             self.add(line.len())?;
-            return self.begin(b'$', number);
+            return self.begin_value(b'$', number);
         };
-        let kept = if self.is_push { 0 } else { KEPT };
-        self.has_cut |= !self.is_push;
+        let kept = if self.is_push { 0 } else { TRUNCATED_LEN };
+        self.has_truncated |= !self.is_push;
         out.extend_from_slice(format!("${kept}\r\n").as_bytes());
         self.add(kept)?;
-        self.place = Place::Cut { kept, cut: length - kept };
+        self.state = State::Truncating { forward: kept, discard: length - kept };
         Ok(())
     }
 
-    fn add(&mut self, weight: usize) -> Result<(), TooHeavy> {
-        self.weight = self.weight.saturating_add(weight);
-        if self.weight > self.limits.reply { Err(TooHeavy) } else { Ok(()) }
+    fn add(&mut self, size: usize) -> Result<(), TooLarge> {
+        self.size = self.size.saturating_add(size);
+        if self.size > self.limits.reply { Err(TooLarge) } else { Ok(()) }
     }
 
-    /// The first line of a value is there. What it announces is weighed before it comes.
-    fn begin(&mut self, kind: u8, number: Option<i64>) -> Result<(), TooHeavy> {
+    /// Handles a value's complete header. The announced size is checked before the data arrives.
+    fn begin_value(&mut self, kind: u8, number: Option<i64>) -> Result<(), TooLarge> {
         let values = match (kind, number) {
             (b'+' | b'-' | b':' | b'_' | b',' | b'#' | b'(', _) => Some(0),
             (b'$', Some(..0)) | (b'*' | b'~' | b'>', Some(..=0)) => Some(0),
             (b'$' | b'!' | b'=', Some(length)) => {
-                // The parser takes a negative length for the largest.
+                // The parser treats a negative length as a huge one.
                 let length = usize::try_from(length).unwrap_or(usize::MAX);
                 self.add(length)?;
-                self.place = Place::Text(length.saturating_add(LINE_END));
+                self.state = State::Body(length.saturating_add(CRLF_LEN));
                 return Ok(());
             }
             (b'*' | b'~' | b'>', Some(count)) => u64::try_from(count).ok(),
@@ -224,83 +234,88 @@ impl Scale {
             _ => None,
         };
         let Some(values) = values else {
-            self.place = Place::Confused;
+            self.state = State::Invalid;
             return Ok(());
         };
-        self.place = Place::Start;
+        self.state = State::Start;
         if values == 0 {
             self.value_ended();
             return Ok(());
         }
-        let announced = usize::try_from(values).unwrap_or(usize::MAX).saturating_mul(VALUE);
-        if self.weight.saturating_add(announced) > self.limits.reply {
-            return Err(TooHeavy);
+        let announced = usize::try_from(values).unwrap_or(usize::MAX).saturating_mul(VALUE_OVERHEAD);
+        if self.size.saturating_add(announced) > self.limits.reply {
+            return Err(TooLarge);
         }
-        self.open.push(values);
+        self.aggregates.push(values);
         Ok(())
     }
 
-    /// A value is complete, and with it perhaps those that it is the last part of.
+    /// Counts a completed value, and closes each enclosing aggregate that it completes.
     fn value_ended(&mut self) {
-        while let Some(left) = self.open.last_mut() {
+        while let Some(left) = self.aggregates.last_mut() {
             *left -= 1;
             if *left > 0 {
                 return;
             }
-            self.open.pop();
+            self.aggregates.pop();
         }
     }
 
-    /// What the answer weighs if it has ended.
-    fn settle(&mut self) -> usize {
-        if !(self.open.is_empty() && matches!(self.place, Place::Start)) {
+    /// If the current reply is complete, returns its size and resets the count. Returns 0 for an
+    /// incomplete reply or a push message.
+    fn finish_reply(&mut self) -> usize {
+        if !(self.aggregates.is_empty() && matches!(self.state, State::Start)) {
             return 0;
         }
-        let weight = std::mem::take(&mut self.weight);
-        if self.is_push { 0 } else { weight }
+        let size = std::mem::take(&mut self.size);
+        if self.is_push { 0 } else { size }
     }
 }
 
-/// The length of the first answer, if it is whole and only a short line. Most answers are such.
-fn short_answer(bytes: &[u8]) -> Option<usize> {
+/// The fast path for most replies: the length of the first reply, if it is a complete, short
+/// status, integer or null.
+fn short_reply_len(bytes: &[u8]) -> Option<usize> {
     let is_line = matches!(bytes.first(), Some(b'+' | b':' | b'_'));
-    let line_end = |bytes: &[u8]| bytes.windows(LINE_END).take(NUMBER).position(|end| end == b"\r\n");
-    is_line.then(|| line_end(bytes)).flatten().map(|length| length + LINE_END)
+    let line_end = |bytes: &[u8]| bytes.windows(CRLF_LEN).take(MAX_HEADER_LEN).position(|end| end == b"\r\n");
+    is_line.then(|| line_end(bytes)).flatten().map(|length| length + CRLF_LEN)
 }
 
-/// How many of these bytes belong to a line. `ends`: whether its last byte is the first of a line end; afterwards, whether the
-/// two last ones of those are a line end or might become one.
-fn rest_of_line(bytes: &[u8], ends: &mut bool) -> usize {
+/// Returns how many of `bytes` belong to the current line, including its `\r\n`. `after_cr` records
+/// whether the last byte before the `\n` was `\r`, since the two may arrive in different chunks.
+fn rest_of_line(bytes: &[u8], after_cr: &mut bool) -> usize {
     for (index, byte) in bytes.iter().enumerate() {
-        if *ends && *byte == b'\n' {
+        if *after_cr && *byte == b'\n' {
             return index + 1;
         }
-        *ends = *byte == b'\r';
+        *after_cr = *byte == b'\r';
     }
     bytes.len()
 }
 
-/// The number in a line, as the parser reads it.
+/// Parses a header's length field the same way as the `redis` crate.
 fn number(line: &[u8]) -> Option<i64> {
     std::str::from_utf8(line).ok()?.trim().parse().ok()
 }
 
-/// What a connection has received, but the session has not read. Ends the connection if the server sends too much.
+/// Tracks the size of the replies that a connection has received but its session has not read, in
+/// order to apply backpressure.
 #[derive(Debug, Default)]
 pub(crate) struct Unread {
     limits: Limits,
-    weight: AtomicUsize,
-    /// Whether there is a session, which reads what there is when it is woken.
-    is_served: AtomicBool,
-    /// Waits until something was read.
+    size: AtomicUsize,
+    /// Whether a session is reading. Until then, exceeding the limit is an error, because nothing
+    /// would make room.
+    has_session: AtomicBool,
+    /// Wakes the socket reader when there is room again.
     receiver: AtomicWaker,
-    /// To be woken when much is unread.
+    /// Wakes the session when the unread replies reach the limit.
     pub(crate) reader: AtomicWaker,
-    /// Whether a value was too long to be sent.
-    has_cut: AtomicBool,
-    /// Rises with each step of connecting, and with each read.
+    /// Whether a string in a reply was ever truncated.
+    has_truncated: AtomicBool,
+    /// Incremented by each connection step and each socket read, so that a stalled attempt can be
+    /// detected.
     progress: AtomicUsize,
-    /// Why the connection was given up.
+    /// The error, if a size limit closed the connection.
     why: OnceLock<ServerMessage>,
 }
 
@@ -317,39 +332,39 @@ impl Unread {
         self.progress.load(Ordering::Relaxed)
     }
 
-    /// From now on a session reads.
+    /// Records that a session has started reading, so that a full buffer now causes backpressure.
     pub(crate) fn serve(&self) {
-        self.is_served.store(true, Ordering::SeqCst);
+        self.has_session.store(true, Ordering::SeqCst);
         self.was_read();
     }
 
-    /// All that had come was read.
+    /// Records that the session has read all replies received so far.
     pub(crate) fn was_read(&self) {
-        if self.weight.swap(0, Ordering::SeqCst) >= self.limits.unread {
+        if self.size.swap(0, Ordering::SeqCst) >= self.limits.unread {
             self.receiver.wake();
         }
     }
 
-    /// Whether a value under a key was too long to be sent.
-    pub(crate) fn has_cut(&self) -> bool {
-        self.has_cut.load(Ordering::SeqCst)
+    /// Whether a string in a reply was ever truncated.
+    pub(crate) fn has_truncated(&self) -> bool {
+        self.has_truncated.load(Ordering::SeqCst)
     }
 
-    /// Why the connection was given up, if the server sent too much.
+    /// The error, if a size limit closed the connection.
     pub(crate) fn why(&self) -> Option<&ServerMessage> {
         self.why.get()
     }
 
-    /// Waits until there is room for more.
+    /// Waits until the unread replies are below the limit. Fails instead if no session is reading.
     fn poll_room(&self, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        let is_full = || self.weight.load(Ordering::SeqCst) >= self.limits.unread;
+        let is_full = || self.size.load(Ordering::SeqCst) >= self.limits.unread;
         if !is_full() {
             return Poll::Ready(Ok(()));
         }
-        if !self.is_served.load(Ordering::SeqCst) {
+        if !self.has_session.load(Ordering::SeqCst) {
             let limit = self.limits.unread >> 10;
             return Poll::Ready(Err(
-                self.give_up(format!("more than {limit} KiB before the connection is ready"))
+                self.fail(format!("more than {limit} KiB before the connection is ready"))
             ));
         }
         self.receiver.register(cx.waker());
@@ -360,42 +375,44 @@ impl Unread {
         Poll::Pending
     }
 
-    fn give_up(&self, what: String) -> std::io::Error {
+    fn fail(&self, what: String) -> std::io::Error {
         let why: ServerMessage = format!("the server sent {what}, connection given up").into();
         let _ = self.why.set(why.clone());
         std::io::Error::other(&*why)
     }
 }
 
-/// The bound on what one connection receives.
+/// Enforces the size limits on one connection's incoming data.
 #[derive(Debug)]
-pub(crate) struct Bound {
-    scale: Scale,
+pub(crate) struct ReplyLimiter {
+    scanner: Scanner,
     unread: Arc<Unread>,
 }
 
-impl Bound {
+impl ReplyLimiter {
     pub(crate) fn new(unread: Arc<Unread>) -> Self {
-        Self { scale: Scale { limits: unread.limits, ..Scale::default() }, unread }
+        Self { scanner: Scanner { limits: unread.limits, ..Scanner::default() }, unread }
     }
 
-    /// Waits until more may be received. The error of a server that sends too much.
+    /// Waits until more data may be received. Fails if the server sent too much during the
+    /// handshake.
     pub(crate) fn poll_room(&self, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         self.unread.poll_room(cx)
     }
 
-    /// Takes in what was received, and puts into `out` what is to be read. The error of a server that sends too much.
+    /// Scans received bytes, and appends to `out` what the parser should see. Fails if a reply is
+    /// too large.
     pub(crate) fn received(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
         self.unread.note_progress();
-        match self.scale.take(bytes, out) {
-            Ok(weight) => _ = self.unread.weight.fetch_add(weight, Ordering::SeqCst),
-            Err(TooHeavy) => {
+        match self.scanner.scan(bytes, out) {
+            Ok(size) => _ = self.unread.size.fetch_add(size, Ordering::SeqCst),
+            Err(TooLarge) => {
                 let limit = self.unread.limits.reply >> 10;
-                return Err(self.unread.give_up(format!("an answer of more than {limit} KiB")));
+                return Err(self.unread.fail(format!("an answer of more than {limit} KiB")));
             }
         }
-        if std::mem::take(&mut self.scale.has_cut) {
-            self.unread.has_cut.store(true, Ordering::SeqCst);
+        if std::mem::take(&mut self.scanner.has_truncated) {
+            self.unread.has_truncated.store(true, Ordering::SeqCst);
         }
         Ok(())
     }
@@ -405,43 +422,46 @@ impl Bound {
 mod tests {
     use super::*;
 
-    /// An answer may be as heavy as the bound says, and no byte heavier.
     #[test]
     fn a_reply_at_the_size_limit_is_accepted() {
-        let mut scale = Scale::default();
-        assert!(scale.add(HEAVIEST_ANSWER).is_ok() && scale.add(1).is_err());
+        let mut scanner = Scanner::default();
+        assert!(scanner.add(MAX_REPLY_SIZE).is_ok() && scanner.add(1).is_err());
     }
 
-    /// The result for these bytes, taken in pieces of each size up to 7. It has the weight of the answers that ended,
-    /// whether the next answer begins then, and the bytes that are passed on.
-    fn take(bytes: &[u8]) -> Result<(usize, bool, Vec<u8>), TooHeavy> {
+    /// Scans `bytes` in chunks of several sizes, and checks that the results agree. Returns the
+    /// size of the completed replies, whether the input ends at a reply boundary, and the forwarded
+    /// bytes.
+    fn scan(bytes: &[u8]) -> Result<(usize, bool, Vec<u8>), TooLarge> {
         let sizes = (1..=7).filter(|size| *size > 4 || bytes.len() < 10_000);
-        let weighed: Vec<_> = sizes
-            .map(|size| {
-                let (mut scale, mut out) = (Scale::default(), Vec::new());
-                let ended =
-                    bytes.chunks(size).try_fold(0, |sum, piece| Ok(sum + scale.take(piece, &mut out)?))?;
-                let at_start =
-                    matches!(scale.place, Place::Start) && scale.open.is_empty() && scale.weight == 0;
-                Ok((ended, at_start, out))
+        let results: Vec<_> = sizes
+            .map(|chunk_len| {
+                let mut scanner = Scanner::default();
+                let mut out = Vec::new();
+                let completed = bytes
+                    .chunks(chunk_len)
+                    .try_fold(0, |sum, piece| Ok(sum + scanner.scan(piece, &mut out)?))?;
+                let at_start = matches!(scanner.state, State::Start)
+                    && scanner.aggregates.is_empty()
+                    && scanner.size == 0;
+                Ok((completed, at_start, out))
             })
             .collect();
-        assert!(weighed.windows(2).all(|two| two[0] == two[1]), "pieces matter");
-        weighed.into_iter().next().expect("a size")
+        assert!(results.windows(2).all(|two| two[0] == two[1]), "pieces matter");
+        results.into_iter().next().expect("a size")
     }
 
-    /// The same for bytes that are passed on as they are.
-    fn weigh(bytes: &[u8]) -> Result<(usize, bool), TooHeavy> {
-        take(bytes).map(|(ended, at_start, out)| {
+    /// Like [`scan`], for input that must be forwarded unchanged.
+    fn measure(bytes: &[u8]) -> Result<(usize, bool), TooLarge> {
+        scan(bytes).map(|(completed, at_start, out)| {
             assert!(bytes.starts_with(&out) && (!at_start || out == bytes), "{}", bytes.escape_ascii());
-            (ended, at_start)
+            (completed, at_start)
         })
     }
 
-    /// The scale sees the same ends of answers as the parser, for pieces of any size.
+    /// The scanner finds the same reply boundaries as the parser, however the input is split.
     #[test]
     fn reply_boundaries_agree_with_the_parser() {
-        let answers: [&[u8]; 26] = [
+        let replies: [&[u8]; 26] = [
             b"+OK\r\n",
             b"+\r\n",
             b"+a\rb\nc\r\r\n",
@@ -469,24 +489,23 @@ mod tests {
             b"|0\r\n+OK\r\n",
             b"~0\r\n",
         ];
-        for answer in answers {
-            let text = String::from_utf8_lossy(answer);
-            redis::parse_redis_value(answer).expect(&text);
-            let (weight, at_start) = weigh(answer).expect(&text);
-            assert!(at_start && weight >= answer.len().min(VALUE), "{text}: {weight}, {at_start}");
-            for cut in 1..answer.len() {
-                assert!(!weigh(&answer[..cut]).expect(&text).1, "{text} ends at {cut}");
+        for reply in replies {
+            let text = String::from_utf8_lossy(reply);
+            redis::parse_redis_value(reply).expect(&text);
+            let (size, at_start) = measure(reply).expect(&text);
+            assert!(at_start && size >= reply.len().min(VALUE_OVERHEAD), "{text}: {size}, {at_start}");
+            for cut in 1..reply.len() {
+                assert!(!measure(&reply[..cut]).expect(&text).1, "{text} ends at {cut}");
             }
-            assert_eq!(weigh(&[answer, answer].concat()), Ok((2 * weight, true)), "{text}");
+            assert_eq!(measure(&[reply, reply].concat()), Ok((2 * size, true)), "{text}");
         }
-        assert_eq!(short_answer(b"+OK\r\n:1\r\n"), Some(5), "most answers are seen at once");
+        assert_eq!(short_reply_len(b"+OK\r\n:1\r\n"), Some(5), "most answers are seen at once");
         let push: &[u8] = b">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\np\r\n";
-        assert_eq!(weigh(push), Ok((0, true)));
-        assert_eq!(weigh(b">0\r\n"), Ok((0, true)));
+        assert_eq!(measure(push), Ok((0, true)));
+        assert_eq!(measure(b">0\r\n"), Ok((0, true)));
     }
 
-    /// An answer that announces too much is refused before it comes, and one that goes on without saying so when it has gone
-    /// on for too long.
+    /// A reply is rejected as soon as its header announces too much, or its data exceeds the limit.
     #[test]
     fn oversized_replies_are_refused() {
         for announced in [
@@ -500,93 +519,96 @@ mod tests {
             ">2800\r\n",
             "*9223372036854775807\r\n",
         ] {
-            assert_eq!(weigh(announced.as_bytes()), Err(TooHeavy), "{announced}");
+            assert_eq!(measure(announced.as_bytes()), Err(TooLarge), "{announced}");
         }
         let long = [b"$65000\r\n".to_vec(), vec![b'x'; 65_000], b"\r\n".to_vec()].concat();
-        assert_eq!(weigh(&[b"*5\r\n".to_vec(), long.repeat(5)].concat()), Err(TooHeavy));
-        assert!(weigh(&[b"*3\r\n".to_vec(), long.repeat(3)].concat()).is_ok_and(|(_, ended)| ended));
+        assert_eq!(measure(&[b"*5\r\n".to_vec(), long.repeat(5)].concat()), Err(TooLarge));
+        assert!(
+            measure(&[b"*3\r\n".to_vec(), long.repeat(3)].concat()).is_ok_and(|(_, completed)| completed)
+        );
         for endless in ["+", ":", "?", "*x\r\n", "%-5\r\n", "$", "$x\r\n"].map(str::as_bytes) {
-            let bytes = [endless, &vec![b'x'; HEAVIEST_ANSWER]].concat();
-            assert_eq!(weigh(&bytes), Err(TooHeavy), "{}", endless.escape_ascii());
+            let bytes = [endless, &vec![b'x'; MAX_REPLY_SIZE]].concat();
+            assert_eq!(measure(&bytes), Err(TooLarge), "{}", endless.escape_ascii());
         }
-        assert_eq!(weigh(&b"*1\r\n".repeat(100_000)), Err(TooHeavy));
+        assert_eq!(measure(&b"*1\r\n".repeat(100_000)), Err(TooLarge));
     }
 
-    /// A length with more digits than any number has is passed on whole, for the parser to refuse.
+    /// An overlong length field is forwarded unchanged, for the parser to reject.
     #[test]
     fn overlong_length_fields_are_left_to_the_parser() {
-        let answer = [b"$".to_vec(), vec![b'0'; NUMBER + 8], b"5\r\nhello\r\n".to_vec()].concat();
-        let (weight, at_start, out) = take(&answer).expect("short");
-        assert!((weight, at_start) == (0, false) && out == answer, "{}", out.escape_ascii());
+        let reply = [b"$".to_vec(), vec![b'0'; MAX_HEADER_LEN + 8], b"5\r\nhello\r\n".to_vec()].concat();
+        let (size, at_start, out) = scan(&reply).expect("short");
+        assert!((size, at_start) == (0, false) && out == reply, "{}", out.escape_ascii());
         let mut at_once = Vec::new();
-        Scale::default().take(&answer, &mut at_once).expect("short");
-        assert!(at_once == answer, "{}", at_once.escape_ascii());
+        Scanner::default().scan(&reply, &mut at_once).expect("short");
+        assert!(at_once == reply, "{}", at_once.escape_ascii());
     }
 
-    /// A string that is too long is cut, the others around it are as they were, and no more is kept of it than is passed on.
+    /// An overlong string is truncated without being buffered, and the values around it are
+    /// unchanged.
     #[test]
     fn long_strings_are_truncated() {
         let longest =
-            [format!("${LONGEST_STRING}\r\n").into_bytes(), vec![b'x'; LONGEST_STRING + 2]].concat();
+            [format!("${MAX_STRING_LEN}\r\n").into_bytes(), vec![b'x'; MAX_STRING_LEN + 2]].concat();
         assert!(
-            weigh(&longest).is_ok_and(|(_, at_start)| at_start),
+            measure(&longest).is_ok_and(|(_, at_start)| at_start),
             "one that is just short enough is whole"
         );
-        let text = vec![b'x'; LONGEST_STRING + 1];
+        let text = vec![b'x'; MAX_STRING_LEN + 1];
         let long = [format!("${}\r\n", text.len()).as_bytes(), &text, b"\r\n"].concat();
-        let short = [b"$64\r\n", &text[..KEPT], b"\r\n"].concat();
+        let short = [b"$64\r\n", &text[..TRUNCATED_LEN], b"\r\n"].concat();
         let array = |part: &[u8]| [b"*2\r\n", part, b":-1\r\n+OK\r\n"].concat();
-        let (_, at_start, out) = take(&array(&long)).expect("cut");
+        let (_, at_start, out) = scan(&array(&long)).expect("cut");
         assert!(at_start && out == array(&short), "{}", out.escape_ascii());
-        let (_, at_start, out) = take(&long).expect("cut");
+        let (_, at_start, out) = scan(&long).expect("cut");
         assert!(at_start && out == short);
 
         let push = |payload: &[u8]| [b">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n", payload, b":1\r\n"].concat();
-        let (weight, at_start, out) = take(&push(&long)).expect("cut");
-        assert!(at_start && out == push(b"$0\r\n\r\n") && weight < 2 * VALUE);
+        let (size, at_start, out) = scan(&push(&long)).expect("cut");
+        assert!(at_start && out == push(b"$0\r\n\r\n") && size < 2 * VALUE_OVERHEAD);
 
-        let (mut scale, mut out) = (Scale::default(), Vec::new());
-        scale.take(b"$9223372036854775807\r\n", &mut out).expect("cut");
+        let mut scanner = Scanner::default();
+        let mut out = Vec::new();
+        scanner.scan(b"$9223372036854775807\r\n", &mut out).expect("cut");
         for _ in 0..1_000 {
-            scale.take(&text, &mut out).expect("left out");
+            scanner.scan(&text, &mut out).expect("left out");
         }
-        assert!(out.len() < 100 && scale.has_cut);
+        assert!(out.len() < 100 && scanner.has_truncated);
     }
 
-    /// The session is told of a value that was cut, and of no other.
     #[test]
     fn truncation_is_reported_to_the_session() {
         let unread = Arc::<Unread>::default();
-        let mut bound = Bound::new(unread.clone());
-        bound.received(b"$2\r\nok\r\n", &mut Vec::new()).expect("short");
-        assert!(!unread.has_cut());
-        bound.received(format!("${}\r\n", LONGEST_STRING + 1).as_bytes(), &mut Vec::new()).expect("cut");
-        assert!(unread.has_cut());
+        let mut limiter = ReplyLimiter::new(unread.clone());
+        limiter.received(b"$2\r\nok\r\n", &mut Vec::new()).expect("short");
+        assert!(!unread.has_truncated());
+        limiter.received(format!("${}\r\n", MAX_STRING_LEN + 1).as_bytes(), &mut Vec::new()).expect("cut");
+        assert!(unread.has_truncated());
     }
 
-    /// Before there is a session, too much unread is an error; later it waits until the session has read.
+    /// Too much unread data is an error during the handshake, and causes backpressure afterwards.
     #[test]
     fn unread_replies_are_bounded() {
-        let answer = [b"$60000\r\n".to_vec(), vec![b'x'; 60_000], b"\r\n".to_vec()].concat();
+        let reply = [b"$60000\r\n".to_vec(), vec![b'x'; 60_000], b"\r\n".to_vec()].concat();
         let mut cx = Context::from_waker(std::task::Waker::noop());
-        for is_served in [false, true] {
+        for has_session in [false, true] {
             let unread = Arc::<Unread>::default();
-            let mut bound = Bound::new(unread.clone());
-            if is_served {
+            let mut limiter = ReplyLimiter::new(unread.clone());
+            if has_session {
                 unread.serve();
             }
             for _ in 0..18 {
-                assert!(matches!(bound.poll_room(&mut cx), Poll::Ready(Ok(()))));
-                bound.received(&answer, &mut Vec::new()).expect("not too much yet");
+                assert!(matches!(limiter.poll_room(&mut cx), Poll::Ready(Ok(()))));
+                limiter.received(&reply, &mut Vec::new()).expect("not too much yet");
             }
 
-            match bound.poll_room(&mut cx) {
-                Poll::Pending => assert!(is_served && unread.why().is_none()),
-                Poll::Ready(Err(_)) => assert!(!is_served && unread.why().is_some()),
+            match limiter.poll_room(&mut cx) {
+                Poll::Pending => assert!(has_session && unread.why().is_none()),
+                Poll::Ready(Err(_)) => assert!(!has_session && unread.why().is_some()),
                 Poll::Ready(Ok(())) => panic!("no bound"),
             }
             unread.was_read();
-            assert!(matches!(bound.poll_room(&mut cx), Poll::Ready(Ok(()))));
+            assert!(matches!(limiter.poll_room(&mut cx), Poll::Ready(Ok(()))));
         }
     }
 }

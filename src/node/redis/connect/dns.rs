@@ -1,4 +1,4 @@
-//! Name resolution, for each connection attempt and to notice that a name has moved.
+//! DNS resolution, for connection attempts and for detecting that a host name has a new address.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::blocking::Blocking;
 
-/// A server's name, and the address to which it led.
+/// A connection's host name, and the IP address that it resolved to.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) host: Arc<str>,
@@ -16,13 +16,13 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// `None` if the server was named by its address.
+    /// Returns `None` if `host` is an IP address, which cannot change.
     pub(super) fn of(host: &str, addresses: &[SocketAddr]) -> Option<Self> {
         let port = addresses.first().filter(|_| host.parse::<IpAddr>().is_err())?.port();
         Some(Self { host: host.into(), port, addresses: addresses.iter().map(SocketAddr::ip).collect() })
     }
 
-    /// Whether the name still leads to this address.
+    /// Resolves the host name again, and returns whether it still has this address.
     pub(crate) async fn is_current(&self) -> io::Result<bool> {
         let found = Resolver::default().resolve(&self.host, self.port).await?;
         Ok(found.iter().any(|found| self.addresses.contains(&found.ip())))
@@ -35,19 +35,20 @@ pub(crate) struct Resolver {
     lookup: Blocking<Vec<SocketAddr>>,
     /// The host and port of the last lookup.
     name: (String, u16),
-    /// The last lookup failed.
+    /// Whether the last lookup failed.
     pub(crate) is_unknown: bool,
 }
 
 impl Resolver {
-    /// The addresses of a name: one at least.
+    /// Resolves a host name to at least one address.
     pub(crate) async fn resolve(&mut self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.is_unknown = false;
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
         let host = host.to_owned();
-        // A group's primary changes, and a lookup of its predecessor may still be in progress.
+        // After a failover the host is different, so discard any pending lookup of the previous
+        // one.
         if std::mem::replace(&mut self.name, (host.clone(), port)) != self.name {
             self.lookup = Blocking::default();
         }

@@ -12,16 +12,17 @@ use std::task::{Context, Wake, Waker};
 use futures::future::BoxFuture;
 use futures::task::AtomicWaker;
 
-/// The reading and writing side of a connection.
+/// The future that does a connection's socket I/O, polled by the node's task.
 pub(crate) struct Io {
     driver: Option<BoxFuture<'static, ()>>,
-    /// If not, the `redis` crate runs the driver in a task of its own.
+    /// Whether the node's task polls the driver. Otherwise the `redis` crate has spawned a task for
+    /// it.
     is_inline: bool,
     relay: Arc<Relay>,
     waker: Waker,
 }
 
-/// Passes the driver's wake-ups on to the task.
+/// Forwards the driver's wake-ups to the node's task, unless it is muted.
 #[derive(Default)]
 struct Relay {
     is_muted: AtomicBool,
@@ -52,7 +53,8 @@ impl Io {
         self.is_inline && self.driver.is_none()
     }
 
-    /// Promises a call of [`Io::poll`] before the task yields, so that queuing commands need not wake the task.
+    /// Suppresses wake-ups while commands are queued. The caller must call [`Io::poll`] before it
+    /// yields.
     pub(crate) fn will_poll(&self) {
         self.relay.is_muted.store(true, Ordering::SeqCst);
     }
@@ -65,14 +67,14 @@ impl Io {
         self.driver.take_if(|driver| driver.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready());
     }
 
-    /// Leaves the connection to a task of its own, which ends with the last handle.
+    /// Spawns the driver as a task, which ends when the last connection handle is dropped.
     pub(crate) fn detach(self) {
         if let Some(driver) = self.driver {
             tokio::spawn(driver);
         }
     }
 
-    /// Runs a future that uses the connection.
+    /// Runs `future` to completion while driving the connection's I/O.
     pub(crate) async fn run<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         poll_fn(|cx| {

@@ -1,7 +1,7 @@
 //! Opens a connection: DNS, TCP, TLS, and the `redis` crate's `HELLO` or `AUTH`.
 //!
-//! The crate could do all of this, but puts no bound on replies. It connects by itself only for a `ConnectionInfo` with
-//! certificates, which it keeps private.
+//! The crate could do all of this, but does not limit the size of replies. It is left to connect
+//! only if the `ConnectionInfo` has certificates, because it gives no access to them.
 
 mod blocking;
 mod bounded_stream;
@@ -35,20 +35,21 @@ pub(super) struct Connected {
     pub(super) peer: Option<Peer>,
 }
 
-/// Opens connections to one server, one attempt after the other.
+/// Opens connections to one server, and keeps DNS and TLS state between attempts.
 #[derive(Debug, Default)]
 pub(super) struct Dialer {
     pub(super) resolver: Resolver,
     /// If not empty, where to connect instead of resolving the host.
     pub(super) addresses: Vec<SocketAddr>,
-    /// The server's machine accepted the last attempt.
+    /// Whether the last attempt established its TCP or Unix socket connection.
     pub(super) is_accepted: bool,
     #[cfg(feature = "tls-no-provider")]
     tls: tls::Tls,
 }
 
 impl Dialer {
-    /// For the servers of a node. Those of a group may present the certificate of a seed.
+    /// Creates a dialer for a node. In a group, a server may present a certificate for a seed's
+    /// name.
     pub(super) fn for_node(
         #[cfg_attr(not(feature = "tls-no-provider"), expect(unused_variables))] topology: &Topology,
     ) -> Self {
@@ -88,7 +89,7 @@ impl Dialer {
             address => {
                 #[cfg(feature = "tls-no-provider")]
                 tls::install_provider()?;
-                // The crate resolves the name again, and does not tell which address it took.
+                // The crate resolves the name again, and does not report which address it used.
                 let peer = match address {
                     ConnectionAddr::TcpTls { host, port, .. } => {
                         Peer::of(host, &self.resolver.resolve(host, *port).await?)
@@ -104,7 +105,8 @@ impl Dialer {
         }
     }
 
-    /// Connects to the first of the name's addresses that accepts.
+    /// Connects to all of the host's addresses concurrently, and keeps the first connection to
+    /// succeed.
     async fn tcp(
         &mut self,
         host: &str,
@@ -133,7 +135,8 @@ impl Dialer {
     }
 }
 
-/// Opens a connection for commands of the caller's own. Everything that it receives counts towards one limit.
+/// Opens a connection for diagnostic commands. All its replies count towards one size limit, so it
+/// suits only short-lived use.
 pub(crate) async fn diagnostic_connection(
     options: &ConnectionOptions,
     topology: &Topology,

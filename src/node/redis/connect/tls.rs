@@ -34,8 +34,8 @@ impl Tls {
         Self { seed_names, ..Self::default() }
     }
 
-    /// Begins TLS. Unless `insecure`, the server must prove its name. The platform's roots are read each time, because they may
-    /// have been replaced.
+    /// Performs the TLS handshake, and verifies the server's certificate unless `insecure` is set.
+    /// The platform's root certificates are reloaded each time, because they may have changed.
     pub(super) async fn connect(
         &mut self,
         host: &str,
@@ -77,8 +77,8 @@ impl Tls {
     }
 }
 
-/// Prepares for a connection that the `redis` crate makes. That uses the process-wide provider, and panics if none is installed
-/// and rustls has several or none to choose from.
+/// Installs a process-wide crypto provider if there is none. The `redis` crate's own TLS code
+/// panics without one, unless exactly one provider is compiled in.
 pub(super) fn install_provider() -> io::Result<()> {
     let _already_installed = Arc::unwrap_or_clone(TlsOptions::crypto().map_err(invalid)?).install_default();
     Ok(())
@@ -88,33 +88,34 @@ fn invalid(why: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, why.to_string())
 }
 
-/// The platform's roots, as far as they can be read. Some platforms have old or broken ones among hundreds, and a server that
-/// needs such a root is refused anyway.
+/// Loads the platform's root certificates. Unusable ones are skipped with a warning, because some
+/// platforms ship a few broken ones among hundreds.
 fn roots() -> io::Result<RootCertStore> {
-    static SAID: Once = Once::new();
+    static WARNED: Once = Once::new();
     let found = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
     let (_, unusable) = roots.add_parsable_certificates(found.certs);
-    let trouble = found.errors.first().map(ToString::to_string);
+    let first_error = found.errors.first().map(ToString::to_string);
     if roots.is_empty() {
-        let why = trouble.unwrap_or_else(|| "there are none".into());
+        let why = first_error.unwrap_or_else(|| "there are none".into());
         return Err(invalid(format!("the platform's root certificates cannot be read: {why}")));
     }
-    if unusable > 0 || trouble.is_some() {
+    if unusable > 0 || first_error.is_some() {
         let unread = found.errors.len();
-        SAID.call_once(|| {
-            tracing::warn!(unusable, unread, ?trouble, "some root certificates of the platform are not used");
+        WARNED.call_once(|| {
+            tracing::warn!(unusable, unread, trouble = ?first_error, "some root certificates of the platform are not used");
         });
     }
     Ok(roots)
 }
 
-/// Verifies a certificate for `#insecure`, or for a server of a group that is announced by its IP address. Such a server
-/// may have a seed's name instead: certificates rarely list IP addresses, and the seeds are trusted to name the primary.
+/// The certificate verifier for `#insecure`, and for group members that are announced by IP
+/// address. A member's certificate may be for a seed's host name instead: certificates rarely list
+/// IP addresses, and the seeds are trusted to name the primary.
 #[derive(Debug)]
 struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
-    /// `None` accepts any certificate whose key the server has.
+    /// `None` skips certificate validation. The handshake signatures are still checked.
     roots: Option<Arc<RootCertStore>>,
     seed_names: Vec<ServerName<'static>>,
 }

@@ -1,5 +1,6 @@
-//! Properties of the parsers for foreign input: nothing panics, output is bounded, and a reply means only what an independent
-//! table says. proptest drives them in `tests`, and libFuzzer through the targets in `fuzz/`.
+//! Property checks for the parsers of untrusted input: nothing panics, output is bounded, and
+//! replies decode as an independent table specifies. proptest runs them in `tests`, and libFuzzer
+//! through the targets in `fuzz/`.
 
 #[cfg(test)]
 mod tests;
@@ -10,7 +11,7 @@ use redis::{PushInfo, PushKind, Value, parse_redis_value};
 
 use super::address::Address;
 use super::command::{Capabilities, Form, NativeDelete, decode, decode_error, form, other_form};
-use super::connect::bounds::Bound;
+use super::connect::bounds::ReplyLimiter;
 use super::handshake::pushes::wake_up;
 use super::probe::counter::Count;
 use super::probe::health::Health;
@@ -33,17 +34,17 @@ const OWNER: Owner = Owner::from_bytes([7; 16]);
 const OWN: &str = "07070707070707070707070707070707";
 const SECRET: &str = "S3ntinel";
 
-/// Bytes from a server, as the reply to every operation in every form.
+/// Decodes `bytes` as the reply to every operation in every command form, and checks the results.
 pub fn reply(bytes: &[u8]) {
     let mut bounded = Vec::new();
-    if Bound::new(Default::default()).received(bytes, &mut bounded).is_ok()
+    if ReplyLimiter::new(Default::default()).received(bytes, &mut bounded).is_ok()
         && let Ok(value) = parse_redis_value(&bounded)
     {
         check_value(value);
     }
 }
 
-/// Returns what the value was decoded to.
+/// Checks how `value` is decoded for every operation, and returns the decoded replies.
 fn check_value(value: Value) -> Vec<Reply> {
     check_push(&value);
     let newest = Capabilities {
@@ -62,14 +63,18 @@ fn check_value(value: Value) -> Vec<Reply> {
             Err(error) => return check_error(form, error, &mut capabilities),
         };
         let reply = decode(operation, form, value);
-        assert_eq!(said(&reply), says(operation, form, value), "{operation:?} as {form:?}: {value:?}");
+        assert_eq!(
+            meaning(&reply),
+            expected_meaning(operation, form, value),
+            "{operation:?} as {form:?}: {value:?}"
+        );
         check_reply(operation, &reply);
         reply
     };
     operations().iter().flat_map(|operation| servers.map(|server| check(operation, server))).collect()
 }
 
-/// The text of `INFO` on several connections, separated by zero bytes.
+/// Checks a series of probes whose `INFO` replies are the parts of `bytes` between zero bytes.
 pub fn info(bytes: &[u8]) {
     let text = |part: &[u8]| Value::BulkString(part.to_vec());
     check_probes(
@@ -79,27 +84,33 @@ pub fn info(bytes: &[u8]) {
     );
 }
 
-/// The replies to `INFO`, `CONFIG GET`, `TIME` and the marker's `GET` in successive probes, each with an arbitrary number.
+/// Checks a series of probes. Each has the replies to `INFO`, `CONFIG GET`, `TIME` and the marker's
+/// `GET`, and a number from which its other fields are derived.
 fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
     let delay = Some(RestartDelay::new(Ttl::unchecked(Duration::from_secs(10)), Drift::default()));
     let node_table = NodeTable::new(Quorum::of(3).expect("three nodes"));
     let clock = Clock::Tokio(tokio::time::Instant::now());
-    let (mut health, mut received) =
-        (Health::new(NodeId::new(0), "n".into(), node_table, delay, clock), Instant::default());
+    let mut health = Health::new(NodeId::new(0), "n".into(), node_table, delay, clock);
+    let mut received = Instant::default();
     for ([text, config, time, marker], number) in probes {
-        let (mut info, said, sent) = (Info::default(), text_of(&text), received);
+        let mut info = Info::default();
+        let meaning = text_of(&text);
+        let sent = received;
         info.read(&text);
         info.read_config(&config);
         assert!(
-            !info.is_durable() || (said.contains("aof_enabled:") && format!("{config:?}").contains("always"))
+            !info.is_durable()
+                || (meaning.contains("aof_enabled:") && format!("{config:?}").contains("always"))
         );
-        assert!(info.version().is_none() || said.contains("_version:"), "{said:?}");
+        assert!(info.version().is_none() || meaning.contains("_version:"), "{meaning:?}");
         assert!(info.capabilities().delete.is_none() || info.version().is_some());
         received = sent.after(Duration::from_millis(number % 10_000));
-        let (time, marker, lists) =
-            (micros(&time), read_marker(Ok(marker)).unwrap_or_default(), Some(read_lists(&config, number)));
-        let (whole, probe_count, count) =
-            (number % 2 == 1, (number % 5).checked_sub(1), (number % 7).checked_sub(1));
+        let time = micros(&time);
+        let marker = read_marker(Ok(marker)).unwrap_or_default();
+        let lists = Some(read_lists(&config, number));
+        let whole = number % 2 == 1;
+        let probe_count = (number % 5).checked_sub(1);
+        let count = (number % 7).checked_sub(1);
         health.handle_probe(&Probe {
             sent,
             received,
@@ -115,8 +126,8 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
     }
 }
 
-/// A scheme, the text before and after a password, and a host, separated by `|`. The address is usable or refused, and the
-/// password shows in neither case.
+/// Checks that parsing an address never reveals its password. `text` has four parts separated by
+/// `|`: the scheme, the text before and after the password, and the host.
 pub fn address(text: &str) {
     let _ = Address::parse(text);
     let [scheme, before, after, host] = text.splitn(4, '|').collect::<Vec<_>>()[..] else { return };
@@ -137,7 +148,8 @@ pub fn address(text: &str) {
     }
 }
 
-/// Only an owner with a key behind it is a wake-up, and only an owner reads as one.
+/// Checks that a push message is a wake-up only if it is an owner followed by a key, and that only
+/// a well-formed owner parses as one.
 fn check_push(value: &Value) {
     let push = match value.clone() {
         Value::Push { kind, data } => PushInfo { kind, data },
@@ -162,7 +174,9 @@ fn check_push(value: &Value) {
 }
 
 fn operations() -> Vec<Operation> {
-    let (key, owner, client) = (Key::new(*b"k"), OWNER, ClientId::from_bytes([1; 16]));
+    let key = Key::new(*b"k");
+    let owner = OWNER;
+    let client = ClientId::from_bytes([1; 16]);
     let ttl = Ttl::unchecked(Duration::from_secs(10));
     let retention = Retention::new(Duration::from_secs(60));
     let carry = Carry { token: FencingToken::new(1_700_000_000_000_000), retention };
@@ -194,9 +208,10 @@ fn operations() -> Vec<Operation> {
     ]
 }
 
-/// The certain meaning of an answer to one operation in one form; `None` if it has several parts.
+/// The meaning of a reply, without its details. `Nothing` covers all replies that the table does
+/// not specify.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Says {
+enum Meaning {
     Granted,
     Fenced(i64),
     CounterExhausted,
@@ -209,89 +224,90 @@ enum Says {
     Nothing,
 }
 
-/// The table: read beside the scripts and the servers' documentation, not beside the decoder.
-fn says(operation: &Operation, form: Form, value: &Value) -> Says {
+/// What `value` should mean. Written from the scripts and the servers' documentation, independently
+/// of the decoder.
+fn expected_meaning(operation: &Operation, form: Form, value: &Value) -> Meaning {
     let number = match value {
         Value::Int(number) => Some(*number),
         _ => None,
     };
     match form {
-        Form::Set if *value == Value::Okay => Says::Granted,
-        Form::SetGet if *value == Value::Nil => Says::Granted,
-        Form::SetGet if *value == Value::BulkString(OWN.into()) => Says::Granted,
-        Form::SetIfEq if *value == Value::BulkString(OWN.into()) => Says::Granted,
-        Form::SetIfEq if *value == Value::Nil && !operation.creates() => Says::Absent,
+        Form::Set if *value == Value::Okay => Meaning::Granted,
+        Form::SetGet if *value == Value::Nil => Meaning::Granted,
+        Form::SetGet if *value == Value::BulkString(OWN.into()) => Meaning::Granted,
+        Form::SetIfEq if *value == Value::BulkString(OWN.into()) => Meaning::Granted,
+        Form::SetIfEq if *value == Value::Nil && !operation.creates() => Meaning::Absent,
         Form::SetAndCount { get } => match value {
             Value::Array(parts) => match parts.as_slice() {
                 [set, Value::Int(raised), Value::Int(left)] => {
                     let first = if get { Form::SetGet } else { Form::Set };
-                    match says(operation, first, set) {
-                        // The retention is a minute.
-                        Says::Granted if *raised == 1 && (*left == -1 || *left >= 61_000) => {
-                            Says::Fenced(1_700_000_000_000_000)
+                    match expected_meaning(operation, first, set) {
+                        // These operations ask for a retention of one minute.
+                        Meaning::Granted if *raised == 1 && (*left == -1 || *left >= 61_000) => {
+                            Meaning::Fenced(1_700_000_000_000_000)
                         }
-                        said => said,
+                        meaning => meaning,
                     }
                 }
-                _ => Says::Nothing,
+                _ => Meaning::Nothing,
             },
-            _ => Says::Nothing,
+            _ => Meaning::Nothing,
         },
         Form::Set | Form::SetGet | Form::SetIfEq | Form::Get | Form::Record | Form::RecordWhenFull => {
-            Says::Nothing
+            Meaning::Nothing
         }
         Form::Delete(_) => match number {
-            Some(1) => Says::Granted,
-            Some(0) => Says::NotOurs,
-            _ => Says::Nothing,
+            Some(1) => Meaning::Granted,
+            Some(0) => Meaning::NotOurs,
+            _ => Meaning::Nothing,
         },
         Form::DeleteAndAsk(_) => match number {
-            Some(2) => Says::Awaited,
-            Some(1) => Says::Granted,
-            Some(0) => Says::NotOurs,
-            _ => Says::Nothing,
+            Some(2) => Meaning::Awaited,
+            Some(1) => Meaning::Granted,
+            Some(0) => Meaning::NotOurs,
+            _ => Meaning::Nothing,
         },
         Form::Digest | Form::Text | Form::ReleaseAlone => match (operation, number) {
-            (_, None) | (Operation::Inspect { .. }, _) => Says::Nothing,
-            (Operation::Claim { fence: Some(_), .. }, Some(0)) => Says::CounterExhausted,
+            (_, None) | (Operation::Inspect { .. }, _) => Meaning::Nothing,
+            (Operation::Claim { fence: Some(_), .. }, Some(0)) => Meaning::CounterExhausted,
             (Operation::Claim { fence: Some(_), .. }, Some(number @ 1..)) if (number as u64) < END => {
-                Says::Fenced(number)
+                Meaning::Fenced(number)
             }
-            (Operation::Claim { fence: Some(_), .. }, _) => Says::Nothing,
-            (Operation::Queue { .. }, Some(1)) => Says::Reserved,
-            (Operation::Queue { .. }, Some(2)) => Says::QueueFull,
-            (Operation::Queue { .. }, _) => Says::Nothing,
-            (Operation::Release { asks: true, .. }, Some(2)) => Says::Awaited,
-            (Operation::HandOver { .. }, Some(2)) => Says::HandedOver,
-            (Operation::Claim { .. } | Operation::Set { .. }, Some(0)) => Says::Nothing,
-            (_, Some(1)) => Says::Granted,
-            (_, Some(0)) => Says::Absent,
-            _ => Says::Nothing,
+            (Operation::Claim { fence: Some(_), .. }, _) => Meaning::Nothing,
+            (Operation::Queue { .. }, Some(1)) => Meaning::Reserved,
+            (Operation::Queue { .. }, Some(2)) => Meaning::QueueFull,
+            (Operation::Queue { .. }, _) => Meaning::Nothing,
+            (Operation::Release { asks: true, .. }, Some(2)) => Meaning::Awaited,
+            (Operation::HandOver { .. }, Some(2)) => Meaning::HandedOver,
+            (Operation::Claim { .. } | Operation::Set { .. }, Some(0)) => Meaning::Nothing,
+            (_, Some(1)) => Meaning::Granted,
+            (_, Some(0)) => Meaning::Absent,
+            _ => Meaning::Nothing,
         },
     }
 }
 
-fn said(reply: &Reply) -> Says {
+fn meaning(reply: &Reply) -> Meaning {
     match reply {
-        Reply::Granted => Says::Granted,
-        Reply::Fenced(token) => Says::Fenced(i64::try_from(token.as_u64()).unwrap_or(-1)),
-        Reply::CounterExhausted => Says::CounterExhausted,
-        Reply::Reserved => Says::Reserved,
-        Reply::QueueFull => Says::QueueFull,
-        Reply::Awaited => Says::Awaited,
-        Reply::HandedOver => Says::HandedOver,
-        Reply::Absent => Says::Absent,
-        Reply::NotOurs => Says::NotOurs,
-        _ => Says::Nothing,
+        Reply::Granted => Meaning::Granted,
+        Reply::Fenced(token) => Meaning::Fenced(i64::try_from(token.as_u64()).unwrap_or(-1)),
+        Reply::CounterExhausted => Meaning::CounterExhausted,
+        Reply::Reserved => Meaning::Reserved,
+        Reply::QueueFull => Meaning::QueueFull,
+        Reply::Awaited => Meaning::Awaited,
+        Reply::HandedOver => Meaning::HandedOver,
+        Reply::Absent => Meaning::Absent,
+        Reply::NotOurs => Meaning::NotOurs,
+        _ => Meaning::Nothing,
     }
 }
 
-/// A line for people, short and without control characters, whatever a server sent.
-fn is_fit_to_be_shown(message: &str) -> bool {
+/// Whether a message has bounded length and no control characters.
+fn is_displayable(message: &str) -> bool {
     message.chars().count() <= 240 * 10 + 1 && !message.chars().any(char::is_control)
 }
 
-/// What has to hold for any reply.
+/// Checks the invariants that hold for every decoded reply.
 fn check_reply(operation: &Operation, reply: &Reply) {
     if let Operation::Queue { .. } = operation {
         [false, true].into_iter().for_each(|polls| check_waiter(reply, polls));
@@ -307,15 +323,17 @@ fn check_reply(operation: &Operation, reply: &Reply) {
         | Reply::Unknown(
             Unknown::Error(message) | Unknown::Garbled(message) | Unknown::ConnectionLost(message),
         ) => {
-            assert!(is_fit_to_be_shown(message), "{message:?}");
+            assert!(is_displayable(message), "{message:?}");
         }
         _ => {}
     }
 }
 
-/// Whatever a node answers to a look, the waiter goes on: it claims, leaves, or looks again after 1 ms to 1.05 s.
+/// Checks that no reply to a poll leaves a waiter stuck: it claims, gives up, asks for a new owner,
+/// or polls again within the poll interval.
 fn check_waiter(reply: &Reply, polls: bool) {
-    let (now, connection) = (Instant::from_nanos(1), ConnectionId(1));
+    let now = Instant::from_nanos(1);
+    let connection = ConnectionId(1);
     let names = [Some(NodeName::of(b"a")), Some(NodeName::of(b"b")), Some(NodeName::of(b"c"))];
     let ranks = rank(b"k", &names, Quorum::of(3).expect("three nodes"));
     let settings = WaiterSettings {
@@ -345,7 +363,7 @@ fn check_waiter(reply: &Reply, polls: bool) {
     }
 }
 
-/// The text that an answer of INFO brings.
+/// The text of an `INFO` reply.
 fn text_of(value: &Value) -> String {
     match value {
         Value::BulkString(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -354,12 +372,13 @@ fn text_of(value: &Value) -> String {
     }
 }
 
-/// An error never grants anything, leads to another form once at most, and is fit to be shown.
+/// Checks that an error never grants anything, causes at most two fallbacks, and is safe to
+/// display.
 fn check_error(form: Form, error: &ServerError, capabilities: &mut Capabilities) -> Reply {
     let reply = decode_error(form, error);
     match &reply {
         Reply::Refused(message) | Reply::Forbidden(message) | Reply::Unknown(Unknown::Error(message)) => {
-            assert!(is_fit_to_be_shown(message), "{message:?}");
+            assert!(is_displayable(message), "{message:?}");
         }
         Reply::Held(holder) => assert!(error.is_of_wrong_type() && holder.value == HolderValue::NotALock),
         Reply::Found(_) if form == Form::Get && error.is_of_wrong_type() => {}

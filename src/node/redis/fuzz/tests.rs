@@ -1,4 +1,4 @@
-//! Seeded, quick runs of the properties.
+//! Runs the property checks with a fixed seed and a small number of cases.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -21,10 +21,11 @@ fn check<S: Strategy>(inputs: S, property: impl Fn(S::Value)) {
         .unwrap();
 }
 
-/// Answers that servers give, and words that mean something somewhere.
-fn answers() -> Vec<Vec<u8>> {
+/// Realistic server replies, as the starting points for mutation.
+fn sample_replies() -> Vec<Vec<u8>> {
     let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
-    let (own, other) = (bulk(OWN), bulk("0123456789ABCDEF0123456789ABCDEF"));
+    let own = bulk(OWN);
+    let other = bulk("0123456789ABCDEF0123456789ABCDEF");
     let info = "# Server\r\nredis_version:7.2.4\r\nvalkey_version:9.1.0\r\nredis_mode:standalone\r\nrun_id:ab01\r\n\
                 uptime_in_seconds:4711\r\nrole:master\r\nmaster_replid:cd02\r\naof_enabled:1\r\nmaxmemory_policy:noeviction\r\n";
     let marker = bulk("0123abcd:1700000000000000");
@@ -79,7 +80,7 @@ fn answers() -> Vec<Vec<u8>> {
     texts.into_iter().map(String::into_bytes).collect()
 }
 
-/// Fragments that mean something to a parser.
+/// Fragments of RESP syntax, extreme numbers, and keywords that the decoders match on.
 fn token() -> impl Strategy<Value = &'static str> {
     const TOKENS: &str = "\r\n;+;-;:;$;*;%;~;>;|;=;!;(;_\r\n;,nan\r\n;*-1\r\n;0;1;9223372036854775807;-9223372036854775808;\
         18446744073709551615;4294967296;ERR ;NOPERM ;unknown command;syntax error;script: ;valkey_version:9.;uptime_in_seconds:;\
@@ -87,8 +88,8 @@ fn token() -> impl Strategy<Value = &'static str> {
     select(TOKENS.split(';').chain([OWN]).collect::<Vec<_>>())
 }
 
-/// One of these inputs with up to three pieces replaced.
-fn damaged(inputs: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
+/// Picks one of `inputs`, and applies up to three random edits.
+fn mutated(inputs: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![token().prop_map(Vec::from), vec(any::<u8>(), 0..2)];
     (select(inputs), vec((any::<Index>(), 0..4_usize, piece), 0..4)).prop_map(|(mut bytes, edits)| {
         for (at, length, piece) in edits {
@@ -100,8 +101,9 @@ fn damaged(inputs: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn parsed(containing: &str) -> impl Strategy<Value = Value> + use<> {
-    let inputs = answers().into_iter().filter(|bytes| String::from_utf8_lossy(bytes).contains(containing));
-    damaged(inputs.collect()).prop_map(|bytes| parse_redis_value(&bytes).unwrap_or(Value::Nil))
+    let inputs =
+        sample_replies().into_iter().filter(|bytes| String::from_utf8_lossy(bytes).contains(containing));
+    mutated(inputs.collect()).prop_map(|bytes| parse_redis_value(&bytes).unwrap_or(Value::Nil))
 }
 
 fn value() -> impl Strategy<Value = Value> {
@@ -126,7 +128,7 @@ fn arbitrary_replies_are_not_misinterpreted() {
     });
     let all = "Granted Fenced CounterExhausted Held Absent NotOurs HandedOver Reserved Queued QueueFull Found Unknown Refused";
     assert!(all.split(' ').all(|name| reached.borrow().contains(name)), "{reached:?}");
-    check(damaged(answers()), |bytes| reply(&bytes));
+    check(mutated(sample_replies()), |bytes| reply(&bytes));
 }
 
 #[test]
@@ -142,7 +144,7 @@ fn server_info_is_never_assumed() {
     let replies = ["redis_version", "appendfsync", "123456\r", "abcd:"]
         .map(|usual| prop_oneof![parsed(usual), value()]);
     check(vec((replies, any::<u64>()), 1..4), check_probes);
-    check(damaged(answers()), |bytes| info(&bytes));
+    check(mutated(sample_replies()), |bytes| info(&bytes));
 }
 
 #[test]
@@ -161,7 +163,7 @@ fn lock_parts_are_usable_or_refused() {
             "nanos":0}},"settled":true,"token":1700000000000000,"until":{{"clock":"x","nanos":5}}}}"#
     );
     let usable = RefCell::new(0);
-    check(damaged(vec![whole.into()]), |bytes| {
+    check(mutated(vec![whole.into()]), |bytes| {
         let Ok(parts) = serde_json::from_slice::<crate::LockParts>(&bytes) else { return };
         let Ok((key, _)) = parts.read(&crate::config::Config::default()) else { return };
         assert!(!key.as_bytes().is_empty() && parts.key() == key.as_bytes());

@@ -21,11 +21,13 @@ use crate::protocol::message::ServerMessage;
 use crate::protocol::restart::{Id, Role};
 use crate::protocol::time::Instant;
 
-/// The field among the probe counters that a confirmation increments. `WAIT` proves nothing without a preceding write.
+/// The field of the probe counter hash that a confirmation increments. `WAIT` proves nothing
+/// without a preceding write.
 const WRITTEN_FIELD: &str = "confirm";
 
-/// Runs a write on a full server, which lets a script grow its data once that has called another write command. The held
-/// locks depend on these few bytes. KEYS: the key, and one that never exists. ARGV: the command, and its other arguments.
+/// Runs a write on a server that has reached `maxmemory`. Such a server lets a script allocate once
+/// it has run another write command, hence the `DEL`. Without this write, held locks would be lost.
+/// KEYS: the key, and a key that never exists. ARGV: the command, and its other arguments.
 const WRITE_WHEN_FULL: &str =
     "redis.call('DEL', KEYS[2]) return redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))";
 
@@ -52,10 +54,11 @@ pub(crate) enum Kind {
 /// The result of a confirmation on a working connection.
 pub(crate) type Verdict = Result<Confirmation, Refusal>;
 
-/// The confirmations of one connection.
+/// Runs the confirmations of one connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Confirming {
-    /// `WAIT` blocks it, but a second connection might reach another server.
+    /// The request connection. `WAIT` blocks it, but a second connection might reach another
+    /// server.
     connection: MultiplexedConnection,
     confirmer: Confirmer,
     /// The server's replication ID at the last reading.
@@ -65,7 +68,7 @@ pub(crate) struct Confirming {
 }
 
 impl Confirming {
-    /// At least `acks` replicas must acknowledge.
+    /// `acks` is the number of replicas that must acknowledge.
     pub(crate) fn new(connection: &MultiplexedConnection, settings: &Settings, acks: u8) -> Self {
         Self {
             connection: connection.clone(),
@@ -75,7 +78,7 @@ impl Confirming {
         }
     }
 
-    /// Runs a whole confirmation.
+    /// Runs round trips until the confirmation succeeds or fails.
     pub(crate) async fn run(&mut self, settings: &Settings, address: &Address) -> RedisResult<Verdict> {
         loop {
             if let Some(verdict) = self.step(settings, address).await? {
@@ -84,7 +87,8 @@ impl Confirming {
         }
     }
 
-    /// Runs one round trip, whose commands are queued when this is first polled. `None` if another must follow.
+    /// Runs one round trip, whose commands are queued on the first poll. Returns `None` if another
+    /// round trip is needed.
     pub(crate) async fn step(
         &mut self,
         settings: &Settings,
@@ -110,7 +114,8 @@ impl Confirming {
                 self.is_full = true;
                 return Ok(None);
             }
-            // Without scripts, a full server cannot be confirmed. That is no fault of the address.
+            // A full server can only be confirmed by script. Report it as full, not as
+            // misconfigured.
             Err(refusal) if refusal.kind == Kind::Unsupported && self.is_full => Err(Refusal::new(
                 Kind::Full,
                 "the server is full (maxmemory), and this user may run no script",
@@ -125,7 +130,7 @@ impl Confirming {
     fn commands(&self, settings: &Settings) -> [Option<Cmd>; 8] {
         let Request { record, lists_links, acks } = self.confirmer.request();
         let key = names::term(&settings.prefix);
-        // A connection attempt must outlast it, and zero would block for ever.
+        // Keep `WAIT` shorter than the connect timeout, but not zero, which would block forever.
         let timeout = ACK_TIMEOUT.min(settings.stall_timeout() / 2).as_millis().max(1) as u64;
         let write = |name: &str, key: &[u8], arguments: &[&str]| match self.is_full {
             false => command!(name, key, arguments),
@@ -144,7 +149,8 @@ impl Confirming {
     }
 }
 
-/// Interprets the responses to one round trip, and publishes the replicas. Also returns the replication ID.
+/// Parses the replies of one round trip, and records the replicas in the node table. Returns the
+/// reading and the replication ID.
 fn read(
     [stored, links, written, acks, replication, stats, record, time]: [Option<Response>; 8],
     sent: Instant,

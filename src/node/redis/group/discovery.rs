@@ -13,7 +13,7 @@ use super::poll::{Name, Poll, Seed};
 use super::seed::{Asker, Reply, Server};
 use crate::node::redis::address::Address;
 use crate::node::redis::connect::dns::Resolver;
-use crate::node::redis::handshake::{Aborted, Failed};
+use crate::node::redis::failure::{Aborted, Failed};
 use crate::node::redis::query::{command, is_withheld, query};
 use crate::node::redis::settings::Settings;
 use crate::node::topology::{Discovery, Endpoint};
@@ -32,7 +32,7 @@ pub(crate) struct Named {
     pub(crate) seed_ids: Vec<Id>,
 }
 
-/// Finds the primary of one group, over all its connections.
+/// Finds the primary of one group. Its state persists across connections.
 #[derive(Debug)]
 pub(crate) struct Locator {
     discovery: Arc<Discovery>,
@@ -42,15 +42,15 @@ pub(crate) struct Locator {
 
 #[derive(Debug, Default)]
 struct State {
-    /// A primary that was just named, to which the next connection goes without asking.
+    /// A newly discovered primary, which the next connection uses without querying the seeds.
     hint: Option<Named>,
-    /// The choice that led to the last connection.
+    /// The seeds' choice of primary when the client last connected.
     last: Option<Choice<Server>>,
     /// Whether a majority of the seeds has ever named the client's primary.
     is_established: bool,
     /// The IDs of the cluster nodes that the last primary knew.
     members: Vec<Id>,
-    /// Seeds that were awaited in vain, and have not replied since.
+    /// Seeds that timed out, and have not replied since.
     silent: Vec<Server>,
 }
 
@@ -59,7 +59,7 @@ struct State {
 enum Purpose {
     /// The client has no working primary. It also asks remembered replicas, and does not wait for silent seeds.
     Connect,
-    /// Only the configured seeds can tell whether a working primary is the right one.
+    /// Check that a working primary is still the right one. Only the configured seeds are asked.
     Recheck,
 }
 
@@ -74,7 +74,7 @@ impl Locator {
         self.state().hint = Some(named);
     }
 
-    /// Records that a connection has followed from this choice, to a server that knows these cluster nodes.
+    /// Records a successful connection to the chosen primary, and the cluster nodes that it knows.
     pub(crate) fn handle_connected(&self, choice: Choice<Server>, members: Vec<Id>) {
         let mut state = self.state();
         state.is_established |= choice.has_majority;
@@ -104,7 +104,8 @@ impl Locator {
         }
     }
 
-    /// Asks once, and returns whether to leave `current` although it works.
+    /// Queries the seeds once, and returns whether to disconnect from `current` even though it
+    /// works.
     pub(crate) async fn is_overruled(
         &self,
         settings: &Settings,
@@ -138,7 +139,8 @@ impl Locator {
         }
     }
 
-    /// Asks the seeds until their verdict is clear.
+    /// Queries the seeds until their replies decide the verdict, or the wait for the rest times
+    /// out.
     async fn poll(
         &self,
         settings: &Settings,
@@ -192,13 +194,14 @@ impl Locator {
         let configured = seeds.clone().filter(|seed| seed.is_configured).count();
         let mut votes: Vec<_> = seeds.filter_map(|seed| state.vote(seed, settings)).collect();
         if purpose == Purpose::Recheck && !state.is_established {
-            // It may be the client's own cluster that is the foreign one.
+            // Until a majority has named the client's primary, the client itself may be in the
+            // wrong cluster.
             votes.iter_mut().for_each(|vote| vote.is_foreign = false);
         }
         decide(&votes, configured, awaited, state.last.as_ref())
     }
 
-    /// Says what each seed replied.
+    /// Builds the error for a failed search, which lists each seed's reply.
     fn failure(&self, seeds: &[Seed], settings: &Settings, address: &Address) -> Failed {
         let state = self.state();
         let describe = |seed: &Seed| match (&seed.result, state.vote(seed, settings)) {
@@ -226,7 +229,8 @@ impl Locator {
         }
     }
 
-    /// In a cluster, the last known replicas are further seeds, so that the client survives the loss of its only one.
+    /// In a cluster, adds the last known replicas as extra seeds, so that discovery still works if
+    /// the only configured seed fails.
     fn remember_replicas(&self, names: &mut Vec<Name>, settings: &Settings) {
         if self.discovery.sentinel.is_some() {
             return;
@@ -248,8 +252,8 @@ impl Locator {
 }
 
 impl State {
-    /// A remembered replica must prove that it belongs to the last primary's cluster. A configured seed is believed unless
-    /// its ID shows that it does not.
+    /// Turns a seed's reply into a vote. A remembered replica must prove that it belongs to the
+    /// last primary's cluster. A configured seed is trusted unless its ID shows otherwise.
     fn vote(&self, seed: &Seed, settings: &Settings) -> Option<Vote<Server>> {
         let reply = seed.reply()?;
         let is_member = reply.id.filter(|_| !self.members.is_empty()).map(|id| self.members.contains(&id));
@@ -271,7 +275,8 @@ impl State {
         self.silent.iter().any(|silent| silent.own_endpoint() == server.own_endpoint())
     }
 
-    /// `has_waited` says whether the search gave the seeds their full time.
+    /// Updates the list of unresponsive seeds. Seeds are added only if `has_waited`, that is, if
+    /// the search gave them their full timeout.
     fn update_silent(&mut self, seeds: &[Seed], has_waited: bool) {
         let silent =
             seeds.iter().filter(|seed| seed.result.is_none() && (has_waited || self.is_silent(&seed.server)));
@@ -289,13 +294,15 @@ fn named(choice: Choice<Server>, seeds: &[Seed]) -> Named {
     let replies = seeds.iter().filter_map(|seed| Some((&seed.server, seed.reply()?)));
     let supporters: Vec<_> = replies.filter(|(_, reply)| reply.primary == choice.primary).collect();
     let seed = supporters.first().map_or(&choice.primary, |(seed, _)| seed).clone();
-    // A seed that names itself needs no check, and the proxy of a hosted cluster might not pass it.
+    // Skip the membership check if the primary is itself a seed. A hosted cluster's proxy might
+    // fail it.
     let is_seed = supporters.iter().any(|(seed, _)| seed.shares_address(&choice.primary));
     let seed_ids = supporters.iter().filter(|_| !is_seed).filter_map(|(_, reply)| reply.id).collect();
     Named { choice, seed, seed_ids }
 }
 
-/// Looks up the host names that seeds have announced, since two spellings of one server are no disagreement.
+/// Resolves the host names of the announced primaries, so that two names for one server do not
+/// count as a disagreement.
 pub(crate) async fn resolve_primaries(seeds: &mut [Seed]) {
     let primaries =
         seeds.iter_mut().filter_map(|seed| Some(&mut seed.result.as_mut()?.as_mut().ok()?.primary));
@@ -306,8 +313,9 @@ pub(crate) async fn resolve_primaries(seeds: &mut [Seed]) {
     join_all(lookups).await;
 }
 
-/// The IDs of the cluster nodes that a server knows; none if it withholds them. Fails if they include none of `seed_ids`:
-/// a cluster keeps naming a dead node's address, which another cluster may have been given.
+/// Returns the IDs of the cluster nodes that a server knows, or none if it refuses `CLUSTER NODES`.
+/// Fails if none of `seed_ids` is among them: a cluster keeps announcing a dead node's address,
+/// which may since have been assigned to another cluster.
 pub(crate) async fn members(connection: &MultiplexedConnection, seed_ids: &[Id]) -> Result<Vec<Id>, Aborted> {
     let list = match query(connection, command!("CLUSTER", "NODES")).await? {
         Ok(Value::BulkString(list)) => String::from_utf8_lossy(&list).into_owned(),
@@ -315,7 +323,7 @@ pub(crate) async fn members(connection: &MultiplexedConnection, seed_ids: &[Id])
         Err(error) if !is_withheld(&error) => return Err(error.into()),
         _ => String::new(),
     };
-    // The list of a huge cluster is cut to less than a line.
+    // A huge cluster's list is truncated to less than one line, so use only complete lines.
     let lines = list.split_inclusive('\n').filter(|line| line.ends_with('\n'));
     let members: Vec<_> = lines.filter_map(|line| Some(Id::of(line.split_once(' ')?.0.as_bytes()))).collect();
     if members.is_empty() || seed_ids.is_empty() || seed_ids.iter().any(|id| members.contains(id)) {

@@ -1,4 +1,4 @@
-//! Keeps one connection confirmed.
+//! Repeats the confirmation (rule G1) on one connection, and publishes the results.
 
 use std::task::{Context, Poll};
 
@@ -22,24 +22,24 @@ pub(crate) enum Leave {
     Unconfirmed(ServerMessage),
 }
 
-/// The confirmations of one connection. Dropping it ends the node's confirmation.
+/// Schedules and runs one connection's confirmations. Dropping it marks the node as unconfirmed.
 pub(crate) struct Monitor<'a> {
     settings: &'a Settings,
-    /// As it was after the last confirmation that ended.
+    /// The state after the last completed confirmation, from which the next one starts.
     confirming: Confirming,
     schedule: Schedule,
     confirmation: Confirmation,
     /// Why the last confirmation failed.
     failure: Option<ServerMessage>,
-    job: Option<BoxFuture<'a, Stepped>>,
+    job: Option<BoxFuture<'a, StepResult>>,
     blocked_until: TokioInstant,
-    /// Whether `job` is not the first round trip of its confirmation.
+    /// Whether `job` is the second or a later round trip of its confirmation.
     is_continuing: bool,
     has_surplus: bool,
 }
 
-/// The result of one round trip, with what the next one needs.
-type Stepped = (RedisResult<Option<Verdict>>, Confirming, Address);
+/// The result of one round trip, and the state that the next one needs.
+type StepResult = (RedisResult<Option<Verdict>>, Confirming, Address);
 
 impl<'a> Monitor<'a> {
     /// Publishes the handshake's confirmation. `None` if the node needs none.
@@ -60,7 +60,8 @@ impl<'a> Monitor<'a> {
         Some(monitor)
     }
 
-    /// Until when `WAIT` may have held up other commands. That time is neither a round trip nor silence.
+    /// The time until which `WAIT` may have blocked the connection. That delay must not count as
+    /// round-trip time or as an unresponsive server.
     pub(crate) fn blocked_until(&self) -> TokioInstant {
         self.blocked_until
     }
@@ -70,19 +71,23 @@ impl<'a> Monitor<'a> {
         self.schedule.should_search(self.settings.clock.now())
     }
 
-    /// Whether replies should be held back. An idle client sends its request right behind the first round trip of a
-    /// confirmation. If that needs more, the reply would not count yet.
+    /// Whether replies should be held back until the running confirmation ends. After an idle
+    /// period, requests are sent right behind the confirmation's first round trip. If it needs more
+    /// round trips, their replies would arrive while the node is still unconfirmed, and would not
+    /// count.
     pub(crate) fn holds_replies(&self) -> bool {
         self.is_continuing && self.settings.clock.now() >= self.confirmation.until
     }
 
-    /// Requests are about to be sent. Poll before sending them.
+    /// Starts a confirmation if one is due. Call [`Monitor::poll`] before sending the requests, so
+    /// that it goes out ahead of them.
     pub(crate) fn before_requests(&mut self, link: &Link) {
         self.schedule.handle_requests(self.settings.clock.now());
         self.confirm_if_due(link);
     }
 
-    /// Starts what is due. Poll afterwards.
+    /// Starts a confirmation if one is due, and handles persistent failures. Call [`Monitor::poll`]
+    /// afterwards.
     pub(crate) fn tick(&mut self, link: &Link) -> Result<(), Leave> {
         self.confirm_if_due(link);
         let now = self.settings.clock.now();
@@ -96,7 +101,8 @@ impl<'a> Monitor<'a> {
         Ok(())
     }
 
-    /// Sends a new confirmation and applies a finished one. Must be called before the replies behind it are counted.
+    /// Drives the running confirmation, and publishes its result. Must be called before processing
+    /// the replies to requests that were sent after it.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Result<(), Leave> {
         while let Some(Poll::Ready((result, confirming, address))) =
             self.job.as_mut().map(|job| job.poll_unpin(cx))
@@ -104,7 +110,7 @@ impl<'a> Monitor<'a> {
             self.job = None;
             self.blocked_until = TokioInstant::now();
             if std::mem::replace(&mut self.is_continuing, matches!(result, Ok(None))) {
-                // Replies may have been held back.
+                // Wake the session, which may have held back replies during this round trip.
                 cx.waker().wake_by_ref();
             }
             match result {
@@ -129,7 +135,8 @@ impl<'a> Monitor<'a> {
     }
 
     fn start_step(&mut self, mut confirming: Confirming, address: Address) {
-        // If an unanswered step is replaced, the server's silence still counts from that one.
+        // When an unanswered round trip is replaced, keep its deadline, so that an unresponsive
+        // server is still detected.
         if self.job.is_none() {
             self.blocked_until = TokioInstant::now() + ACK_TIMEOUT;
         }
@@ -138,8 +145,8 @@ impl<'a> Monitor<'a> {
             Some(async move { (confirming.step(settings, &address).await, confirming, address) }.boxed());
     }
 
-    /// Warns when the primary begins to have more replicas than `confirm` provides for (T1).
-    fn check_size(&mut self) {
+    /// Warns when the primary gains more replicas than `confirm` can safely cover (T1).
+    fn warn_of_surplus_replicas(&mut self) {
         let Settings { node, node_table, address, .. } = self.settings;
         let group = node_table.group(*node);
         let replicas = group.replicas.iter().filter(|replica| replica.is_in_sync()).count();
@@ -159,7 +166,7 @@ impl<'a> Monitor<'a> {
         self.failure =
             verdict.map(|confirmation| self.confirmation = confirmation).err().map(|refusal| refusal.reason);
         self.publish(self.failure.clone());
-        self.check_size();
+        self.warn_of_surplus_replicas();
     }
 
     /// Publishes the confirmation, or the `failure` once the confirmation has expired. Logs each change between the two.

@@ -1,4 +1,5 @@
-//! Asks all seeds of a group at once. Each address of a seed's name is a seed.
+//! Queries all seeds of a group concurrently. Each IP address of a seed's host name counts as a
+//! seed.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -6,15 +7,15 @@ use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::seed::{Asker, Reply, Server};
 use crate::node::redis::connect::dns::Resolver;
-use crate::node::redis::handshake::Failed;
+use crate::node::redis::failure::Failed;
 use crate::node::redis::sanitize::shown;
 use crate::node::topology::{Endpoint, MAX_SEEDS};
 
-/// A seed as it is written. Its lookup may outlast a poll.
+/// A seed's host and port before DNS resolution. Its lookup may continue after the poll ends.
 #[derive(Debug)]
 pub(super) struct Name {
     pub(super) endpoint: Endpoint,
-    /// Whether it is part of the node's address. Otherwise it is a replica that the client remembers.
+    /// Whether the seed is in the node's address, as opposed to being a remembered replica.
     pub(super) is_configured: bool,
     resolver: Resolver,
 }
@@ -25,7 +26,7 @@ impl Name {
     }
 }
 
-/// One seed of a poll.
+/// A seed, and its reply in the current poll.
 pub(crate) struct Seed {
     pub(crate) server: Server,
     pub(super) is_configured: bool,
@@ -38,12 +39,13 @@ enum Event {
     Replied(Result<Reply, Failed>),
 }
 
-/// The queries of one search. Dropping it cancels those that are left.
+/// One round of queries to the seeds. Dropping it cancels the outstanding ones.
 pub(super) struct Poll<'a> {
     asker: Asker<'a>,
-    /// A name stands for its servers until it is resolved, and then leaves `None`.
+    /// An unresolved host name has one placeholder entry, which becomes `None` when the entries for
+    /// its servers are added.
     seeds: Vec<Option<Seed>>,
-    /// Each has the index of its seed.
+    /// Pending lookups and queries, each tagged with its index in `seeds`.
     events: FuturesUnordered<BoxFuture<'a, (usize, Event)>>,
 }
 
@@ -61,14 +63,16 @@ impl<'a> Poll<'a> {
         self.seeds.iter().flatten()
     }
 
-    /// The seeds in a fixed order, so that an unchanged outage is logged once.
+    /// Returns the seeds sorted by address, so that an unchanged outage produces the same message
+    /// and is logged once.
     pub(super) fn finish(self) -> Vec<Seed> {
         let mut seeds: Vec<_> = self.seeds.into_iter().flatten().collect();
         seeds.sort_by_cached_key(|seed| seed.server.to_string());
         seeds
     }
 
-    /// Waits for a lookup or a reply. Returns `false` if none is left. Cancellation loses nothing.
+    /// Waits for the next lookup or reply. Returns `false` if none is outstanding. Cancellation
+    /// safe.
     pub(super) async fn advance(&mut self) -> bool {
         let Some((index, event)) = self.events.next().await else { return false };
         let Some(seed) = self.seeds[index].take() else { return true };
@@ -84,7 +88,7 @@ impl<'a> Poll<'a> {
         true
     }
 
-    /// Asks a server, unless another name has led to it.
+    /// Queries a server, unless it is already being queried under another host name.
     fn ask(&mut self, server: Server, is_configured: bool) {
         if self.seeds().any(|seed| seed.is_configured == is_configured && seed.server.shares_address(&server))
         {
@@ -119,7 +123,7 @@ async fn resolve(name: &mut Name, asker: Asker<'_>) -> Result<Vec<Server>, Faile
     Ok(Server::behind(&name.endpoint, addresses))
 }
 
-/// What every configured seed says.
+/// Queries every configured seed, and waits for all results.
 pub(crate) async fn ask_all(asker: Asker<'_>) -> Vec<Seed> {
     let seeds = asker.address.topology().discovery.iter().flat_map(|discovery| &discovery.seeds);
     let mut names: Vec<_> = seeds.map(|seed| Name::new(seed.clone(), true)).collect();

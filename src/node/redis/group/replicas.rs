@@ -1,6 +1,6 @@
 //! Optional evidence for dating a term (rule G3): the primary's links to its replicas, and the replicas' uptimes.
 //!
-//! Whatever cannot be read only makes a term begin later.
+//! Missing evidence is safe: the term is then assumed to have begun later.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,14 +24,16 @@ pub(super) fn list() -> Cmd {
     command!("CLIENT", "LIST", "TYPE", "replica")
 }
 
-/// Parses the response to [`list`]. `None` unless all of it is understood, since a missing link could be the newest.
+/// Parses the reply to [`list`]. Returns `None` if any line is malformed, since the missing link
+/// could be the newest.
 pub(super) fn links(response: Response) -> Option<Vec<Link>> {
     let text = text(response)?;
     let link = |line| {
         Some(Link {
             id: field(line, "id")?.parse().ok()?,
             age: Duration::from_secs(field(line, "age")?.parse().ok()?).saturating_sub(UPTIME_ROUNDING),
-            // An acknowledgement would be a later command.
+            // A replica that has finished synchronising would show `REPLCONF ACK` as its last
+            // command.
             is_syncing: matches!(field(line, "cmd"), Some("sync" | "psync")),
         })
     };
@@ -58,7 +60,8 @@ pub(super) async fn uptimes(
     let endpoints =
         replicas.iter().filter(|it| it.is_in_sync()).filter_map(|it| Endpoint::announced(&it.address, ""));
     let asker = Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout: limit };
-    // Behind a plain address, a replica's certificate may have only the name that leads to the primary.
+    // Without discovery, a replica's certificate may only be valid for the node's host name, so try
+    // that name too.
     let name = own_endpoint(address).filter(|_| is_verified && !is_discovered);
     let servers = endpoints.map(Server::new).flat_map(|replica| {
         let mut renamed = name.clone().map(Server::new);
@@ -67,7 +70,7 @@ pub(super) async fn uptimes(
     });
     let queries = servers.map(|server| tokio::time::timeout(limit, info(asker, server)));
     let replies = join_all(queries).await.into_iter().flatten().flatten();
-    // By run ID, because two listed addresses may lead to one server.
+    // Deduplicate by run ID, because two addresses may lead to one server.
     let by_server: BTreeMap<_, _> = replies
         .filter(|info| info.role == Some(Role::Replica))
         .filter(|info| info.replication.as_deref() == Some(history))
@@ -104,7 +107,7 @@ async fn info(asker: Asker<'_>, replica: Server) -> Option<Info> {
     Some(info)
 }
 
-/// A list of whole lines. A very long reply is cut short when it is read.
+/// The text of a reply. Returns `None` if it ends in mid-line, which means that it was truncated.
 fn text(response: Response) -> Option<String> {
     let text = match response.ok()? {
         Value::BulkString(bytes) => String::from_utf8(bytes).ok()?,

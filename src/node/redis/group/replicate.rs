@@ -1,7 +1,8 @@
 //! The commands of [`Auxiliary::AwaitReplicas`]. [`Followers`] decides what follows from the replies.
 //!
-//! `WAIT` covers everything up to the connection's last write. That includes the value in question: it was written either
-//! on this connection, or before the confirmation that opened it. So a check writes nothing, and works on a full server.
+//! `WAIT` covers everything up to the connection's last write. That includes the value being
+//! checked, which was written either on this connection or before its first confirmation. So a
+//! check needs no write of its own, and works on a full server.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -28,14 +29,15 @@ use crate::protocol::time::Instant;
 /// How long `WAIT` gives the other replicas once a majority has acknowledged.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The commands in flight for some calls.
+/// One batch of calls, and the pending replies to its commands.
 struct Check {
     calls: Vec<Call>,
     sent: Instant,
     responses: BoxFuture<'static, RedisResult<Vec<Response>>>,
 }
 
-/// Serves the calls of one connection. They share one check at a time, because `WAIT` blocks the connection.
+/// Serves one connection's `AwaitReplicas` calls. They are batched, with one check in flight at a
+/// time, because `WAIT` blocks the connection.
 pub(crate) struct Replicator<'a> {
     settings: &'a Settings,
     confirm: u8,
@@ -63,7 +65,7 @@ impl<'a> Replicator<'a> {
         expected(call).is_some()
     }
 
-    /// Queues a call for the next check. Poll afterwards.
+    /// Queues a call for the next check. Call [`Replicator::poll`] afterwards.
     pub(crate) fn push(&mut self, call: Call) {
         let Settings { node, node_table, clock, .. } = self.settings;
         match node_table.last_eligibility(*node) {
@@ -73,7 +75,7 @@ impl<'a> Replicator<'a> {
         }
     }
 
-    /// Until when `WAIT` may have held up other commands.
+    /// The time until which `WAIT` may have blocked the connection.
     pub(crate) fn blocked_until(&self) -> TokioInstant {
         self.blocked_until
     }
@@ -96,7 +98,8 @@ impl<'a> Replicator<'a> {
         }
         let Settings { node, node_table, clock, .. } = self.settings;
         let calls = std::mem::take(&mut self.queued);
-        // Waiting only for the replicas that are known to respond keeps a group with a dead one from blocking.
+        // Wait only for the replicas known to respond, so that a dead one does not delay every
+        // check.
         let responsive =
             node_table.group(*node).replicas.iter().filter(|replica| replica.is_in_sync()).count();
         let reads = calls.iter().filter_map(expected);
@@ -137,7 +140,8 @@ impl<'a> Replicator<'a> {
         }
     }
 
-    /// Also publishes the replicas, which tell the next check how many to wait for.
+    /// Parses the acknowledgement count. Also updates the replica list, which tells the next check
+    /// how many to wait for.
     fn read_acks(&self, values: &[Value], address: &Address) -> Option<Acks> {
         let [.., Value::Int(acks), replication, stats] = values else { return None };
         let mut info = Info::default();

@@ -14,7 +14,7 @@ use redis::{AsyncConnectionConfig, Cmd, ProtocolVersion, RedisError, RedisResult
 use crate::config::ConnectionOptions;
 use crate::node::redis::address::Address;
 use crate::node::redis::connect::Dialer;
-use crate::node::redis::handshake::Failed;
+use crate::node::redis::failure::Failed;
 use crate::node::redis::names;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::query::{Response, command, is_unknown_command, query_some};
@@ -27,7 +27,7 @@ pub(crate) struct Server {
     pub(crate) endpoint: Endpoint,
     /// Where to connect. Empty if the host is a name that has not been resolved.
     pub(crate) addresses: Vec<SocketAddr>,
-    /// Whether its name also leads to other servers.
+    /// Whether its host name also resolves to other servers.
     is_one_of_several: bool,
     /// Its cluster node ID, if it is a seed that has named itself.
     id: Option<Id>,
@@ -39,7 +39,8 @@ impl Server {
         Self { addresses: address.into_iter().collect(), endpoint, is_one_of_several: false, id: None }
     }
 
-    /// The servers behind a name. One IPv4 and one IPv6 address are taken for the same server, which must not vote twice.
+    /// Groups a host name's addresses into servers. One IPv4 and one IPv6 address are treated as a
+    /// single dual-stack server, which must not vote twice.
     pub(super) fn behind(endpoint: &Endpoint, addresses: Vec<SocketAddr>) -> Vec<Self> {
         let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
         let is_one_of_several = ipv4 > 1 || addresses.len() - ipv4 > 1;
@@ -55,7 +56,7 @@ impl Server {
         self.addresses.iter().any(|address| other.addresses.contains(address))
     }
 
-    /// The host and port that lead to this server only.
+    /// An endpoint that identifies this server alone: its IP address if the host name is shared.
     pub(crate) fn own_endpoint(&self) -> Endpoint {
         match self.addresses.first().filter(|_| self.is_one_of_several) {
             Some(address) => Endpoint { host: address.ip().to_string(), port: address.port() },
@@ -64,7 +65,9 @@ impl Server {
     }
 }
 
-/// Seeds may spell one server's address differently, and the proxies behind a hosted cluster's name all claim the slot.
+/// Servers are equal if they share an IP address, since seeds may name one server differently. They
+/// are also equal if they share a host and port and no cluster ID contradicts it, since every proxy
+/// of a hosted cluster claims to own the slot.
 impl PartialEq for Server {
     fn eq(&self, other: &Self) -> bool {
         let have_other_ids = self.id.zip(other.id).is_some_and(|(mine, theirs)| mine != theirs);
@@ -78,7 +81,7 @@ impl fmt::Display for Server {
     }
 }
 
-/// What a seed says. A field is `None` if it does not apply, or the seed withholds it.
+/// A seed's reply. A field is `None` if it does not apply, or the seed does not report it.
 #[derive(Clone, Debug)]
 pub(crate) struct Reply {
     pub(crate) primary: Server,
@@ -86,7 +89,8 @@ pub(crate) struct Reply {
     pub(crate) epoch: Option<u64>,
     /// How long a Sentinel takes to declare the primary down.
     pub(crate) down_after: Option<Duration>,
-    /// How many Sentinels must agree on that, and how many this one knows, including itself.
+    /// The Sentinel quorum for declaring the primary down, and the number of Sentinels that this
+    /// one knows, including itself.
     pub(crate) quorum: Option<(u64, u64)>,
     /// A cluster node's own ID.
     pub(crate) id: Option<Id>,
@@ -94,14 +98,14 @@ pub(crate) struct Reply {
     pub(crate) histories: [Option<Arc<str>>; 2],
 }
 
-/// What is needed to ask the seeds of one node.
+/// The settings for querying one node's seeds.
 #[derive(Clone, Copy)]
 pub(crate) struct Asker<'a> {
-    /// With the current credentials.
+    /// The node's address, with the current credentials.
     pub(crate) address: &'a Address,
     pub(crate) options: &'a ConnectionOptions,
     pub(crate) prefix: &'a [u8],
-    /// For a name lookup, and again for a seed's reply.
+    /// Applies separately to the DNS lookup and to the seed's reply.
     pub(crate) timeout: Duration,
 }
 
@@ -118,7 +122,8 @@ impl Asker<'_> {
         tokio::time::timeout(self.timeout, asked).await.unwrap_or_else(timed_out)
     }
 
-    /// Sentinels without credentials of their own are asked without any, and then with those of the data servers.
+    /// Queries a Sentinel. If it requires a password and none is configured for it, retries with
+    /// the data servers' credentials.
     async fn ask_sentinel(self, seed: &Server, sentinel: &Sentinel) -> Result<Reply, Failed> {
         let ask = async |login: &Address| {
             let questions = ["GET-MASTER-ADDR-BY-NAME", "MASTER"];
@@ -167,7 +172,8 @@ impl Asker<'_> {
         })
     }
 
-    /// Reads the marker, which the slot's owner serves and every other node redirects.
+    /// Finds the slot's owner by reading the marker key: the owner replies, and every other node
+    /// redirects to it.
     async fn ask_cluster(self, seed: &Server, is_configured: bool) -> Result<Reply, Failed> {
         let failed = |error| Failed::of(&error, self.address, true, false);
         let questions = [
@@ -199,7 +205,7 @@ impl Asker<'_> {
         })
     }
 
-    /// One round trip on a connection of its own.
+    /// Opens a new connection to `seed`, and sends the commands in one round trip.
     pub(super) async fn send<const N: usize>(
         self,
         seed: &Server,
@@ -215,7 +221,7 @@ impl Asker<'_> {
     }
 }
 
-/// The reply to an optional question; nil if there is none.
+/// The reply to an optional command; nil if it failed or was not sent.
 fn value(response: Option<Response>) -> Value {
     response.and_then(Result::ok).unwrap_or(Value::Nil)
 }
@@ -233,7 +239,7 @@ fn sentinel_failure(error: &RedisError, login: &Address) -> Failed {
     Failed { reason: format!("{}{hint}", failed.reason).into(), ..failed }
 }
 
-/// Where a `MOVED` error of the server `from` points.
+/// The target of a `MOVED` error from the server `from`.
 pub(crate) fn redirect(error: &RedisError, from: &Server) -> Option<Server> {
     let (_slot, target) = error.detail().filter(|_| error.code() == Some("MOVED"))?.split_once(' ')?;
     Endpoint::announced(target, &from.own_endpoint().host).map(Server::new)

@@ -20,7 +20,7 @@ pub(crate) struct Discovered {
     pub(crate) primary: Server,
 }
 
-/// The searches of one connection.
+/// Checks with the seeds whether one connection's primary has been replaced.
 pub(crate) struct Watch<'a> {
     settings: &'a Settings,
     discovered: Discovered,
@@ -37,7 +37,8 @@ impl<'a> Watch<'a> {
         Self { settings, discovered, connected: now, last_check: now, is_failing: false, search: None }
     }
 
-    /// Searches without end while the primary `is_failing`, and otherwise now and then. Poll afterwards.
+    /// Starts a search if one is due: continuously while the primary `is_failing`, and periodically
+    /// otherwise. Call [`Watch::poll_replaced`] afterwards.
     pub(crate) fn tick(&mut self, address: &Address, is_failing: bool) {
         if std::mem::replace(&mut self.is_failing, is_failing) != is_failing {
             self.search = None;
@@ -60,7 +61,8 @@ impl<'a> Watch<'a> {
         });
     }
 
-    /// Whether to leave this server. The locator then knows where the next connection goes.
+    /// Whether the session should disconnect because the seeds no longer name this server as the
+    /// primary.
     pub(crate) fn poll_replaced(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(Poll::Ready(is_replaced)) = self.search.as_mut().map(|search| search.poll_unpin(cx)) else {
             return false;

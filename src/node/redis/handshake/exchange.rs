@@ -10,11 +10,11 @@ use futures::future::{OptionFuture, join, join5};
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
 
-use super::failure::{Aborted, Failed};
 use super::pushes::{Pushes, Subscription};
 use crate::config::LONGEST_CONNECT;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, holder_probe, release_probes, sources};
+use crate::node::redis::failure::{Aborted, Failed};
 use crate::node::redis::group::confirm::{Confirming, Kind, Refusal, Verdict};
 use crate::node::redis::names;
 use crate::node::redis::permissions::Permissions;

@@ -4,7 +4,6 @@
 
 mod credentials;
 mod exchange;
-mod failure;
 pub(super) mod pushes;
 
 use std::sync::Arc;
@@ -14,13 +13,11 @@ use redis::{AsyncConnectionConfig, ProtocolVersion, RedisError};
 
 use self::credentials::Fetch;
 pub(super) use self::exchange::Negotiated;
-pub(crate) use self::failure::REJECTED;
-pub(super) use self::failure::{Aborted, Failed};
-use self::failure::{Understood, hello_understood};
 use self::pushes::{Pushes, Subscription};
 use super::address::Address;
 use super::connect::bounds::Unread;
 use super::connect::{Connected, Dialer};
+use super::failure::{Aborted, Failed, Understood, hello_understood};
 use super::group::discovery::{Locator, Named, members};
 use super::group::seed::{Server, redirect};
 use super::group::watch::Discovered;

@@ -11,7 +11,7 @@ use crate::node::Call;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::batch::{Batch, MAX_BATCH};
 use crate::node::redis::command::{self, Form};
-use crate::node::redis::connect::bounds::KEPT;
+use crate::node::redis::connect::bounds::TRUNCATED_LEN;
 use crate::protocol::message::Operation;
 use crate::protocol::time::Instant;
 
@@ -144,5 +144,5 @@ impl Pipeline<'_> {
 }
 
 fn is_cut_value(reply: &Value) -> bool {
-    matches!(reply.as_sequence(), Some([Value::BulkString(value), ..]) if value.len() >= KEPT)
+    matches!(reply.as_sequence(), Some([Value::BulkString(value), ..]) if value.len() >= TRUNCATED_LEN)
 }

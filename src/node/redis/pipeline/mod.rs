@@ -25,7 +25,7 @@ use super::command::batch::Batch;
 use super::command::{self, Capabilities, Form};
 use super::probe::lists;
 use super::query::command;
-use super::sanitize;
+use super::redact;
 use super::server_error::{self, ServerError};
 use super::settings::Settings;
 use crate::node::Call;
@@ -238,7 +238,7 @@ impl<'a> Pipeline<'a> {
             self.push_upkeep(expire);
         }
         let value = match server_error::read(Ok(value)).ok()? {
-            Ok(value) => sanitize::without_password(operation, value, address),
+            Ok(value) => redact::without_password(operation, value, address),
             Err(error) => {
                 let error = error.without_password(address);
                 return Some(self.after_error(operation, form, &error, call.may_repeat()));

@@ -1,7 +1,8 @@
-//! The canary: a script that does nothing, and shows that a database once had a marker.
+//! The canary: a no-op script whose presence shows that a database once had a marker.
 //!
-//! A flush deletes the marker, but no script. So a node with the canary and without a marker lost its data while it ran. A
-//! client loads the canary only after it has seen a marker. Otherwise another client could take a new node for a flushed one.
+//! A flush deletes the marker but not the script cache. So a node with the canary and no marker has
+//! been flushed. Clients load the canary only after seeing a marker; otherwise another client could
+//! mistake a new node for a flushed one.
 
 use std::fmt::Write;
 
@@ -11,7 +12,8 @@ use crate::node::redis::names;
 use crate::node::redis::query::command;
 use crate::node::redis::settings::Settings;
 
-/// The script for one database and one prefix, because each has a marker of its own.
+/// The canary script of one database and prefix. Each pair has its own marker, and so its own
+/// canary.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Canary {
     code: String,
@@ -34,20 +36,22 @@ impl Canary {
         Self { code, digest }
     }
 
-    /// Runs the script if the server has it. It names a key because some services refuse scripts without one.
+    /// The command that runs the script if it is cached. It passes a key because some services
+    /// reject scripts without one.
     pub(super) fn run(&self, prefix: &[u8]) -> Cmd {
         command!("EVALSHA", &self.digest, 1, names::marker(prefix))
     }
 
-    /// Loads the script. If the server refuses it, the next clients do without.
+    /// The command that loads the script. If it is refused, later clients only lack this evidence.
     pub(crate) fn load(&self) -> Cmd {
         command!("SCRIPT", "LOAD", &self.code)
     }
 }
 
-/// Whether the server has the script; `None` if it does not tell.
-pub(crate) fn is_loaded(answer: &RedisResult<Value>) -> Option<bool> {
-    match answer {
+/// Whether the reply to [`Canary::run`] shows that the script is cached; `None` if it is
+/// inconclusive.
+pub(crate) fn is_loaded(reply: &RedisResult<Value>) -> Option<bool> {
+    match reply {
         Ok(_) => Some(true),
         Err(error) => (error.code() == Some("NOSCRIPT")).then_some(false),
     }
@@ -57,7 +61,7 @@ pub(crate) fn is_loaded(answer: &RedisResult<Value>) -> Option<bool> {
 mod tests {
     use super::*;
 
-    /// Each database and each prefix has a script of its own, whatever bytes the prefix has.
+    /// The prefix is hex-encoded, so that arbitrary bytes cannot break the script.
     #[test]
     fn each_database_and_prefix_has_its_own_canary_script() {
         let canary = Canary::new(b"a'\n", 3);

@@ -1,4 +1,5 @@
-//! The probe counter: a hash with one field for each run of the server. A count that falls shows a rollback.
+//! The probe counter: a hash with one field per run ID of the server. A decrease reveals that the
+//! data was rolled back.
 
 use std::sync::Arc;
 
@@ -10,19 +11,20 @@ use crate::node::redis::query::{Response, command, is_forbidden, query, query_so
 use crate::node::redis::settings::Settings;
 use crate::protocol::time::Instant;
 
-/// The fields of earlier runs are deleted once there are more.
-const MOST_RUNS: usize = 32;
+/// The number of fields above which the counters of earlier runs are deleted.
+const MAX_RUNS: usize = 32;
 
 /// The result of an increment.
 #[derive(Debug)]
 pub(crate) struct Count {
-    /// `None` if the server refused it.
+    /// The new value; `None` if the server refused the increment.
     pub(crate) count: Option<u64>,
     pub(crate) received: Instant,
     pub(crate) forbidden: Vec<&'static str>,
 }
 
-/// Increments the count of this run. With `prune`, the first count of a run also deletes those of earlier runs.
+/// Increments the counter for the run ID `run`. With `prune`, the first increment also deletes the
+/// counters of earlier runs if there are too many.
 pub(crate) async fn increment(
     connection: &MultiplexedConnection,
     settings: &Settings,
@@ -32,23 +34,25 @@ pub(crate) async fn increment(
     let name = names::probe_counters(&settings.prefix);
     let commands = [Some(command!("HINCRBY", &name, &*run, 1)), prune.then(|| command!("HKEYS", &name))];
     let [count, runs] = query_some(connection, commands).await?;
-    let (received, mut forbidden) = (settings.clock.now(), Vec::new());
+    let received = settings.clock.now();
+    let mut forbidden = Vec::new();
     let count = count.and_then(|count| parse(count, "HINCRBY of the probe counter", &mut forbidden));
     if let (Some(1), Some(Ok(Value::Array(runs)))) = (count, runs)
-        && runs.len() > MOST_RUNS
+        && runs.len() > MAX_RUNS
     {
         let earlier = runs.iter().filter_map(|field| match field {
             Value::BulkString(field) if field != run.as_bytes() => Some(field),
             _ => None,
         });
-        // A client that remembers one of these goes by the uptime once more.
+        // A client that still tracks one of these runs falls back on the server's uptime.
         let delete = command!("HDEL", &name, earlier.collect::<Vec<_>>());
         let _ = query(connection, delete).await?;
     }
     Ok(Count { count, received, forbidden })
 }
 
-/// A count, zero if there is none. `None` if the server does not tell, such as a full one or a replica.
+/// Parses a counter, where a missing field is zero. Returns `None` on an error, for example from a
+/// full server or a replica.
 pub(super) fn parse(
     response: Response,
     what: &'static str,

@@ -1,4 +1,5 @@
-//! Carries probe results to the protocol's [`Memory`], and its verdict to the [`NodeTable`], over all connections to one address.
+//! Feeds probe results to the protocol's [`Memory`], and publishes the resulting vote eligibility
+//! in the [`NodeTable`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,22 +25,24 @@ use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::{ListsInUse, NodeTable, Remembered, ScriptUse, ServerInfo};
 
-/// One address, as its probes show it.
+/// What the probes have found out about one node. It persists across reconnections.
 pub(crate) struct Health {
     node: NodeId,
     node_table: Arc<NodeTable>,
     clock: Clock,
     /// Whether the client has a restart delay.
-    delays: bool,
+    has_delay: bool,
     memory: Memory,
     markers: MarkerPolicy,
     server_info: ServerInfo,
-    /// How many pauses of the client's clock `memory` knows of.
+    /// How many pauses of the client's clock have been reported to `memory`.
     pauses: u64,
-    /// The node's clock jumped ahead. That is logged at the next probe, unless the client's clock turns out to have paused.
+    /// Whether the node's clock jumped ahead. Logging waits for the next probe, because the cause
+    /// may turn out to be a pause of the client's clock.
     unlogged_jump: bool,
     demotion: Demotion,
-    /// The node has been a replica for so long that its name may lead to a primary by now.
+    /// Whether the node has been a replica for long enough to reconnect, in case its host name now
+    /// points to the new primary.
     pub(crate) is_demoted: bool,
     pub(crate) log: Log,
 }
@@ -58,7 +61,7 @@ impl Health {
             node,
             node_table,
             clock,
-            delays: delay.is_some(),
+            has_delay: delay.is_some(),
             memory,
             markers: MarkerPolicy::default(),
             server_info: ServerInfo { run_id, ..ServerInfo::default() },
@@ -70,7 +73,7 @@ impl Health {
         }
     }
 
-    /// Applies what the address says about replication. Called once, before the first probe.
+    /// Applies the address's replication settings. Called once, before the first probe.
     pub(crate) fn set_topology(&mut self, topology: &Topology) {
         let is_group = topology.is_group();
         self.node_table
@@ -83,28 +86,30 @@ impl Health {
         }
     }
 
-    /// What a probe that begins now should ask.
+    /// Chooses the commands for the next probe.
     pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
         Plan {
             prefix: settings.marker_prefix().cloned(),
             whole,
-            tracked: tracked && self.delays,
-            run: self.server_info.run_id.clone().filter(|_| self.delays),
+            tracked: tracked && self.has_delay,
+            run: self.server_info.run_id.clone().filter(|_| self.has_delay),
             doubts: self.node_table.doubts(self.node),
             replaces: self.server_info.marker.clone().filter(|_| self.needs_marker()),
             canary: Canary::of(settings),
-            // An administrator may have flushed the scripts.
-            checks_canary: whole || (self.delays && self.may_leave_canary()),
+            // Keep checking, because `SCRIPT FLUSH` may have removed the canary.
+            checks_canary: whole || (self.has_delay && self.may_leave_canary()),
         }
     }
 
     pub(crate) fn handle_probe(&mut self, probe: &Probe) {
-        let (reading, has_canary) = (self.reading(probe), probe.has_canary == Some(true));
+        let reading = self.reading(probe);
+        let has_canary = probe.has_canary == Some(true);
         self.node_table.saw_marker(self.node, reading.marker, has_canary);
         if let Some(time) = probe.time {
             self.node_table.note_time(self.node, time, probe.received);
         }
-        // What was read before the clock was put forward is taken in before that correction.
+        // If the client's clock was corrected after this probe was timed, apply the probe before
+        // the correction.
         if probe.put_forward == self.clock.times_put_forward() {
             self.sync_clock();
         }
@@ -118,17 +123,17 @@ impl Health {
         }
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.sync_clock();
-        self.keep_server_info(probe);
-        self.keep_replicas(probe);
+        self.update_server_info(probe);
+        self.update_replicas(probe);
         self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
         self.publish(cause);
-        let began = if self.delays { probe.sent } else { Instant::FAR_FUTURE };
+        let began = if self.has_delay { probe.sent } else { Instant::FAR_FUTURE };
         self.node_table.probed(self.node, probe.doubts, began);
 
         let has_jumped = cause == Some(Evidence::ClockSet) && self.memory.jump().is_some();
         let earlier = std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
         self.log.note_missing(&probe.forbidden);
-        if self.delays && !self.is_replica() {
+        if self.has_delay && !self.is_replica() {
             self.log.marker(probe);
         }
         self.log.state(
@@ -168,13 +173,13 @@ impl Health {
             .remember(self.node, Remembered { memory: self.memory, run_id: self.server_info.run_id.clone() });
     }
 
-    /// Passes on which node lists clients use here, and the name by which they all know this node.
+    /// Reports the node lists that the probe found, with this node's name, to `lists_in_use`.
     pub(crate) fn share_lists(&self, probe: &mut Probe, lists_in_use: &ListsInUse) {
         let name = self.server_info.marker.as_deref().map(NodeName::of);
         lists_in_use.saw(self.node, name, probe.lists.take(), probe.received);
     }
 
-    /// Takes in that the client's clock stood still, if it did.
+    /// Informs `memory` of any new pause of the client's clock, and updates the vote eligibility.
     pub(crate) fn sync_clock(&mut self) {
         let pauses = self.node_table.pause_count();
         if self.pauses == pauses && !self.memory.has_unexplained_jump() {
@@ -188,24 +193,25 @@ impl Health {
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
     }
 
-    /// Whether nothing that the node grants counts before the next probe.
+    /// Whether the node's votes are suspended until it is probed again.
     pub(crate) fn is_out_of_date(&self) -> bool {
-        self.delays && self.node_table.server_eligibility(self.node, self.clock.now()) == Eligibility::UNSEEN
+        self.has_delay
+            && self.node_table.server_eligibility(self.node, self.clock.now()) == Eligibility::UNSEEN
     }
 
-    /// Whether the next probe should come soon.
+    /// Whether the next probe should come early, to get another reading of the node's clock.
     pub(crate) fn awaits_clock(&self) -> bool {
         self.memory.awaits_clock()
     }
 
-    /// How long the server had been running when it was last asked.
+    /// The server's uptime at the last probe.
     pub(crate) fn uptime(&self) -> Duration {
         self.server_info.uptime.map(|(uptime, _)| uptime).unwrap_or_default()
     }
 
-    /// The run whose probe counter is to be incremented.
+    /// The run ID whose probe counter to increment; `None` on a replica or without a restart delay.
     pub(crate) fn run_to_count(&self) -> Option<Arc<str>> {
-        self.server_info.run_id.clone().filter(|_| self.delays && !self.is_replica())
+        self.server_info.run_id.clone().filter(|_| self.has_delay && !self.is_replica())
     }
 
     pub(crate) fn is_replica(&self) -> bool {
@@ -225,12 +231,13 @@ impl Health {
         self.markers.may_leave_canary(&self.memory, self.node_table.shares_server(self.node))
     }
 
-    /// The marker, if it is a copy of another node's and must be renewed.
+    /// The marker, if it was copied from another node and must be replaced.
     pub(crate) fn copied_marker(&self) -> Option<Arc<[u8]>> {
         self.server_info.marker.clone().filter(|_| self.node_table.has_copied_marker(self.node))
     }
 
-    /// What names the node for all clients alike, as far as it is known.
+    /// The name by which all clients rank this node: derived from its marker, or else from its run
+    /// ID.
     pub(crate) fn name(&self) -> Option<NodeName> {
         self.server_info
             .marker
@@ -239,7 +246,7 @@ impl Health {
             .map(NodeName::of)
     }
 
-    fn keep_replicas(&mut self, probe: &Probe) {
+    fn update_replicas(&mut self, probe: &Probe) {
         let info = &probe.info;
         if info.role.is_none() {
             let is_forbidden = probe.forbidden.contains(&"INFO");
@@ -257,7 +264,7 @@ impl Health {
         }
     }
 
-    fn keep_server_info(&mut self, probe: &Probe) {
+    fn update_server_info(&mut self, probe: &Probe) {
         let info = &probe.info;
         if !probe.whole && self.is_another_run(info) {
             self.server_info.run_id = info.run_id.clone();
@@ -287,7 +294,7 @@ impl Health {
         };
     }
 
-    /// Whether an old connection leads to another run than the one that is known.
+    /// Whether the run ID has changed, which can happen without a reconnection behind a proxy.
     fn is_another_run(&self, info: &Info) -> bool {
         self.server_info.run_id.is_some() && info.run_id.is_some() && self.server_info.run_id != info.run_id
     }
@@ -295,8 +302,8 @@ impl Health {
     fn reading(&self, probe: &Probe) -> Reading {
         let id = |text: &Arc<str>| Id::of(text.as_bytes());
         let info = &probe.info;
-        // An old connection is not asked everything, so less is known of another run there. Without a run id, only the
-        // uptime shows one.
+        // A periodic probe omits the persistence settings, so a run that it discovers is not known
+        // to be durable. Without a run ID, only the uptime can reveal a restart.
         let run = Run { id: info.run_id.as_ref().map(id), uptime: info.uptime, durable: info.is_durable() };
         Reading {
             time: probe.time,
@@ -331,8 +338,8 @@ mod tests {
         Probe { whole: true, info, marker: MarkerValue::Found(marker.as_bytes().into()), ..Probe::default() }
     }
 
-    /// A node that may have forgotten a lock does not vote sooner because the client is given another list or password.
-    /// Neither do several servers behind one address.
+    /// Changing the node list or password does not restore the vote of a node that may have lost a
+    /// lock, or of an address with several servers behind it.
     #[test]
     fn vote_eligibility_survives_a_reconfiguration() {
         let at =
@@ -341,7 +348,8 @@ mod tests {
             let mut probe = probe(run, "master", "x:0");
             let uptime = format!("uptime_in_seconds:{}", 1_000_000 + seconds);
             probe.info.read(&redis::Value::SimpleString(uptime));
-            (probe.sent, probe.received) = (at(seconds), at(seconds));
+            probe.sent = at(seconds);
+            probe.received = at(seconds);
             probe.time = Some((1_000_000 + seconds + ahead) * 1_000_000);
             probe
         };
@@ -368,7 +376,7 @@ mod tests {
         }
     }
 
-    /// What is wrong with a node is told when it begins, and not at each probe.
+    /// A persistent problem is logged once, not at each probe.
     #[test]
     fn a_persistent_error_is_logged_once() {
         let (warnings, _listening) = Warnings::listen();
@@ -381,7 +389,7 @@ mod tests {
         for _ in 0..3 {
             nodes.iter_mut().zip(&probes).for_each(|(node, probe)| node.handle_probe(probe));
         }
-        // Two servers answer in turn.
+        // Two servers alternate behind one address.
         let ttl = crate::protocol::validity::Ttl::unchecked(std::time::Duration::from_secs(10));
         let delay = Some(RestartDelay::new(ttl, Default::default()));
         let table = NodeTable::new(Quorum::of(1).unwrap());
@@ -405,8 +413,8 @@ mod tests {
     fn a_node_without_a_marker_is_reported() {
         let (warnings, _listening) = Warnings::listen();
         let ttl = crate::protocol::validity::Ttl::unchecked(std::time::Duration::from_secs(10));
-        let (delay, table) =
-            (RestartDelay::new(ttl, Default::default()), NodeTable::new(Quorum::of(1).unwrap()));
+        let delay = RestartDelay::new(ttl, Default::default());
+        let table = NodeTable::new(Quorum::of(1).unwrap());
         let clock = Clock::Tokio(tokio::time::Instant::now());
         let mut health = Health::new(NodeId::new(0), "node".into(), table, Some(delay), clock);
         for (marker, follows_write, count) in [
@@ -422,14 +430,16 @@ mod tests {
         }
     }
 
-    /// A replica gets no sign that it had its marker. After its promotion, it has its primary's marker, and needs another.
+    /// A replica gets no canary. Once promoted, it still has its old primary's marker, and needs
+    /// its own.
     #[test]
     fn a_promoted_replica_needs_a_new_marker() {
         let node_table = NodeTable::new(Quorum::of(3).unwrap());
         let clock = Clock::Tokio(tokio::time::Instant::now());
         let health =
             |index| Health::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone());
-        let (mut primary, mut replica) = (health(0), health(1));
+        let mut primary = health(0);
+        let mut replica = health(1);
         assert_eq!(primary.name(), None);
         primary.handle_probe(&probe("a", "master", "x"));
         replica.handle_probe(&probe("b", "slave", "x"));
@@ -438,7 +448,7 @@ mod tests {
         let unmarked = Probe { marker: MarkerValue::Unread, ..probe("c", "master", "") };
         primary.handle_probe(&unmarked);
         assert_eq!(primary.name(), Some(NodeName::of(b"c")), "or by its run");
-        // A marker without a date is replaced only by a client that may.
+        // An undated marker is replaced only if the client has permission to set it.
         primary.handle_probe(&Probe { time: Some(1), ..probe("a", "master", "x") });
         assert!(primary.needs_marker());
         let forbidden = vec![SET_MARKER];

@@ -11,16 +11,16 @@ use crate::node::redis::sanitize::{shown, word};
 use crate::protocol::restart::Role;
 use crate::registry::Replica;
 
-/// The most replicas, and the most groups of a Sentinel, that are read from `INFO`.
+/// The maximum number of replicas, or of a Sentinel's groups, to read from `INFO`.
 const MAX_LISTED: usize = 32;
 
-/// Replicas acknowledge once a second. One whose last acknowledgement is more seconds old has probably gone.
+/// The lag, in seconds, above which a replica is presumed dead. Replicas acknowledge once a second.
 const MAX_REPLICA_LAG: u64 = 2;
 
 /// Major, minor and patch.
 type Version = (u16, u16, u16);
 
-/// What INFO and CONFIG tell, as far as it matters here.
+/// The fields of `INFO` and `CONFIG GET` that the client uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Info {
     redis: Option<Version>,
@@ -30,12 +30,12 @@ pub(crate) struct Info {
     pub(crate) uptime: Option<Duration>,
     pub(crate) role: Option<Role>,
     pub(crate) replication: Option<Arc<str>>,
-    /// The history that its present one follows on.
+    /// The previous replication ID (`master_replid2`).
     pub(crate) former: Option<Arc<str>>,
     pub(crate) append_only: Option<bool>,
     pub(crate) eviction: Option<Arc<str>>,
     pub(crate) fsync: Option<Arc<str>>,
-    /// Whether the append-only file is synced while it is rewritten, too.
+    /// Whether the append-only file is also synced during a rewrite.
     syncs_in_rewrite: bool,
     /// Whether it is a node of a cluster, so that the keys of one command must share a slot.
     cluster: bool,
@@ -114,7 +114,7 @@ impl Info {
         }
     }
 
-    /// Removes the node's password from its answers.
+    /// Masks the node's password in the text fields.
     pub(crate) fn redact(&mut self, address: &Address) {
         let words =
             [&mut self.run_id, &mut self.replication, &mut self.former, &mut self.eviction, &mut self.fsync];
@@ -124,7 +124,7 @@ impl Info {
         }
     }
 
-    /// Whether the server certainly writes every change to disk before it answers.
+    /// Whether the settings guarantee that every write is synced to disk before the reply.
     pub(crate) fn is_durable(&self) -> bool {
         self.append_only == Some(true) && self.fsync.as_deref() == Some("always") && self.syncs_in_rewrite
     }
@@ -149,7 +149,7 @@ impl Info {
         }
     }
 
-    /// The server and its version, if it told them.
+    /// The product name and version, such as `Valkey 9.1.0`.
     pub(crate) fn version(&self) -> Option<Arc<str>> {
         let products = [("Valkey", self.valkey), ("Kvrocks", self.kvrocks), ("Redis", self.redis)];
         products.into_iter().find_map(|(name, version)| {
@@ -188,7 +188,7 @@ fn version(text: &str) -> Option<Version> {
     Some((major, next(), next()))
 }
 
-/// Servers report zeros for an id that they do not have.
+/// Whether `text` is a real ID. Servers report a missing one as all zeros.
 fn is_id(text: &str) -> bool {
     text.bytes().any(|byte| byte != b'0')
 }
@@ -208,11 +208,12 @@ mod tests {
         Value::BulkString(text.as_bytes().to_vec())
     }
 
-    /// Both protocols tell the record of lists and the settings, each in its own shape.
+    /// RESP2 and RESP3 encode sorted sets and `CONFIG GET` replies differently.
     #[test]
     fn resp2_and_resp3_replies_are_parsed() {
         let entry = "use 1@a";
-        let (text, at) = (bulk(entry), 1_000.0);
+        let text = bulk(entry);
+        let at = 1_000.0;
         let older = Value::Array(vec![text.clone(), bulk("1000")]);
         let newer = Value::Array(vec![Value::Array(vec![text, Value::Double(at)])]);
         assert_eq!(read_lists(&older, 2_000), read_lists(&newer, 2_000));
@@ -231,7 +232,6 @@ mod tests {
         }
     }
 
-    /// Which server can do what, by the versions that the servers report.
     #[test]
     fn capabilities_depend_on_the_version() {
         let cases = [
@@ -260,7 +260,7 @@ mod tests {
         );
     }
 
-    /// A server is durable only if all its settings say so, in both shapes of the answer.
+    /// A server counts as durable only if all three persistence settings allow it.
     #[test]
     fn durability_requires_every_relevant_setting() {
         let config = |fsync: &str, rewrite: &str| {
@@ -295,7 +295,6 @@ mod tests {
         assert_eq!((found.groups.join(","), found.syncs()), ("locks".to_owned(), Some(5)));
     }
 
-    /// A history that follows on no other has none before it: the server then answers with zeros.
     #[test]
     fn an_all_zero_replication_id_means_no_predecessor() {
         let former = |id: &str| info(&format!("master_replid2:{id}\r\n")).former;

@@ -1,4 +1,4 @@
-//! Reads and writes the record of the node lists that clients use.
+//! Reads and writes the sorted set in which clients record their node lists.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use crate::node::redis::names;
 use crate::node::redis::query::command;
 use crate::protocol::lists_in_use::{Change, MAX_ENTRIES_READ, Record};
 
-/// How long the record of lists stays on a node that no client uses.
-const LISTS_LAST: Duration = Duration::from_secs(7 * 86_400);
+/// The sorted set's TTL, which each write renews.
+const LISTS_TTL: Duration = Duration::from_secs(7 * 86_400);
 
-/// Reads the newest entries, each with its time.
+/// The command that reads the newest entries and their timestamps.
 pub(crate) fn get(prefix: &[u8]) -> Cmd {
     command!("ZREVRANGE", names::lists(prefix), 0, MAX_ENTRIES_READ - 1, "WITHSCORES")
 }
 
-/// With RESP3 each entry and its time are an array of their own.
-pub(crate) fn read_lists(answer: &Value, time: u64) -> Record {
-    let Value::Array(values) = answer else { return Record::default() };
+/// Parses the reply to [`get`]: a flat array in RESP2, and an array of pairs in RESP3.
+pub(crate) fn read_lists(reply: &Value, time: u64) -> Record {
+    let Value::Array(values) = reply else { return Record::default() };
     let pairs: Vec<&[Value]> = match values.first() {
         Some(Value::Array(_)) => values
             .iter()
@@ -33,16 +33,16 @@ pub(crate) fn read_lists(answer: &Value, time: u64) -> Record {
         }
         _ => None,
     });
-    // A time out of range saturates.
+    // The cast saturates if a timestamp is out of range.
     Record::read(time, entries.map(|(text, at)| (text, at as u64)))
 }
 
-/// The commands that apply a change. The record is only advice, so their replies do not matter.
+/// The commands that apply a change. The record is advisory, so their replies can be ignored.
 pub(crate) fn write(prefix: &[u8], change: &Change) -> Vec<Cmd> {
     let name = names::lists(prefix);
     let entries: Vec<_> = change.write.iter().map(|entry| (change.time, entry)).collect();
     let mut commands = vec![command!("ZADD", &name, entries)];
     commands.extend((!change.remove.is_empty()).then(|| command!("ZREM", &name, &change.remove)));
-    commands.push(command!("PEXPIRE", &name, LISTS_LAST.as_secs() * 1_000));
+    commands.push(command!("PEXPIRE", &name, LISTS_TTL.as_secs() * 1_000));
     commands
 }

@@ -1,4 +1,4 @@
-//! Logs what is wrong with a node when it begins, and not at each probe.
+//! Logs a node's problems once when they appear, instead of at each probe.
 
 use std::sync::Arc;
 
@@ -48,10 +48,12 @@ impl Log {
         }
     }
 
-    /// A handshake has ended. `polls` is why wake-ups do not arrive.
+    /// Logs a completed handshake. `polls` is the reason why wake-ups are unavailable, if they are.
     pub(crate) fn connected(&mut self, server: Option<&str>, polls: Option<&ServerMessage>) {
         self.flush_missing();
-        let (node, address, server) = (self.node, &self.address, server.unwrap_or("unknown version"));
+        let node = self.node;
+        let address = &self.address;
+        let server = server.unwrap_or("unknown version");
         tracing::info!(%node, %address, %server, "connected");
         if let (Some(why), false) = (polls, std::mem::replace(&mut self.polls, polls.is_some())) {
             tracing::warn!(%node, %address, %why, "this node cannot wake waiters: the first in the queue asks every 50 ms");
@@ -60,7 +62,7 @@ impl Log {
 
     pub(crate) fn note_missing(&mut self, permissions: &[&'static str]) {
         for &what in permissions {
-            // If a whole command is missing, its single uses are no news.
+            // If a command is forbidden altogether, do not also list its individual uses.
             let whole = what.split_once(" of the ").map_or(what, |(command, _)| command);
             if !self.missing.0.contains(&what) && !self.missing.0.contains(&whole) {
                 self.missing.0.push(what);
@@ -73,7 +75,8 @@ impl Log {
         let (missing, logged) = &mut self.missing;
         let news = missing.iter().skip(std::mem::replace(logged, missing.len()));
         let forbidden = news.map(|what| format!("{what} ({})", lost(what))).collect::<Vec<_>>().join(", ");
-        let (node, address) = (self.node, &self.address);
+        let node = self.node;
+        let address = &self.address;
         if !forbidden.is_empty() {
             tracing::warn!(%node, %address, forbidden, "this node forbids commands; the client works without them");
         }
@@ -127,7 +130,8 @@ impl Log {
         }
     }
 
-    /// The node's state after a probe. `cause` is why it votes later than before.
+    /// Logs changes in the eviction policy and the vote eligibility. `cause` is the evidence, if
+    /// any, that has just postponed the node's vote.
     pub(super) fn state(
         &mut self,
         server_info: &ServerInfo,
@@ -135,7 +139,8 @@ impl Log {
         cause: Option<Evidence>,
         now: Instant,
     ) {
-        let (node, address) = (self.node, &self.address);
+        let node = self.node;
+        let address = &self.address;
         let evicts = server_info.eviction.clone().filter(|policy| &**policy != "noeviction");
         if let (true, Some(policy)) = (evicts != self.evicts, &evicts) {
             tracing::warn!(safety = true, %node, %address, %policy, "this node may evict held locks and job records: set maxmemory-policy noeviction");

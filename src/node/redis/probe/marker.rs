@@ -1,4 +1,4 @@
-//! Writes the marker: the key that names a node and dates its data.
+//! Writes the marker: the key that identifies a node and records since when it has kept its data.
 
 use std::time::Duration;
 
@@ -9,30 +9,32 @@ use uuid::Uuid;
 use super::reading::{MarkerValue, Plan, Probe, micros};
 use crate::clock::Clock;
 use crate::node::redis::command::{Form, NativeDelete, delete_if};
-use crate::node::redis::connect::bounds::KEPT;
+use crate::node::redis::connect::bounds::TRUNCATED_LEN;
 use crate::node::redis::names;
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
 use crate::protocol::restart::marker_date;
 
-/// Sets a key that still has this value.
+/// A compare-and-set script: sets the key to `ARGV[2]` if its value is `ARGV[1]`.
 const REPLACE: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('SET', KEYS[1], ARGV[2]) end";
 
-/// The right to give the node a marker, by the name that the log uses.
+/// How the log names the permission to write the marker.
 pub(crate) const SET_MARKER: &str = "SET of the marker";
 
-/// Sets a marker for data of this `age`, if there is none or in place of an unusable one, and then loads the canary. Returns
-/// the marker that is there afterwards, since another client may have been first.
+/// Writes a marker dated `age` ago, if there is none or the existing one is unusable, and then
+/// loads the canary. The result has the marker as read back, since another client may have written
+/// first.
 pub(crate) async fn set(
     connection: &MultiplexedConnection,
     clock: &Clock,
     plan: &Plan,
     age: Duration,
 ) -> RedisResult<Probe> {
-    let (name, sent) = (names::marker(plan.prefix.as_deref().unwrap_or_default()), clock.now());
+    let name = names::marker(plan.prefix.as_deref().unwrap_or_default());
+    let sent = clock.now();
     let time = query(connection, command!("TIME")).await?;
     let mut timed = Probe::received(plan, sent, clock);
-    // A marker without a date has no use.
+    // Without the server's time the marker cannot be dated, so do not write one.
     let Some(now) = micros(&timed.unless_withheld("TIME", Some(time))?) else { return Ok(timed) };
     let value = format!("{}:{}", Uuid::new_v4().simple(), marker_date(now, age, plan.replaces.is_some()));
     let written = write(connection, &name, &value, plan.replaces.as_deref()).await?;
@@ -50,7 +52,7 @@ pub(crate) async fn set(
     Ok(probe)
 }
 
-/// A compare-and-set, so that one client succeeds if many notice a loss together.
+/// Writes with compare-and-set where possible, so that only one of several racing clients succeeds.
 async fn write(
     connection: &MultiplexedConnection,
     name: &[u8],
@@ -58,8 +60,9 @@ async fn write(
     replaces: Option<&[u8]>,
 ) -> RedisResult<Response> {
     let Some(old) = replaces else { return query(connection, command!("SET", name, value, "NX")).await };
-    // A longer value was cut when it was read, so it cannot be compared. No client sets one.
-    if old.len() < KEPT {
+    // A value this long may have been truncated on reading, so it cannot be compared. Real markers
+    // are shorter.
+    if old.len() < TRUNCATED_LEN {
         for form in
             [command!("EVAL", REPLACE, 1, name, old, value), command!("SET", name, value, "IFEQ", old)]
         {
@@ -71,14 +74,15 @@ async fn write(
     query(connection, command!("SET", name, value)).await
 }
 
-/// Deletes this marker, if it is still there. Returns whether the server executed the command.
+/// Deletes the marker if it still has the value `marker`. Returns whether the server executed the
+/// command.
 pub(crate) async fn delete(
     connection: &MultiplexedConnection,
     prefix: &[u8],
     marker: &[u8],
     native: Option<NativeDelete>,
 ) -> RedisResult<bool> {
-    // A command that the server knows may be forbidden all the same.
+    // An ACL may forbid the native command even if the server has it, so fall back on the script.
     for form in native.map(Form::Delete).into_iter().chain([Form::Text]) {
         if query(connection, delete_if(&names::marker(prefix), marker, form)).await?.is_ok() {
             return Ok(true);
@@ -87,7 +91,7 @@ pub(crate) async fn delete(
     Ok(false)
 }
 
-/// The date of a marker: the number after its last colon. The end of time if there is none.
+/// The marker's timestamp: the number after its last colon, or `u64::MAX` if there is none.
 pub(crate) fn since(marker: &[u8]) -> u64 {
     let text = std::str::from_utf8(marker).ok();
     text.and_then(|text| text.rsplit_once(':')?.1.parse().ok()).unwrap_or(u64::MAX)
@@ -97,7 +101,6 @@ pub(crate) fn since(marker: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    /// A marker has its date. One without a date is from the end of time.
     #[test]
     fn marker_timestamps_are_parsed() {
         assert_eq!(since(b"0123abcd:1700000000000000"), 1_700_000_000_000_000);

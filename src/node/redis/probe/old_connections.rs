@@ -1,54 +1,55 @@
-//! Connections that ended with commands unanswered, as long as the server may still execute these.
+//! Tracks connections that ended with unanswered commands, which the server may still execute.
 //!
-//! After a freeze, a server also reads the connections that their client gave up long ago. At the end of such a connection it
-//! forgets the connection's number, and executes nothing more of it. So the client asks for that number. A restarted server has
-//! forgotten all numbers.
+//! A server that resumes after a freeze also reads the connections that the client has abandoned.
+//! When it reaches the end of one, it frees that connection's ID and executes nothing more from it.
+//! So the client asks whether the ID still exists. A restart closes all connections at once.
 
 use std::sync::Arc;
 
 use redis::{Cmd, RedisResult, Value, cmd};
 
-/// So many are asked about. With more, only a restart of the server shows that all are forgotten.
+/// The maximum number of connections to track. After an overflow, only a server restart proves that
+/// all are closed.
 const MAX_CONNECTIONS: usize = 16;
 
-/// The connections before the present one.
+/// Abandoned connections that may still be open on the server.
 #[derive(Debug, Default)]
 pub(crate) struct OldConnections {
-    left: Vec<Left>,
+    left: Vec<Abandoned>,
 }
 
-/// One of them: the run of the server, and the number that it gave to the connection, as far as it told.
+/// An abandoned connection: the server's run ID and the connection ID that it assigned, if known.
 #[derive(Debug)]
-struct Left {
+struct Abandoned {
     run: Option<Arc<str>>,
     number: Option<u64>,
 }
 
 impl OldConnections {
-    /// A connection ended, and left commands without an answer.
+    /// Records a connection that ended with unanswered commands.
     pub(crate) fn left(&mut self, run: Option<Arc<str>>, number: Option<u64>) {
         if self.left.len() < MAX_CONNECTIONS {
-            return self.left.push(Left { run, number });
+            return self.left.push(Abandoned { run, number });
         }
-        // It stands for all that find no room.
+        // The last entry now represents all untracked connections, so only a restart can clear it.
         if let Some(last) = self.left.last_mut() {
-            *last = Left { run, number: None };
+            *last = Abandoned { run, number: None };
         }
     }
 
-    /// The server is connected again. Returns whether it has forgotten all that was left, since it is another run.
+    /// Removes the connections of earlier server runs. Returns `true` if that removed the last one.
     pub(crate) fn meets(&mut self, run: Option<&Arc<str>>) -> bool {
         let before = self.left.len();
         self.left.retain(|left| left.run.as_ref().zip(run).is_none_or(|(left, run)| left == run));
         before > 0 && self.left.is_empty()
     }
 
-    /// The next connection to ask about.
+    /// The ID of the next connection to check.
     pub(crate) fn next(&self) -> Option<u64> {
         self.left.iter().find_map(|left| left.number)
     }
 
-    /// The server has forgotten this connection. Returns whether it has forgotten all now.
+    /// Removes a connection that the server has closed. Returns `true` if it was the last one.
     pub(crate) fn forgotten(&mut self, number: u64) -> bool {
         let before = self.left.len();
         self.left.retain(|left| left.number != Some(number));
@@ -56,25 +57,27 @@ impl OldConnections {
     }
 }
 
-/// Asks whether the server knows a connection of this number. It probes for the number first, and then finds that `ASK` is neither
-/// `ON` nor `OFF`. So the command always fails, changes nothing, and needs no further right.
+/// The command that tests whether a connection ID exists. The server validates the `REDIRECT` ID
+/// first, and then rejects `ASK`, which is neither `ON` nor `OFF`. So the command always fails,
+/// changes nothing, and needs only the permission for `CLIENT TRACKING`.
 pub(crate) fn is_known(number: u64) -> Cmd {
     let mut ask = cmd("CLIENT");
     ask.arg("TRACKING").arg("ASK").arg("REDIRECT").arg(number);
     ask
 }
 
-/// Whether the server has forgotten the connection; `None` if it does not tell.
-pub(crate) fn is_forgotten(answer: &RedisResult<Value>) -> Option<bool> {
-    let error = answer.as_ref().err().filter(|error| error.code() == Some("ERR"))?;
+/// Whether the reply to [`is_known`] shows that the connection is closed; `None` if it is
+/// inconclusive.
+pub(crate) fn is_forgotten(reply: &RedisResult<Value>) -> Option<bool> {
+    let error = reply.as_ref().err().filter(|error| error.code() == Some("ERR"))?;
     match error.detail().unwrap_or_default().to_ascii_lowercase().as_str() {
-        said if said.contains("does not exist") => Some(true),
-        said if said.contains("syntax error") => Some(false),
+        detail if detail.contains("does not exist") => Some(true),
+        detail if detail.contains("syntax error") => Some(false),
         _ => None,
     }
 }
 
-/// The number that the server gives to a connection, from its answer to HELLO.
+/// The connection ID in a `HELLO` reply.
 pub(crate) fn number(hello: &Value) -> Option<u64> {
     let is_id = |name: &Value| match name {
         Value::BulkString(name) => name == b"id",
@@ -100,7 +103,6 @@ mod tests {
         Some(name.into())
     }
 
-    /// Only when no connection is left that may still be read is everything before forgotten.
     #[test]
     fn old_connections_are_settled_only_when_all_are_closed() {
         let mut earlier = OldConnections::default();
@@ -118,23 +120,21 @@ mod tests {
         assert!(earlier.meets(run("b").as_ref()), "a restart forgets all");
     }
 
-    /// A connection is forgotten only if the server says so. Whatever else it says, the client asks again or waits for a
-    /// restart.
+    /// Only the "does not exist" error proves that a connection is closed.
     #[test]
     fn only_the_server_can_confirm_that_a_connection_is_closed() {
-        for (answer, told) in [
+        for (reply, expected) in [
             ("-ERR The client ID you want redirect to does not exist\r\n", Some(true)),
             ("-ERR syntax error\r\n", Some(false)),
             ("-ERR unknown subcommand\r\n", None),
             ("-NOPERM does not exist\r\n", None),
             ("+OK\r\n", None),
         ] {
-            let answer = redis::parse_redis_value(answer.as_bytes()).and_then(Value::extract_error);
-            assert_eq!(is_forgotten(&answer), told, "{answer:?}");
+            let reply = redis::parse_redis_value(reply.as_bytes()).and_then(Value::extract_error);
+            assert_eq!(is_forgotten(&reply), expected, "{reply:?}");
         }
     }
 
-    /// Of too many, the last stands for all others until the server is restarted.
     #[test]
     fn too_many_old_connections_are_settled_only_by_a_restart() {
         let mut earlier = OldConnections::default();

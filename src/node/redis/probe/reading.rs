@@ -14,18 +14,18 @@ use crate::node::redis::query::{Response, command, is_forbidden, is_withheld, qu
 use crate::protocol::lists_in_use::Record;
 use crate::protocol::time::Instant;
 
-/// What a probe asks.
+/// Selects the commands of a probe.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Plan {
     /// The prefix of the marker and the counters, if the client needs them.
     pub(crate) prefix: Option<Arc<[u8]>>,
-    /// Everything, as on a new connection.
+    /// Whether to read the persistence and memory settings too, as on a new connection.
     pub(crate) whole: bool,
-    /// The server should announce the loss of the marker.
+    /// Whether to ask for an invalidation message when the marker changes.
     pub(crate) tracked: bool,
-    /// The run whose probe counter the client incremented last.
+    /// The run ID whose probe counter the client incremented last.
     pub(crate) run: Option<Arc<str>>,
-    /// How many invalidations the node has sent.
+    /// The node's invalidation count when the probe began.
     pub(crate) doubts: u64,
     /// The unusable marker that a new one may replace.
     pub(crate) replaces: Option<Arc<[u8]>>,
@@ -33,14 +33,14 @@ pub(crate) struct Plan {
     pub(crate) checks_canary: bool,
 }
 
-/// What a server told at one moment.
+/// The results of one probe.
 #[derive(Debug, Default)]
 pub(crate) struct Probe {
     pub(crate) sent: Instant,
     pub(crate) received: Instant,
-    /// How often the clock had been put forward when that moment was read.
+    /// How many times the client's clock had been corrected when `received` was read.
     pub(crate) put_forward: u64,
-    /// Whether the connection is new, so that everything was asked.
+    /// Whether this is the full probe of a new connection.
     pub(crate) whole: bool,
     pub(crate) info: Info,
     /// The server's time, in microseconds.
@@ -48,56 +48,60 @@ pub(crate) struct Probe {
     pub(crate) marker: MarkerValue,
     /// Whether the client has just tried to set the marker.
     pub(crate) follows_write: bool,
-    /// Whether the server tells when the marker goes; `None` if it was not asked to.
+    /// Whether the server agreed to track the marker; `None` if it was not asked to.
     pub(crate) tracked: Option<bool>,
-    /// The count of the last known run, as the server has it now.
+    /// The current value of the probe counter for the last known run ID.
     pub(crate) probe_count: Option<u64>,
-    /// The lists that clients use here.
+    /// The node lists that clients have recorded on this server.
     pub(crate) lists: Option<Record>,
-    /// Whether the server has the canary, if it tells.
+    /// Whether the canary script is cached; `None` if unknown.
     pub(crate) has_canary: Option<bool>,
-    /// The same where its absence is evidence: on a new connection that may load scripts.
+    /// Like `has_canary`, but set only where a missing canary is meaningful: on a new connection
+    /// that may load scripts.
     pub(crate) has_served: Option<bool>,
-    /// How often the node had been doubted when the probe began.
+    /// The node's invalidation count when the probe began.
     pub(crate) doubts: u64,
-    /// The questions that this user may not ask.
+    /// The commands that the server refused to this user.
     pub(crate) forbidden: Vec<&'static str>,
 }
 
-/// What a probe for the marker found.
+/// The result of reading the marker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum MarkerValue {
-    /// Not asked, or it may not be read or set.
+    /// The marker was not requested, or the client cannot read or set it.
     #[default]
     Unread,
     Absent,
     Found(Arc<[u8]>),
 }
 
-/// Probes a server. Fails if it is not ready; what it withholds is left out.
+/// Probes a server. Fails if the server is not ready. Commands that it forbids leave their fields
+/// empty.
 pub(crate) async fn read(
     connection: &MultiplexedConnection,
     clock: &Clock,
     plan: &Plan,
 ) -> RedisResult<Probe> {
-    let (prefix, whole) = (plan.prefix.as_deref(), plan.whole);
+    let prefix = plan.prefix.as_deref();
+    let whole = plan.whole;
     let commands = [
-        // Before the marker, since a client that is marking a new node writes them in the opposite order.
+        // Read the canary before the marker, because a client that initializes a node writes them
+        // in the opposite order.
         prefix.filter(|_| plan.checks_canary).map(|prefix| plan.canary.run(prefix)),
         prefix
             .zip(plan.run.as_deref())
             .map(|(prefix, run)| command!("HGET", names::probe_counters(prefix), run)),
         prefix.and_then(|_| plan.track_next()),
-        // Before the time. So if the marker is missing, it was missing before the time that was read.
+        // Read the marker before `TIME`, so that a missing marker was already missing at that time.
         prefix.map(|prefix| command!("GET", names::marker(prefix))),
         prefix.map(lists::get),
-        // On an old connection too: a proxy may lead it to another server by now.
+        // Ask on every probe, because a proxy may have switched the connection to another server.
         Some(command!("INFO", "replication")),
         Some(command!("TIME")),
         Some(command!("INFO", "server")),
         whole.then(|| command!("INFO", "persistence")),
         whole.then(|| command!("INFO", "memory")),
-        // One pattern, because older servers take only one.
+        // Use one pattern, because older servers accept only one.
         whole.then(|| command!("CONFIG", "GET", "*appendfsync*")),
     ];
     let sent = clock.now();
@@ -135,7 +139,7 @@ pub(crate) async fn read(
 }
 
 impl Plan {
-    /// Makes the server watch the key that the next command reads.
+    /// The command that enables tracking for the key that the next command reads.
     pub(super) fn track_next(&self) -> Option<Cmd> {
         self.tracked.then(|| command!("CLIENT", "CACHING", "YES"))
     }
@@ -166,7 +170,8 @@ impl Probe {
         Ok(())
     }
 
-    /// The reply; nil if the command was not sent, or is refused for good.
+    /// Passes a response through, but returns nil if the command was not sent or is permanently
+    /// refused. A refusal is recorded in `forbidden`.
     pub(super) fn unless_withheld(&mut self, name: &'static str, response: Option<Response>) -> Response {
         match response {
             Some(Err(error)) if is_withheld(&error) => {
@@ -180,17 +185,17 @@ impl Probe {
     }
 }
 
-pub(crate) fn read_marker(answer: RedisResult<Value>) -> RedisResult<MarkerValue> {
-    match answer {
+pub(crate) fn read_marker(reply: RedisResult<Value>) -> RedisResult<MarkerValue> {
+    match reply {
         Ok(Value::BulkString(marker)) => Ok(MarkerValue::Found(marker.into())),
         Ok(_) => Ok(MarkerValue::Absent),
-        // The key has other data, which the client must not change.
+        // The key is forbidden, or holds foreign data that the client must not overwrite.
         Err(error) if is_forbidden(&error) || error.code() == Some("WRONGTYPE") => Ok(MarkerValue::Unread),
         Err(error) => Err(error),
     }
 }
 
-/// The answer to TIME: seconds and microseconds.
+/// Converts a `TIME` reply to microseconds since the Unix epoch.
 pub(crate) fn micros(time: &Value) -> Option<u64> {
     let Value::Array(parts) = time else { return None };
     let number = |value: &Value| match value {
@@ -207,18 +212,18 @@ pub(crate) fn micros(time: &Value) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn answer(text: &str) -> RedisResult<Value> {
+    fn reply(text: &str) -> RedisResult<Value> {
         redis::parse_redis_value(format!("{text}\r\n").as_bytes()).and_then(Value::extract_error)
     }
 
-    /// A marker that may not be read, or is no marker, is unread: it is neither there nor missing. Any other error says
+    /// A forbidden or wrongly typed marker is neither present nor missing. Any other error means
     /// that the server is not ready.
     #[test]
     fn an_unreadable_marker_does_not_count_as_missing() {
         for unread in ["-NOPERM no", "-ERR unknown command 'GET'", "-WRONGTYPE a list"] {
-            assert_eq!(read_marker(answer(unread)).unwrap(), MarkerValue::Unread, "{unread}");
+            assert_eq!(read_marker(reply(unread)).unwrap(), MarkerValue::Unread, "{unread}");
         }
-        assert_eq!(read_marker(answer("$-1")).unwrap(), MarkerValue::Absent);
-        assert!(read_marker(answer("-LOADING the dataset")).is_err());
+        assert_eq!(read_marker(reply("$-1")).unwrap(), MarkerValue::Absent);
+        assert!(read_marker(reply("-LOADING the dataset")).is_err());
     }
 }

@@ -200,7 +200,7 @@ impl<'a> Session<'a> {
     /// Moves queued calls into the pipeline. Returns whether there will never be another.
     fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Ended> {
         // Fetching such a value takes the server and the network long. A refusal without it is enough.
-        self.long_values.are_present |= self.link.unread.has_cut();
+        self.long_values.are_present |= self.link.unread.has_truncated();
         self.pipeline.capabilities.set_get &= !self.long_values.are_present;
         if self.inbox.is_corked(cx) {
             return Ok(false);
@@ -380,7 +380,7 @@ impl<'a> Session<'a> {
             self.inbox.close(reason.clone())
         }
         let negotiated = &self.link.negotiated;
-        self.long_values.are_present |= self.link.unread.has_cut();
+        self.long_values.are_present |= self.link.unread.has_truncated();
         self.long_values.handle_end(negotiated.run_id.clone(), lived, self.pipeline.fetches_holder());
         if self.pipeline.abort(&reason) {
             self.prober.old_connections.left(negotiated.run_id.clone(), negotiated.client_id);

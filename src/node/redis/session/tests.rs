@@ -12,10 +12,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use super::super::address::Address;
 use super::super::command::Capabilities;
 use super::super::connect::Connected;
-use super::super::connect::bounds::Bound;
+use super::super::connect::bounds::ReplyLimiter;
 use super::super::connect::dns::Peer;
 use super::super::connect::io::Io;
-use super::super::handshake::{Connector, Failed, Negotiated};
+use super::super::failure::Failed;
+use super::super::handshake::{Connector, Negotiated};
 use super::super::probe::schedule::are_apart;
 use super::super::tests::serve;
 use super::liveness::PING_EVERY;
@@ -236,7 +237,7 @@ async fn connections_are_probed() {
 async fn a_session_applies_backpressure_to_unread_replies() {
     let mut stage = Stage::new();
     let (link, _server) = link().await;
-    let mut bound = Bound::new(link.unread.clone());
+    let mut bound = ReplyLimiter::new(link.unread.clone());
     let Stage { inbox, history, settings, .. } = &mut stage;
     let _session = Session::new(inbox, link, history, settings);
     let mut cx = Context::from_waker(std::task::Waker::noop());

@@ -1,8 +1,9 @@
-//! Queues that give turns instead of keys: a semaphore's offers of its slots, and the readers that are woken together.
+//! The model of the queue operations for semaphores, which offer free slots to waiters, and for
+//! readers, which are woken together.
 
 use std::time::Duration;
 
-use super::{Ask, Member, WaitQueue, WakeUp};
+use super::{Member, PollRequest, WaitQueue, WakeUp};
 use crate::node::store::{Store, millis};
 use crate::protocol::message::{ClientId, Holder, HolderValue, Key, Owner, Place, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
@@ -16,16 +17,16 @@ const MAX_ENTRIES_EXAMINED: usize = 16;
 const MAX_TTLS_READ: usize = 32;
 const MAX_READERS_WOKEN: usize = 257;
 
-/// The shortest pause of a slot after a failed claim, in milliseconds.
+/// The minimum time, in milliseconds, before a slot is offered again after a failed claim.
 const MIN_PAUSE: u64 = 10;
 
-/// The offer of a slot, as in `offer.lua`.
+/// A free slot that is reserved for one waiter, as in `offer.lua`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Offer {
     owner: Owner,
-    /// `None` for a pause.
+    /// `None` while the slot is backing off after a failed claim.
     client: Option<ClientId>,
-    /// Its first and last millisecond.
+    /// The start and the inclusive end of the offer, in milliseconds.
     began: u64,
     ends: u64,
 }
@@ -40,7 +41,8 @@ impl Offer {
 }
 
 impl WaitQueue {
-    /// The offer of a slot, unless it has lapsed. Its client is unresponsive then.
+    /// The slot's current offer. An expired offer is removed, and its client is marked as
+    /// unresponsive.
     fn offered(&mut self, slot: u8, now: u64) -> Option<Offer> {
         let offer = *self.offers.get(&slot)?;
         if offer.ends < now {
@@ -52,11 +54,11 @@ impl WaitQueue {
 }
 
 impl Store {
-    /// As `slot_queue.lua`.
+    /// Polls a semaphore's queue, as `slot_queue.lua` does.
     pub(in crate::node::store) fn semaphore_queue(
         &mut self,
         semaphore: &Semaphore,
-        ask: &Ask,
+        request: &PollRequest,
         now: Instant,
     ) -> Reply {
         let is_foreign = |owner: &Owner| !matches!(OwnerKind::of(*owner), OwnerKind::QueuedForPermit { .. });
@@ -67,22 +69,31 @@ impl Store {
         }
         let mut queue = self.queues.remove(semaphore.queue()).unwrap_or_default();
         queue.expire(millis(now));
-        let reply = self.poll_slots(&mut queue, semaphore, ask, now);
-        self.keep(semaphore.queue(), queue);
+        let reply = self.poll_slots(&mut queue, semaphore, request, now);
+        self.store_queue(semaphore.queue(), queue);
         reply
     }
 
-    fn poll_slots(&mut self, queue: &mut WaitQueue, semaphore: &Semaphore, ask: &Ask, now: Instant) -> Reply {
-        let (at, member, permits) = (millis(now), (ask.owner, ask.client), semaphore.slots().len());
-        queue.lives_expire = millis(now.after(QUEUE_TTL));
-        for offer in queue.offers.values_mut().filter(|offer| Some(offer.owner) == ask.earlier) {
-            let pause = at.saturating_sub(offer.began).max(MIN_PAUSE).min(ask.hand_over.as_millis());
+    fn poll_slots(
+        &mut self,
+        queue: &mut WaitQueue,
+        semaphore: &Semaphore,
+        request: &PollRequest,
+        now: Instant,
+    ) -> Reply {
+        let at = millis(now);
+        let member = (request.owner, request.client);
+        let permits = semaphore.slots().len();
+        queue.polls_expire = millis(now.after(QUEUE_TTL));
+        for offer in queue.offers.values_mut().filter(|offer| Some(offer.owner) == request.earlier) {
+            let pause = at.saturating_sub(offer.began).max(MIN_PAUSE).min(request.hand_over.as_millis());
             *offer = Offer { client: None, began: at, ends: at + pause, ..*offer };
         }
 
-        let (mut free, mut holders) = (Vec::new(), Vec::new());
+        let mut free = Vec::new();
+        let mut holders = Vec::new();
         for step in 0..permits {
-            let slot = ((usize::from(ask.owner.to_bytes()[15]) + step) % permits) as u8;
+            let slot = ((usize::from(request.owner.to_bytes()[15]) + step) % permits) as u8;
             if self
                 .holder(&semaphore.slot(slot), now)
                 .is_some_and(|holder| holder.value != HolderValue::NotALock)
@@ -90,11 +101,11 @@ impl Store {
                 continue;
             }
             match queue.offered(slot, at) {
-                Some(offer) if (offer.owner, offer.client) == (ask.owner, Some(ask.client)) => {
+                Some(offer) if (offer.owner, offer.client) == (request.owner, Some(request.client)) => {
                     queue
-                        .lives
-                        .entry(ask.client)
-                        .and_modify(|poll| (poll.at, poll.polls) = (Some(at), ask.polls));
+                        .last_polls
+                        .entry(request.client)
+                        .and_modify(|poll| (poll.at, poll.polls) = (Some(at), request.polls));
                     return Reply::Offered(slot);
                 }
                 Some(offer) => holders.push(offer.as_holder(at)),
@@ -102,13 +113,13 @@ impl Store {
             }
         }
 
-        let Some(entered) = queue.enter(ask, self.most_queued, now) else { return Reply::QueueFull };
-        let mut budget = self.most_passed;
+        let Some(entered) = queue.enter(request, self.max_queued, now) else { return Reply::QueueFull };
+        let mut budget = self.max_skipped;
         for slot in free {
             match self.offer(
                 queue,
                 (&semaphore.slot(slot), slot),
-                ask.hand_over,
+                request.hand_over,
                 &mut budget,
                 Some(member),
                 now,
@@ -129,7 +140,7 @@ impl Store {
         Reply::Queued(place)
     }
 
-    /// As `offer.lua`.
+    /// Offers a free slot to the first live waiter that can use it, as `offer.lua` does.
     fn offer(
         &mut self,
         queue: &mut WaitQueue,
@@ -153,7 +164,8 @@ impl Store {
                 if needs_wake_up == Some(true) {
                     self.wake_ups.push(WakeUp { client, owner, key: key.clone() });
                 }
-                let (began, ends) = (millis(now), millis(now) + length.as_millis());
+                let began = millis(now);
+                let ends = millis(now) + length.as_millis();
                 queue.offers.insert(slot, Offer { owner, client: Some(client), began, ends });
                 queue.leave(client, 1);
                 return Some(member);
@@ -164,7 +176,8 @@ impl Store {
         None
     }
 
-    /// As `slot_hand_over.lua`. Returns the reply if nothing is left for the ordinary hand-over to do.
+    /// Offers a released slot to the next waiter, as `slot_hand_over.lua` does. Returns `None` if
+    /// the ordinary hand-over must still run.
     pub(super) fn hand_over_slot(
         &mut self,
         key: &Key,
@@ -188,7 +201,7 @@ impl Store {
                     &mut queue,
                     (&semaphore.slot(other), other),
                     length,
-                    &mut { self.most_passed },
+                    &mut { self.max_skipped },
                     None,
                     now,
                 );
@@ -201,15 +214,16 @@ impl Store {
             if !is_offered {
                 queue.offers.remove(&slot);
                 is_offered = self
-                    .offer(&mut queue, (key, slot), length, &mut { self.most_passed }, None, now)
+                    .offer(&mut queue, (key, slot), length, &mut { self.max_skipped }, None, now)
                     .is_some();
             }
         }
-        self.keep(&name, queue);
+        self.store_queue(&name, queue);
         (is_offered && held.is_some() && self.remove(key)).then_some(Reply::HandedOver)
     }
 
-    /// As `wake_readers.lua`.
+    /// Wakes the readers at the head of the gate's queue, as `wake_readers.lua` does. The first is
+    /// left to the ordinary hand-over.
     pub(super) fn wake_readers(&mut self, gate: &Key, own: Member, now: Instant) {
         if self.holder(gate, now).is_some_and(|holder| holder.value != HolderValue::Owner(own.0)) {
             return;

@@ -1,0 +1,89 @@
+//! Keeps a node's password out of the replies that callers see.
+
+use redis::Value;
+
+use super::address::Address;
+use crate::protocol::message::{Auxiliary, Operation, Owner};
+
+/// Masks the node's password in the displayable strings of a reply, in case the server echoes it.
+/// Fields that the client parses are left unchanged.
+pub(super) fn without_password(operation: &Operation, mut reply: Value, address: &Address) -> Value {
+    // Skip a scan's cursor and key names, because the client sends them back to the server.
+    let is_scan = matches!(operation, Operation::Auxiliary { request: Auxiliary::Scan { .. }, .. });
+    if let (true, Value::Array(parts)) = (is_scan, &mut reply) {
+        let shown = parts.iter_mut().skip(1).enumerate().filter(|(index, _)| index % 5 != 0);
+        shown.for_each(|(_, part)| redact(part, 0, address));
+    } else if address.has_password() {
+        // A queue position starts with four numbers, one of them as a string, which must stay
+        // parseable.
+        redact(&mut reply, if matches!(operation, Operation::Queue { .. }) { 4 } else { 0 }, address);
+    }
+    reply
+}
+
+/// Masks the password in strings, skipping the first `numbers` elements of each array. Owners are
+/// masked only if the password is too long to match by chance.
+fn redact(value: &mut Value, numbers: usize, address: &Address) {
+    match value {
+        Value::BulkString(bytes) if Owner::from_hex(bytes).is_none() || address.has_long_password() => {
+            if let Some(redacted) = address.redact_bytes(bytes) {
+                *bytes = redacted;
+            }
+        }
+        Value::Array(values) => {
+            values.iter_mut().skip(numbers).for_each(|value| redact(value, numbers, address));
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::protocol::message::{ClientId, Key};
+    use crate::protocol::validity::Ttl;
+
+    fn bulk(text: &str) -> Value {
+        Value::BulkString(text.as_bytes().to_vec())
+    }
+
+    #[test]
+    fn a_password_echoed_by_the_server_is_masked() {
+        let address = Address::parse("redis://:S3ntinel@127.0.0.1:1").unwrap();
+        let inspect = Operation::Inspect { key: Key::new(*b"k") };
+        let reply = Value::Array(vec![
+            bulk("a S3ntinel, S3ntinel"),
+            Value::Array(vec![bulk("xS3ntinel")]),
+            Value::Int(1),
+        ]);
+        let shown = without_password(&inspect, reply, &address);
+        let hidden = vec![bulk("a ***, ***"), Value::Array(vec![bulk("x***")]), Value::Int(1)];
+        assert_eq!(shown, Value::Array(hidden));
+    }
+
+    /// A short password may occur by chance in a number or an owner, which must stay intact. A long
+    /// one is masked even in an owner.
+    #[test]
+    fn masking_a_short_password_preserves_numbers_and_owners() {
+        let address = |password: &str| Address::parse(&format!("redis://:{password}@127.0.0.1:1")).unwrap();
+        let key = Key::new(*b"k");
+        let owner = Owner::from_bytes([0x17; 16]);
+        let client = ClientId::default();
+        let hand_over = Ttl::unchecked(Duration::from_secs(1));
+        let polls = false;
+        let rename_from = None;
+        let score = None;
+        let queue = Operation::Queue { key, owner, client, polls, rename_from, score, hand_over };
+        let place = |holder: &str| {
+            let [before, entered, time, left] = [0, 1, 17, 17].map(Value::Int);
+            Value::Array(vec![before, bulk("1717"), entered, time, bulk(holder), left])
+        };
+        let hex = "17".repeat(16);
+        for (holder, password, shown) in [(&*hex, "17", &*hex), ("a17", "17", "a***"), (&*hex, &*hex, "***")]
+        {
+            assert_eq!(without_password(&queue, place(holder), &address(password)), place(shown), "{holder}");
+        }
+    }
+}
