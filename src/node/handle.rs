@@ -390,13 +390,13 @@ impl Inbox {
     }
 
     /// Tells the janitor that the server has closed this client's earlier connections.
-    pub(crate) fn tell_forgotten(&self) {
+    pub(crate) fn report_old_connections_closed(&self) {
         let before = ConnectionId(self.connections);
         self.admission.cleanups.send(Notice::Forgotten(self.admission.id, before));
     }
 
     /// Tells the janitor that nothing listens at the node's address.
-    pub(crate) fn tell_gone(&self) {
+    pub(crate) fn report_nobody_listens(&self) {
         self.admission.cleanups.send(Notice::Gone(self.admission.id));
     }
 

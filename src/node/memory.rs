@@ -280,13 +280,13 @@ impl Session<'_> {
         let name = NodeName::of(self.server.name().as_bytes());
         let connection = self.inbox.open(name, needs_polling);
         if self.server.has_no_late_calls() {
-            self.inbox.tell_forgotten();
+            self.inbox.report_old_connections_closed();
         }
         loop {
             self.execute_due();
             if self.server.faults().crashed {
                 self.end("connection reset");
-                self.inbox.tell_gone();
+                self.inbox.report_nobody_listens();
                 return false;
             }
             // As on a network, a connection that has lost replies does not recover.

@@ -1,8 +1,8 @@
 //! The protocol: every decision of the lock, as sans-I/O state machines.
 //!
 //! A driver reports one event through a `handle_*` method, and then drains the `poll_*` methods for commands, results
-//! and the next timer. Nothing here reads a clock, does I/O or depends on more than `std`: with `--no-default-features`
-//! this module is the whole crate. [`request`] is the place to start reading.
+//! and the next timer. Nothing here reads a clock, does I/O or depends on more than `std`, which the build with
+//! `--no-default-features` checks. [`request`] is the place to start reading.
 //!
 //! The module is public only because the simulation is another crate. It is not part of the stable interface.
 

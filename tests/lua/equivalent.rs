@@ -15,24 +15,24 @@ pub const EQUIVALENT: [Equivalent; 11] = [
     Equivalent {
         from: "left >= tonumber(ttl)",
         to: &["left > tonumber(ttl)"],
-        why: "a life that is as long as it has to be is given the same end once more",
+        why: "a TTL that is exactly long enough is set to the same value again",
     },
     Equivalent {
         from: "if done == 0 and redis.pcall('GET', key) then",
         to: &["if redis.pcall('GET', key) then"],
-        why: "a life that took is confirmed by 1 already",
+        why: "if PEXPIRE succeeded, the result is 1 already",
     },
     Equivalent {
         from: "key, '0', '63')",
         to: &["key, 'x', '63')", "key, '0', 'x')", "key, '63')", "key, '0')"],
-        why: "a command that is refused for its form is done without, as one that is forbidden",
+        why: "a malformed GETRANGE falls back to GET, like a forbidden one",
     },
-    Equivalent { from: ", 1, ", to: &[", 0, "], why: "Lua takes the start 0 of a part of a text for 1" },
-    Equivalent { from: "for i = 1, n", to: &["for i = 0, n"], why: "an answer at 0 is not sent" },
+    Equivalent { from: ", 1, ", to: &[", 0, "], why: "string.sub treats the start index 0 as 1" },
+    Equivalent { from: "for i = 1, n", to: &["for i = 0, n"], why: "index 0 is not part of the reply" },
     Equivalent {
         from: "ahead > 0",
         to: &["ahead >= 0", "ahead > 1", "ahead > -1"],
-        why: "less than a millisecond is added to the life, which is zero",
+        why: "less than a millisecond is added to the TTL, which rounds to zero",
     },
     Equivalent {
         from: "if not member then break end",
@@ -40,9 +40,9 @@ pub const EQUIVALENT: [Equivalent; 11] = [
         why: "the next line fails without a member, which ends the hand-over as well",
     },
     Equivalent {
-        from: "local heard = 1",
-        to: &["local heard = 2", "local heard = 1000"],
-        why: "any number above zero says that the client will hear of it",
+        from: "local receivers = 1",
+        to: &["local receivers = 2", "local receivers = 1000"],
+        why: "any positive number means that the client is notified",
     },
     Equivalent {
         from: "queue, 0, 0, 'WITHSCORES'",
@@ -52,14 +52,14 @@ pub const EQUIVALENT: [Equivalent; 11] = [
     Equivalent {
         from: " and not refused",
         to: &[""],
-        why: "a wake-up that is refused is tried again in vain, as often as entries may be passed over",
+        why: "a refused wake-up is retried without effect, up to the limit of skipped entries",
     },
     Equivalent {
-        from: "return refusal(KEYS[1], ARGV[1])",
+        from: "return check_owner(KEYS[1], ARGV[1])",
         to: &[
-            "return refusal(KEYS[1], ARGV[0])",
-            "return refusal(KEYS[1], ARGV[2])",
-            "return refusal(KEYS[1], ARGV[1000])",
+            "return check_owner(KEYS[1], ARGV[0])",
+            "return check_owner(KEYS[1], ARGV[2])",
+            "return check_owner(KEYS[1], ARGV[1000])",
         ],
         why: "the key was read before and does not carry the owner",
     },

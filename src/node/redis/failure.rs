@@ -8,17 +8,18 @@ use crate::node::redis::server_error;
 use crate::protocol::message::ServerMessage;
 use crate::protocol::reconnect::Failure;
 
-/// Part of the reason whenever a server rejects the credentials, or demands some.
+/// The hint that is appended to every authentication error. Callers also match on it.
 pub(crate) const REJECTED: &str = " (authentication failed: check the user and the password)";
 
-/// A failed attempt.
+/// A failed connection attempt.
 pub(crate) struct Failed {
     /// Sanitized for display.
     pub(crate) reason: ServerMessage,
     pub(crate) failure: Failure,
     /// No process accepts connections at the address.
     pub(crate) nobody_listens: bool,
-    /// The address cannot work as written, so a starting client need not wait for it.
+    /// Whether the address can never work as configured, so that a starting client need not wait
+    /// for it.
     pub(crate) is_misconfigured: bool,
 }
 
@@ -52,21 +53,24 @@ impl Failed {
         self.reason.contains(REJECTED)
     }
 
-    /// The error, with a hint if its usual cause is known.
+    /// Classifies a connection error, and adds a hint if it has a common cause.
     pub(crate) fn of(
         error: &RedisError,
         address: &Address,
         has_connected: bool,
         is_unresolved: bool,
     ) -> Self {
-        let (text, nobody_listens) = (server_error::describe(error, address), error.is_connection_refusal());
-        // A TLS server replies to a plain greeting with an alert, or hangs up. So does one that goes away.
-        let confused = error.kind() == ErrorKind::Parse || (error.is_connection_dropped() && !has_connected);
+        let text = server_error::describe(error, address);
+        let nobody_listens = error.is_connection_refusal();
+        // A TLS server answers plain text with an alert or by disconnecting. A disconnect suggests
+        // TLS only if no connection has ever worked.
+        let is_protocol_mismatch =
+            error.kind() == ErrorKind::Parse || (error.is_connection_dropped() && !has_connected);
         let is_rejected = error.kind() == ErrorKind::AuthenticationFailed
             || matches!(error.code(), Some("WRONGPASS" | "NOAUTH"));
         let hint = match () {
             () if is_rejected => REJECTED,
-            () if !confused || nobody_listens => "",
+            () if !is_protocol_mismatch || nobody_listens => "",
             () if address.is_plain_tcp() => {
                 " (does the port speak TLS? then the address begins with rediss://)"
             }
@@ -79,7 +83,8 @@ impl Failed {
     }
 }
 
-/// Whether the server did work to turn the client away. One that is starting will take it soon.
+/// Whether the server actively rejected the client, which calls for a longer backoff. Temporary
+/// states such as `LOADING` do not count.
 fn is_refusal(error: &RedisError) -> bool {
     match error.code() {
         Some(code) => !["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN"].contains(&code),
@@ -87,28 +92,29 @@ fn is_refusal(error: &RedisError) -> bool {
     }
 }
 
-/// Newer servers do not say which commands they know before the client is authenticated. HELLO itself carries the password.
-/// So if its answer is "not authenticated", the server did not understand it.
-pub(super) fn hello_understood(error: &RedisError, gave_password: bool) -> Understood {
+/// Infers from an error whether the server supports `HELLO`. Newer servers reply `NOAUTH` even to
+/// unknown commands. `HELLO` carries the password, so `NOAUTH` means that it was not recognized.
+pub(super) fn hello_support(error: &RedisError, gave_password: bool) -> HelloSupport {
     let no = error.kind() == ErrorKind::RESP3NotSupported
         || error.code() == Some("NOPROTO")
         || (gave_password && error.code() == Some("NOAUTH"))
         || is_unknown_command(error);
-    // Proxies refuse it with messages of their own, and the general code. So do full servers, for every command.
+    // Proxies reject `HELLO` with a generic `ERR`. A server at its client limit uses that code for
+    // every command.
     let perhaps = error.code() == Some("ERR") && !error.to_string().contains("max number of clients");
     match () {
-        () if no => Understood::No,
-        () if perhaps => Understood::Perhaps,
-        () => Understood::Yes,
+        () if no => HelloSupport::No,
+        () if perhaps => HelloSupport::Unknown,
+        () => HelloSupport::Yes,
     }
 }
 
-/// Whether a server that answered HELLO with an error knows it.
+/// Whether a server that rejected `HELLO` supports the command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Understood {
+pub(super) enum HelloSupport {
     Yes,
     No,
-    Perhaps,
+    Unknown,
 }
 
 #[cfg(test)]
@@ -117,8 +123,6 @@ mod tests {
 
     use super::*;
 
-    /// A server that turned the client away is left in peace for longer than one that starts, or that no process listens
-    /// for.
     #[test]
     fn backoff_is_longer_after_a_server_rejects_the_client() {
         let answered = |text: &str| {
@@ -138,22 +142,22 @@ mod tests {
         }
     }
 
-    /// The older protocol is tried if a server does not know HELLO, or may not know it. An answer that any command would
-    /// get says nothing of HELLO.
+    /// RESP2 is tried if the server may not support `HELLO`, but not after an error that any
+    /// command would get.
     #[test]
     fn only_errors_that_may_concern_hello_fall_back_to_resp2() {
         for (answer, gave_password, understood) in [
-            ("-NOPROTO unsupported protocol version", false, Understood::No),
-            ("-ERR unknown command 'HELLO'", false, Understood::No),
-            ("-NOAUTH Authentication required.", true, Understood::No),
-            ("-NOAUTH Authentication required.", false, Understood::Yes),
-            ("-ERR not here", false, Understood::Perhaps),
-            ("-ERR max number of clients reached", false, Understood::Yes),
-            ("-LOADING the dataset", false, Understood::Yes),
+            ("-NOPROTO unsupported protocol version", false, HelloSupport::No),
+            ("-ERR unknown command 'HELLO'", false, HelloSupport::No),
+            ("-NOAUTH Authentication required.", true, HelloSupport::No),
+            ("-NOAUTH Authentication required.", false, HelloSupport::Yes),
+            ("-ERR not here", false, HelloSupport::Unknown),
+            ("-ERR max number of clients reached", false, HelloSupport::Yes),
+            ("-LOADING the dataset", false, HelloSupport::Yes),
         ] {
             let answered = redis::parse_redis_value(format!("{answer}\r\n").as_bytes());
             let error = answered.and_then(Value::extract_error).unwrap_err();
-            assert_eq!(hello_understood(&error, gave_password), understood, "{answer}");
+            assert_eq!(hello_support(&error, gave_password), understood, "{answer}");
         }
     }
 }

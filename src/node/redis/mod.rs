@@ -109,7 +109,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
             }
             Err(failed) => {
                 if failed.nobody_listens {
-                    inbox.tell_gone();
+                    inbox.report_nobody_listens();
                 }
                 inbox.close(failed.reason.clone());
                 (failed.reason, failed.failure)

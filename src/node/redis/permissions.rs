@@ -1,6 +1,7 @@
-//! What this user may do on a server, checked on each new connection with commands on a key that never exists.
+//! Tests the user's ACL permissions on each new connection, by running commands on a key that never
+//! exists.
 //!
-//! The form of each operation depends on whether scripts may run, and on the commands that can replace them.
+//! The results decide whether operations use scripts or native commands.
 
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, RedisResult, Value};
@@ -11,17 +12,18 @@ use super::query::{Response, command, is_forbidden, is_withheld, query_all, quer
 use super::server_error::ServerError;
 use crate::registry::ScriptUse;
 
-/// The result of the checks.
+/// The results of the permission checks.
 #[derive(Debug, Default)]
 pub(super) struct Permissions {
     pub(super) missing: Vec<&'static str>,
-    /// Scripts cannot be used, because this permission is missing.
+    /// If scripts cannot be used, the missing permission.
     no_scripts: Option<&'static str>,
-    /// Whether a script ran both by its digest and by its text.
+    /// Whether both `EVALSHA` and `EVAL` succeeded.
     pub(super) runs_scripts: bool,
     no_time: bool,
     batches: bool,
-    /// The native commands; `None` where the server's version decides.
+    /// The tested support for `SET IFEQ` and a native delete. `None` means that the server's
+    /// version decides.
     set_ifeq: Option<bool>,
     delete: Option<Option<NativeDelete>>,
 }
@@ -34,7 +36,7 @@ impl Permissions {
         in_queue: bool,
     ) -> RedisResult<Self> {
         let none = names::none(prefix);
-        let called = if in_queue { &CALLED[..] } else { &CALLED[..OF_LOCKS] };
+        let called = if in_queue { &SCRIPT_COMMANDS[..] } else { &SCRIPT_COMMANDS[..LOCK_COMMANDS] };
         let mut commands = Vec::from(script_probes(&none));
         commands.push(command!("EVAL", "return tonumber(redis.pcall('TIME')[1] or '') and 1 or 0", 1, &none));
         commands.push(command!("PEXPIRE", &none, 1000, "GT"));
@@ -48,7 +50,7 @@ impl Permissions {
         let [no_digest, no_text] = [("EVALSHA", digest), ("EVAL", text)]
             .map(|(name, response)| error(response).filter(|error| error.refuses(name)).map(|_| name));
         let mut missing: Vec<_> = no_digest.into_iter().chain(no_text).collect();
-        // If the digest is allowed but unknown, the text must be sent once.
+        // `EVALSHA` alone is not enough if the server does not have the script yet.
         let is_unknown = error(digest).is_some_and(|error| error.code == "NOSCRIPT");
         if no_text.is_some() && (no_digest.is_some() || is_unknown) {
             return Ok(Self { missing, no_scripts: Some(RUN_SCRIPTS), ..Self::default() });
@@ -57,7 +59,7 @@ impl Permissions {
             missing.extend(error(response).filter(|error| error.lacks(name)).map(|_| name));
         }
         // Before Redis 7.0 `PEXPIRE` has no condition, so scripts must read the TTL.
-        let mut needed = NEEDED.into_iter().chain(compare.is_err().then_some("PTTL"));
+        let mut needed = REQUIRED_COMMANDS.into_iter().chain(compare.is_err().then_some("PTTL"));
         let no_scripts = needed.find(|name| missing.contains(name));
         let batches = mget.is_ok() && missing.is_empty();
         missing.extend(error(mget).filter(|error| error.lacks("MGET")).map(|_| "MGET"));
@@ -67,8 +69,9 @@ impl Permissions {
         Ok(Self { missing, no_scripts, runs_scripts, no_time, batches, ..Self::default() })
     }
 
-    /// Checks the native commands, in one round trip. With scripts, only the delete that the version has: if the first release
-    /// were refused, its fallback would run behind the next attempt. Without scripts all of them, whatever the version.
+    /// Tests the native commands, in one round trip. Without scripts, all are tried regardless of
+    /// the version. With scripts, only the version's delete command is tried: if the first release
+    /// were refused, its fallback would run after the next acquire.
     pub(super) async fn check_native(
         &mut self,
         connection: &MultiplexedConnection,
@@ -96,7 +99,7 @@ impl Permissions {
         Ok(())
     }
 
-    /// What the server can do for this user; `by_version` is what its version can do.
+    /// Combines the results with `by_version`, the capabilities that the server's version implies.
     pub(super) fn capabilities(&self, by_version: Capabilities) -> Capabilities {
         Capabilities {
             no_scripts: self.no_scripts,
@@ -108,24 +111,25 @@ impl Permissions {
         }
     }
 
-    /// Whether locks may be kept and released by scripts.
+    /// Whether scripts can be used to extend and release locks.
     pub(super) fn allow_scripts(&self) -> bool {
         self.no_scripts.is_none()
     }
 }
 
-/// One harmless use of each command that a client sends or a script calls, by the name of its permission. Left out are those
-/// that change how a connection replies: `SELECT`, `SUBSCRIBE` and `CLIENT TRACKING` with `CLIENT CACHING`.
+/// A harmless invocation of each command that the client or its scripts use, with the permission's
+/// name. Omits the commands that change a connection's state: `SELECT`, `SUBSCRIBE`, `CLIENT
+/// TRACKING` and `CLIENT CACHING`.
 pub(crate) fn permission_probes(prefix: &[u8], client_name: &str) -> Vec<(&'static str, Cmd)> {
     let none = names::none(prefix);
     let [digest, text] = script_probes(&none);
-    let called = CALLED.iter().map(|(name, arguments)| (*name, command!(name, &none, *arguments)));
+    let called = SCRIPT_COMMANDS.iter().map(|(name, arguments)| (*name, command!(name, &none, *arguments)));
     let others = [
         ("EVAL", text),
         ("EVALSHA", digest),
         ("SCRIPT LOAD", command!("SCRIPT", "LOAD", "return 1")),
         ("MGET", command!("MGET", &none)),
-        // Not a number, so no key is created: the server checks the permission first.
+        // The invalid increment creates no key, and the server checks the permission first.
         ("HINCRBY", command!("HINCRBY", &none, "f", "x")),
         ("TIME", command!("TIME")),
         ("INFO", command!("INFO", "server")),
@@ -139,15 +143,15 @@ pub(crate) fn permission_probes(prefix: &[u8], client_name: &str) -> Vec<(&'stat
 
 /// Whether scripts may be used, and what replaces them.
 pub(super) fn script_use(capabilities: Capabilities) -> ScriptUse {
-    match (capabilities.no_scripts.is_some(), capabilities.keeps_locks()) {
+    match (capabilities.no_scripts.is_some(), capabilities.can_extend_and_release()) {
         (false, _) => ScriptUse::Allowed,
         (true, true) => ScriptUse::Replaced,
         (true, false) => ScriptUse::Missing,
     }
 }
 
-/// What is lost without a right.
-const LOST: [(&str, &str); 37] = [
+/// For each permission, what stops working without it.
+const LOST_FEATURES: [(&str, &str); 37] = [
     ("PING", "nothing but convenience"),
     ("CLIENT SETNAME", "the client's name in CLIENT LIST"),
     ("CLIENT TRACKING", "flush notifications: a flush is noticed only at the next probe"),
@@ -190,14 +194,14 @@ const LOST: [(&str, &str); 37] = [
     ("CLIENT TRACKING (RESP2 only)", "flush notifications: a flush is noticed only at the next probe"),
 ];
 
-/// What is lost without this.
-pub(super) fn lost(right: &str) -> &'static str {
-    LOST.iter().find(|(name, _)| *name == right).map_or("", |(_, lost)| lost)
+/// Describes what stops working without `permission`.
+pub(super) fn lost_feature(permission: &str) -> &'static str {
+    LOST_FEATURES.iter().find(|(name, _)| *name == permission).map_or("", |(_, lost_feature)| lost_feature)
 }
 
-/// Commands that scripts call, each with arguments that change nothing if there is no key. Only the wait queue or the counts
-/// of probes use those after the first eight.
-const CALLED: [(&str, &[&str]); 20] = [
+/// The commands that scripts call, with arguments that do nothing to a missing key. Locks need the
+/// first [`LOCK_COMMANDS`]; the rest are for the wait queue and the probe counters.
+const SCRIPT_COMMANDS: [(&str, &[&str]); 20] = [
     ("SET", &["", "XX"]),
     ("GET", &[]),
     ("GETRANGE", &["0", "0"]),
@@ -211,7 +215,7 @@ const CALLED: [(&str, &[&str]); 20] = [
     ("HDEL", &["f"]),
     ("HGET", &["f"]),
     ("HKEYS", &[]),
-    // One argument too many: the server checks the right first.
+    // The extra argument makes the command fail, but only after the permission check.
     ("HSET", &["f", "v", "f"]),
     ("ZCARD", &[]),
     ("ZPOPMIN", &[]),
@@ -221,15 +225,15 @@ const CALLED: [(&str, &[&str]); 20] = [
     ("ZREVRANGE", &["0", "0"]),
 ];
 
-const OF_LOCKS: usize = 8;
+const LOCK_COMMANDS: usize = 8;
 
-/// Without one of these no script extends or releases a lock.
-const NEEDED: [&str; 3] = ["GET", "DEL", "PEXPIRE"];
+/// The commands without which scripts cannot extend or release a lock.
+const REQUIRED_COMMANDS: [&str; 3] = ["GET", "DEL", "PEXPIRE"];
 
-/// Whether a server that gave this answer knows the command, which it answers like this. `None` if the answer does not tell, as
-/// that of a full or read-only server. Then the version decides.
-fn is_known(answer: &RedisResult<Value>, expected: &Value) -> Option<bool> {
-    match answer {
+/// Whether a reply shows that a command is usable, given the `expected` value. Returns `None` if
+/// the error is unrelated, as from a full or read-only server.
+fn is_known(reply: &RedisResult<Value>, expected: &Value) -> Option<bool> {
+    match reply {
         Ok(value) => Some(value == expected),
         Err(error) if is_withheld(error) => Some(false),
         Err(_) => None,
@@ -240,17 +244,17 @@ fn is_known(answer: &RedisResult<Value>, expected: &Value) -> Option<bool> {
 mod tests {
     use super::*;
 
-    /// Each right that may be missing has a text for what is lost.
     #[test]
     fn each_optional_permission_describes_its_lost_feature() {
-        for (name, _) in &CALLED {
-            assert!(!lost(name).is_empty(), "{name}");
+        for (name, _) in &SCRIPT_COMMANDS {
+            assert!(!lost_feature(name).is_empty(), "{name}");
         }
-        assert!(LOST.iter().all(|(name, lost)| !name.is_empty() && lost.len() > 5));
-        assert_eq!(lost("something else"), "");
+        assert!(LOST_FEATURES.iter().all(|(name, lost_feature)| !name.is_empty() && lost_feature.len() > 5));
+        assert_eq!(lost_feature("something else"), "");
     }
 
-    /// The ACL in the manual has exactly the commands that are probed, and the four that cannot be.
+    /// The ACL in the manual lists exactly the probed commands, plus the four that cannot be
+    /// probed.
     #[test]
     fn the_documented_acl_matches_the_probed_commands() {
         use std::collections::BTreeSet;
@@ -266,20 +270,24 @@ mod tests {
         assert_eq!(documented, probed.map(str::to_owned).collect());
     }
 
-    /// Only an answer about the command itself says whether the server knows it.
     #[test]
     fn an_oom_error_does_not_show_whether_a_command_exists() {
-        let answered = |text: &str| {
-            let answer = redis::parse_redis_value(format!("{text}\r\n").as_bytes());
-            is_known(&answer.and_then(Value::extract_error), &Value::Int(0))
+        let support_shown_by = |text: &str| {
+            let reply = redis::parse_redis_value(format!("{text}\r\n").as_bytes());
+            is_known(&reply.and_then(Value::extract_error), &Value::Int(0))
         };
-        assert_eq!((answered(":0"), answered(":1")), (Some(true), Some(false)));
-        assert_eq!(answered("-ERR unknown command 'DELEX'"), Some(false));
-        assert_eq!(answered("-NOPERM User me has no permissions to run the 'delex' command"), Some(false));
-        assert_eq!((answered("-OOM no memory"), answered("-READONLY a replica")), (None, None));
+        assert_eq!((support_shown_by(":0"), support_shown_by(":1")), (Some(true), Some(false)));
+        assert_eq!(support_shown_by("-ERR unknown command 'DELEX'"), Some(false));
+        assert_eq!(
+            support_shown_by("-NOPERM User me has no permissions to run the 'delex' command"),
+            Some(false)
+        );
+        assert_eq!(
+            (support_shown_by("-OOM no memory"), support_shown_by("-READONLY a replica")),
+            (None, None)
+        );
     }
 
-    /// The result of the questions overrides the version.
     #[test]
     fn probed_capabilities_override_the_version() {
         let by_version =

@@ -84,7 +84,7 @@ impl ServerError {
 
     /// Whether the server, an ACL or a proxy rejected `command` before any script code ran.
     pub(super) fn refuses(&self, command: &str) -> bool {
-        self.forbids(command) || (self.code == "ERR" && !self.is_from_inside())
+        self.forbids(command) || (self.code == "ERR" && !self.is_from_script())
     }
 
     /// Whether `command` itself is unknown or forbidden, as opposed to just its key.
@@ -98,7 +98,7 @@ impl ServerError {
     }
 
     /// Whether the error was raised inside a script, which may already have written something.
-    pub(super) fn is_from_inside(&self) -> bool {
+    pub(super) fn is_from_script(&self) -> bool {
         let marks = [
             "script: ",
             "@user_script",

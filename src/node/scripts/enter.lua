@@ -1,4 +1,5 @@
--- Follows queue.lua and slot_queue.lua. Gives the owner an entry, or that of the earlier owner, and records its client's poll.
+-- Continues queue.lua and slot_queue.lua. Enqueues the owner, or gives it the previous owner's
+-- position, and records the client's poll.
 local entered = 0
 local score = redis.call('ZSCORE', queue, member)
 if not score and earlier ~= '' then
@@ -20,11 +21,11 @@ if not score then
     redis.call('ZADD', queue, score, member)
 end
 if redis.call('EXPIRE', queue, 60) == 0 then
-    -- The queue has just expired, and this entry is gone with it.
+    -- The queue expired during this script, and took the entry with it.
     entered = 1
     redis.call('ZADD', queue, score, member)
     redis.call('EXPIRE', queue, 60)
 end
-local looked = redis.call('HGET', lives, client)
-redis.call('HSET', lives, client, looks .. (looked and string.sub(looked, 15) + entered or 1))
-if ends == 0 then redis.call('EXPIRE', lives, 60) end
+local last_poll = redis.call('HGET', polls, client)
+redis.call('HSET', polls, client, poll_prefix .. (last_poll and string.sub(last_poll, 15) + entered or 1))
+if polls_existed == 0 then redis.call('EXPIRE', polls, 60) end

@@ -1,9 +1,10 @@
--- For each key that still has its owner, lengthen its life to its TTL, but never shorten it. If the lease has a fencing
--- token, first raise the key's counter to at least the token.
--- KEYS: the keys, then the counters of those with a token. ARGV: for each key its owner and its TTL in ms, then for each
--- counter the number of its key, the token, and the counter's life in ms.
--- Answers 1 for a key if done, and otherwise as ours.lua says. For several keys it answers a list of these, in which an
--- error is its text.
+-- Extends the TTL of each key that still has its owner, but never shortens it. For a fenced lock,
+-- first raises its counter to at least the token.
+-- KEYS: the lock keys, then the counters of the fenced ones.
+-- ARGV: per key, its owner and TTL in ms. Then per counter, its key's index, the token, and the
+--   counter's TTL in ms.
+-- Returns 1 on success, or the refusal from check_owner.lua. For several keys, returns an array of
+-- these, with errors as strings.
 local n = 3 * #KEYS - #ARGV
 local fences = {}
 for i = n + 1, #KEYS do
@@ -12,19 +13,19 @@ for i = n + 1, #KEYS do
 end
 local function extend(i)
     local key, owner, ttl, fence = KEYS[i], ARGV[2 * i - 1], ARGV[2 * i], fences[i]
-    local other = refusal(key, owner)
+    local other = check_owner(key, owner)
     if other then return other end
     if fence then
-        local lifted = lift(redis.pcall, fence[1], fence[2], fence[3])
-        if type(lifted) == 'table' then return lifted end
+        local raised = raise_counter(redis.pcall, fence[1], fence[2], fence[3])
+        if type(raised) == 'table' then return raised end
     end
-    return lengthen(key, ttl)
+    return extend_ttl(key, ttl)
 end
 if n == 1 then return extend(1) end
-local answers = {}
+local replies = {}
 for i = 1, n do
-    local answer = extend(i)
-    if type(answer) == 'table' and answer.err then answer = answer.err end
-    answers[i] = answer
+    local reply = extend(i)
+    if type(reply) == 'table' and reply.err then reply = reply.err end
+    replies[i] = reply
 end
-return answers
+return replies

@@ -1,20 +1,21 @@
--- Release a key on a node that may keep a queue for it. The first live waiter gets the key. Without one, the key is
--- deleted. It also takes the owner's own entry out of the queue, so a waiter leaves by this script.
--- KEYS: key, queue, lives. ARGV: owner, client, length of a hand-over in ms, the prefix of the clients' channels, the
--- most dead entries to skip. If that limit is reached, the key stays free, and the next poll skips more.
--- The part before this one, nobody_waits.lua, finds out whether the key is `mine` and whether the queue `exists`.
--- Returns 1 if deleted, 2 if handed over, 0 if the key was absent, or { found value, -1 }.
-local key, queue, lives = KEYS[1], KEYS[2], KEYS[3]
+-- Releases a key, and hands it over to the first live waiter if there is one. Also removes the
+-- owner's own queue entry, so waiters use this script to leave.
+-- KEYS: key, queue, polls.
+-- ARGV: owner, client, reservation TTL in ms, wake-up channel prefix, maximum dead entries to skip.
+--   At that maximum the key stays free, and the next poll skips more.
+-- Returns 1 if deleted, 2 if handed over, 0 if the key was absent, or { holder, -1 }.
+-- nobody_waits.lua runs first, and sets `mine` (the key has this owner) and `exists` (the queue).
+local key, queue, polls = KEYS[1], KEYS[2], KEYS[3]
 local owner = ARGV[1]
 local held, failed = owner, nil
-if not mine then held, failed = found(key) end
+if not mine then held, failed = read_holder(key) end
 if failed then return failed end
 
--- A user that may not read the queue has no waiters here, and must still be able to release.
+-- The queue is empty, or this user may not read it. The release must work in both cases.
 if exists ~= 1 then
     if held == false then
-        -- What is left of a hand-over that no client claimed.
-        if exists == 0 then redis.pcall('DEL', lives) end
+        -- Remove the record of an unclaimed hand-over.
+        if exists == 0 then redis.pcall('DEL', polls) end
         return 0
     end
     if held ~= owner then return { held, -1 } end
@@ -22,69 +23,72 @@ if exists ~= 1 then
     return 1
 end
 
--- Takes the owner out of the queue, and gives the key to the first live waiter. Returns true if there was one.
+-- hand_over() dequeues the owner, and reserves the key for the first live waiter. It returns true
+-- if there was one, and sets `refused` to the error if the dequeue fails.
 local refused
 local function hand_over()
-    local gone = redis.pcall('ZREM', queue, owner .. ARGV[2])
-    if type(gone) == 'table' then
-        refused = gone.err
+    local removed = redis.pcall('ZREM', queue, owner .. ARGV[2])
+    if type(removed) == 'table' then
+        refused = removed.err
         return
     end
-    local look = gone == 1 and redis.call('HGET', lives, ARGV[2])
-    if look then leave(lives, ARGV[2], look, 1) end
+    local poll = removed == 1 and redis.call('HGET', polls, ARGV[2])
+    if poll then leave(polls, ARGV[2], poll, 1) end
     if held and held ~= owner then return end
 
-    forget_last(lives, owner)
+    forget_last(polls, owner)
     local time = redis.call('TIME')
     local now = time[1] * 1000 + math.floor(time[2] / 1000)
-    for passed = 1, tonumber(ARGV[5]) do
+    for skipped = 1, tonumber(ARGV[5]) do
         local first = redis.call('ZPOPMIN', queue)
         local member = first[1]
         if not member then break end
         local client = string.sub(member, 33)
-        local look = redis.call('HGET', lives, client)
-        if look and now - tonumber(string.sub(look, 2, 14)) <= 3000 then
+        local poll = redis.call('HGET', polls, client)
+        if poll and now - tonumber(string.sub(poll, 2, 14)) <= 3000 then
             local next = string.sub(member, 1, 32)
-            redis.pcall('HSET', lives, '@', member)
-            leave(lives, client, look, 1)
+            redis.pcall('HSET', polls, '@', member)
+            leave(polls, client, poll, 1)
             local set = redis.pcall('SET', key, next, 'PX', ARGV[3])
             if set.err then
-                -- A release must work even if memory is full. Then the key is not handed over.
-                redis.call('HDEL', lives, '@')
+                -- A release must work even at maxmemory, so skip the hand-over.
+                redis.call('HDEL', polls, '@')
                 break
             end
-            local heard = 1
-            if string.sub(look, 1, 1) ~= 'p' then
-                heard = redis.pcall('PUBLISH', ARGV[4] .. client, next .. key)
+            local receivers = 1
+            if string.sub(poll, 1, 1) ~= 'p' then
+                receivers = redis.pcall('PUBLISH', ARGV[4] .. client, next .. key)
             end
-            if type(heard) == 'table' then
-                -- This user may not wake clients. The lock is free, and the first waiter that polls gets it.
+            if type(receivers) == 'table' then
+                -- This user may not publish. Restore the entry, and leave the key free for the
+                -- waiter's next poll.
                 redis.pcall('ZADD', queue, first[2], member)
-                redis.pcall('HSET', lives, client, look)
-                redis.pcall('HDEL', lives, '@')
-                -- If this was the only entry, the queue was gone and is new. It has no TTL yet.
+                redis.pcall('HSET', polls, client, poll)
+                redis.pcall('HDEL', polls, '@')
+                -- If this was the only entry, ZADD has recreated the queue without a TTL.
                 redis.pcall('EXPIRE', queue, 60)
                 break
-            elseif heard > 0 then
+            elseif receivers > 0 then
                 return true
             end
-            -- No connection listens on that channel: the client is dead.
-            redis.call('HDEL', lives, '@')
-            suspend(lives, client, look, 1)
+            -- The client's channel has no subscriber, so the client is dead.
+            redis.call('HDEL', polls, '@')
+            suspend(polls, client, poll, 1)
         else
-            suspend(lives, client, look, 1)
+            suspend(polls, client, poll, 1)
         end
     end
 end
 
--- If the user may not use the queue, or other data has its name, the release works all the same. But if the server takes no
--- writes at present, the client has to ask again: the entry is still in the queue.
-local able, handed_over = pcall(hand_over)
+-- The release must work even if the queue is forbidden or has the wrong type. But if the server
+-- temporarily rejects writes, return the error: the entry is still queued, so the client must
+-- retry.
+local ok, handed_over = pcall(hand_over)
 if held and held ~= owner then
     if not refused then return { held, -1 } end
-    local passes = string.find(refused, 'MISCONF') or string.find(refused, 'NOREPLICAS') or string.find(refused, 'READONLY')
-    return passes and { err = refused } or { held, -1 }
+    local is_temporary = string.find(refused, 'MISCONF') or string.find(refused, 'NOREPLICAS') or string.find(refused, 'READONLY')
+    return is_temporary and { err = refused } or { held, -1 }
 end
-if not able or not handed_over then redis.call('DEL', key) end
+if not ok or not handed_over then redis.call('DEL', key) end
 if not held then return 0 end
-return able and handed_over and 2 or 1
+return ok and handed_over and 2 or 1

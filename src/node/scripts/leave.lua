@@ -1,28 +1,29 @@
--- A part of queue.lua and hand_over.lua.
--- Removes `count` entries from a client's poll record. That is 'p' if the client polls or else 'w', the time in ms since
--- 1970 in 13 digits, and the number of its entries in the queue. A client without entries has no record.
-local function leave(lives, client, look, count)
-    local entries = tonumber(string.sub(look, 15))
+-- Subtracts `count` entries from a client's poll record, and deletes the record if none remain.
+-- A record is 'p' if the client polls or 'w' if it gets wake-ups, then the time of its last poll in
+-- Unix ms (13 digits), then its number of queue entries.
+local function leave(polls, client, poll, count)
+    local entries = tonumber(string.sub(poll, 15))
     -- Clients of the first release store no count. They may have more entries, so their record stays.
     if not entries then return end
     local others = entries - count
-    if others < 1 then return redis.call('HDEL', lives, client) end
-    redis.call('HSET', lives, client, string.sub(look, 1, 14) .. others)
+    if others < 1 then return redis.call('HDEL', polls, client) end
+    redis.call('HSET', polls, client, string.sub(poll, 1, 14) .. others)
 end
 
--- Marks a client as unresponsive until its next poll, and removes `count` of its entries. The number of the others stays:
--- the client may return while they are still queued.
-local function suspend(lives, client, record, count)
+-- Marks a client as unresponsive until its next poll, and subtracts `count` entries. The remaining
+-- count is kept, because the client may return while those entries are still queued.
+local function suspend(polls, client, record, count)
     if not record then return end
-    if #record == 14 then return redis.call('HDEL', lives, client) end
-    leave(lives, client, 'w0000000000000' .. string.sub(record, 15), count)
+    if #record == 14 then return redis.call('HDEL', polls, client) end
+    leave(polls, client, 'w0000000000000' .. string.sub(record, 15), count)
 end
 
--- Forgets the last hand-over. Unless its owner is `released`, it was not claimed in time, and its client is unresponsive.
-local function forget_last(lives, released)
-    local last = redis.call('HGET', lives, '@')
+-- Clears the last hand-over. Unless its recipient is the owner that `released` the key, the
+-- reservation expired unclaimed, so that client is marked as unresponsive.
+local function forget_last(polls, released)
+    local last = redis.call('HGET', polls, '@')
     if not last then return end
-    redis.call('HDEL', lives, '@')
+    redis.call('HDEL', polls, '@')
     local client = string.sub(last, 33)
-    if string.sub(last, 1, 32) ~= released then suspend(lives, client, redis.call('HGET', lives, client), 0) end
+    if string.sub(last, 1, 32) ~= released then suspend(polls, client, redis.call('HGET', polls, client), 0) end
 end

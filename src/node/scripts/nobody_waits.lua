@@ -1,5 +1,6 @@
--- The beginning of hand_over.lua. Most releases need only this part: the key has this owner, and no client waits. It
--- comes before all functions, since making them takes time. If the user may not use the queue's keys, the rest decides.
+-- The fast path of hand_over.lua: the key has this owner, and no client waits. It precedes the
+-- function definitions, which take time on every run. If the queue's keys are forbidden, it falls
+-- through to the full script.
 local held = redis.pcall('GETRANGE', KEYS[1], '0', '63')
 -- An ACL may forbid GETRANGE.
 if type(held) == 'table' then held = redis.pcall('GET', KEYS[1]) end

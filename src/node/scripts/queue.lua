@@ -1,55 +1,55 @@
--- Enter the queue for a key, poll, or take over the entry and reservation of an earlier owner.
--- KEYS: key, queue, lives.
+-- Enters or polls a key's queue, or takes over a previous owner's entry and reservation.
+-- KEYS: key, queue, polls.
 -- ARGV:
--- 1. owner
--- 2. client
--- 3. '1' if the client polls
--- 4. earlier owner or ''
--- 5. earlier score or ''
--- 6. length of a hand-over in ms
--- 7. the most entries in the queue
--- 8. the prefix of the clients' channels
--- 9. the most dead entries to skip
--- Returns 1 if the key is reserved for the owner, and 2 if the queue is full. Otherwise it returns a list:
--- 1. the number of entries before this one
--- 2. score
--- 3. 1 if the owner was not in the queue
--- 4. this node's time in ms
--- 5. the owner of the entry before this one, or ''
--- 6. the found value
--- 7. the value's remaining ms
--- If the key is free, there is no number 7. Number 6 is then 1 if more dead entries may come before, so that the client has
--- to poll again, and is otherwise missing.
-local key, queue, lives = KEYS[1], KEYS[2], KEYS[3]
+-- - 1: owner
+-- - 2: client
+-- - 3: '1' if the client gets no wake-ups
+-- - 4: previous owner, or ''
+-- - 5: previous score, or ''
+-- - 6: reservation TTL in ms
+-- - 7: maximum queue length
+-- - 8: wake-up channel prefix
+-- - 9: maximum dead entries to skip
+-- Returns 1 if the key is reserved for the owner, or 2 if the queue is full. Otherwise returns:
+-- - 1: the number of entries ahead
+-- - 2: the entry's score
+-- - 3: 1 if the entry is new
+-- - 4: this node's time in ms
+-- - 5: the owner of the entry directly ahead, or ''
+-- - 6, 7: the holder and its remaining ms. If the key is free, both are absent, or field 6 is 1 to
+--   say that more dead entries may be ahead and the client must poll again.
+local key, queue, polls = KEYS[1], KEYS[2], KEYS[3]
 local owner, client, earlier, hand_over = ARGV[1], ARGV[2], ARGV[4], ARGV[6]
 local member = owner .. client
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 
-local held, failed = found(key)
+local held, failed = read_holder(key)
 if failed then return failed end
 
-if held == false then forget_last(lives) end
--- Checked before any write, so that a user without this permission leaves no key without a TTL.
-local ends = redis.call('EXPIRE', lives, 60)
-local looks = (ARGV[3] == '1' and 'p' or 'w') .. string.format('%.0f', now)
+if held == false then forget_last(polls) end
+-- Run EXPIRE before creating anything, so that a user without this permission leaves no key without
+-- a TTL.
+local polls_existed = redis.call('EXPIRE', polls, 60)
+local poll_prefix = (ARGV[3] == '1' and 'p' or 'w') .. string.format('%.0f', now)
 
--- The earlier owner may have claimed this node while it waited in the queue here.
-local function vote()
-    local gone = redis.call('ZREM', queue, member, earlier .. client)
-    redis.call('HSET', lives, '@', member)
-    redis.call('EXPIRE', lives, 60)
-    local looked = redis.call('HGET', lives, client)
-    if looked then leave(lives, client, looks .. string.sub(looked, 15), gone) end
+-- Records the reservation and dequeues the owner. Also dequeues the previous owner, which may have
+-- claimed the key while still queued.
+local function record_reservation()
+    local removed = redis.call('ZREM', queue, member, earlier .. client)
+    redis.call('HSET', polls, '@', member)
+    redis.call('EXPIRE', polls, 60)
+    local last_poll = redis.call('HGET', polls, client)
+    if last_poll then leave(polls, client, poll_prefix .. string.sub(last_poll, 15), removed) end
     return 1
 end
 if earlier ~= '' and held == earlier then
     redis.call('SET', key, owner, 'PX', hand_over)
-    return vote()
+    return record_reservation()
 end
 if held == owner then
-    -- It does not matter if the TTL cannot be extended: no client relies on a reservation before it has claimed the
+    -- A failed extension is harmless, because no client relies on a reservation before claiming the
     -- key.
-    if lengthen(key, hand_over) ~= 0 then return vote() end
+    if extend_ttl(key, hand_over) ~= 0 then return record_reservation() end
     held = false
 end

@@ -1,2 +1,2 @@
 -- The end of release.lua: the key does not have this owner.
-return refusal(KEYS[1], ARGV[1])
+return check_owner(KEYS[1], ARGV[1])

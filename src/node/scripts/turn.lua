@@ -1,47 +1,47 @@
--- The end of queue.lua, after enter.lua.
--- The lock is free here, and goes to the first live waiter, which may be this owner or another. An owner may have forgotten
--- that it waits here. It then passes the lock on. Otherwise all others would wait forever for its poll.
-local passed, refused = 0, nil
-while held == false and not refused and passed < tonumber(ARGV[9]) do
-    passed = passed + 1
+-- The end of queue.lua, after enter.lua. If the key is free, reserves it for the first live waiter,
+-- even if that is not the caller. An abandoned entry never polls, and would otherwise block the
+-- queue; once woken, its client passes the key on.
+local skipped, refused = 0, nil
+while held == false and not refused and skipped < tonumber(ARGV[9]) do
+    skipped = skipped + 1
     local first = redis.call('ZRANGE', queue, 0, 0, 'WITHSCORES')
     local other = first[1]
     if other == member then
         redis.call('SET', key, owner, 'PX', hand_over)
-        return vote()
+        return record_reservation()
     end
     redis.call('ZREM', queue, other)
     local other_client = string.sub(other, 33)
-    local look = redis.call('HGET', lives, other_client)
-    if look and now - tonumber(string.sub(look, 2, 14)) <= 3000 then
+    local poll = redis.call('HGET', polls, other_client)
+    if poll and now - tonumber(string.sub(poll, 2, 14)) <= 3000 then
         local next = string.sub(other, 1, 32)
         redis.call('SET', key, next, 'PX', hand_over)
-        redis.call('HSET', lives, '@', other)
-        local heard = 1
-        if string.sub(look, 1, 1) ~= 'p' then heard = redis.pcall('PUBLISH', ARGV[8] .. other_client, next .. key) end
-        if type(heard) == 'table' then
-            -- This user may not wake clients. The lock stays free for the first waiter that polls.
+        redis.call('HSET', polls, '@', other)
+        local receivers = 1
+        if string.sub(poll, 1, 1) ~= 'p' then receivers = redis.pcall('PUBLISH', ARGV[8] .. other_client, next .. key) end
+        if type(receivers) == 'table' then
+            -- This user may not publish. Leave the key free for the first waiter's next poll.
             redis.call('DEL', key)
-            redis.call('HDEL', lives, '@')
+            redis.call('HDEL', polls, '@')
             redis.call('ZADD', queue, first[2], other)
             refused = true
-        elseif heard > 0 then
+        elseif receivers > 0 then
             held = next
-            leave(lives, other_client, look, 1)
+            leave(polls, other_client, poll, 1)
         else
-            -- No connection listens on that channel: the client is dead. The key goes to the next one.
+            -- The client's channel has no subscriber, so the client is dead. Try the next waiter.
             redis.call('DEL', key)
-            redis.call('HDEL', lives, '@')
-            suspend(lives, other_client, look, 1)
+            redis.call('HDEL', polls, '@')
+            suspend(polls, other_client, poll, 1)
         end
     else
-        suspend(lives, other_client, look, 1)
+        suspend(polls, other_client, poll, 1)
     end
 end
 local before = redis.call('ZRANK', queue, member)
-local behind = before > 0 and string.sub(redis.call('ZRANGE', queue, before - 1, before - 1)[1], 1, 32) or ''
+local ahead = before > 0 and string.sub(redis.call('ZRANGE', queue, before - 1, before - 1)[1], 1, 32) or ''
 score = string.format('%.0f', tonumber(score))
-if held == false then return { before, score, entered, now, behind, not refused and 1 or nil } end
+if held == false then return { before, score, entered, now, ahead, not refused and 1 or nil } end
 local left = redis.pcall('PTTL', key)
 if type(left) == 'table' then left = -1 end
-return { before, score, entered, now, behind, held, left }
+return { before, score, entered, now, ahead, held, left }

@@ -51,8 +51,8 @@ impl Replica {
     }
 }
 
-/// A node's [`Confirmation`], stored in atomics. No vote sees a partial update, because the node's own task is both the
-/// only writer and the only task that counts replies with it.
+/// A node's [`Confirmation`], stored in atomics. Only the node's task writes it, and that task also attaches the
+/// eligibility to each reply, so no vote sees a partial update. Other tasks may read a mix of two confirmations.
 #[derive(Debug, Default)]
 pub(super) struct ConfirmationCell {
     is_required: AtomicBool,

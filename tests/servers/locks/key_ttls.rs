@@ -234,8 +234,8 @@ fn script(name: &str) -> String {
     let folder = harness::top().join("src/node");
     let parts =
         std::fs::read_to_string(folder.join("redis/command/scripts.rs")).expect("the list of scripts");
-    let line = format!("static {name}: ");
-    let parts = parts.lines().find(|text| text.contains(&line)).expect("a script of this name");
+    let start = format!("static {name}: ");
+    let parts = parts.split(';').find(|item| item.contains(&start)).expect("a script of this name");
     let parts = parts.split('"').skip(1).step_by(2);
     let read = |part: &str| std::fs::read_to_string(folder.join(format!("scripts/{part}.lua")));
     parts.map(|part| read(part).expect("a part")).collect()

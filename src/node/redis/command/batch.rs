@@ -1,4 +1,5 @@
-//! One script in place of a command for each of many operations. Its reply expands to what those commands would have returned.
+//! Encodes many operations of one kind as a single script call, and splits its reply into one reply
+//! per operation.
 
 use redis::{Cmd, Value};
 
@@ -8,15 +9,16 @@ use crate::node::redis::names;
 use crate::protocol::fencing::Carry;
 use crate::protocol::message::Operation;
 
-/// The most operations in one script, which keeps the server busy for 0.1 to 0.2 ms.
+/// The maximum number of operations in one script. A full batch blocks the server for 0.1 to 0.2
+/// ms.
 pub(crate) const MAX_BATCH: usize = 64;
 
-/// What a script does for its operations, whose keys all differ.
+/// The kind of operations in a batch. Their keys must all differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Batch {
-    /// Releases, with those that ask for waiters first.
+    /// Releases. Those that check for waiters must come first.
     Releases,
-    /// The counters of fenced sets. The `SET` of each precedes the script.
+    /// The counter updates of fenced sets. Their `SET` commands are sent ahead of the script.
     Counters,
     /// Extensions of exclusive leases.
     Extensions,
@@ -58,7 +60,7 @@ impl Batch {
         cmd
     }
 
-    /// One reply for each operation; `None` for a reply of the wrong shape.
+    /// Splits the script's reply into one per operation; `None` if it is malformed.
     pub(crate) fn expand(self, reply: Value, count: usize) -> Option<Vec<Value>> {
         match reply {
             Value::Int(1) if self != Self::Extensions => Some(vec![Value::Int(1); count]),
@@ -68,7 +70,7 @@ impl Batch {
     }
 }
 
-/// The keys and arguments of `extend.lua`, for one extension or several.
+/// Appends the keys and arguments of `extend.lua`, for one or more extensions.
 pub(super) fn extension_arguments(cmd: &mut Cmd, operations: &[&Operation], prefix: &[u8]) {
     let fenced = operations.iter().zip(1_usize..).filter_map(|(operation, number)| match operation {
         Operation::Extend { key, carry, .. } => Some((number, key, (*carry)?)),

@@ -1,40 +1,43 @@
-//! The capability record of a connection, which the handshake fills.
+//! The commands that a connection can use, as determined by the handshake.
 
 use super::primitives;
 use crate::protocol::message::{Operation, ServerMessage};
 
-/// What the server can do, by its version. If it refuses nevertheless, the ability is withdrawn for the rest of the
-/// connection.
+/// The features that this server supports and this user may use. A feature that the server later
+/// refuses is disabled for the rest of the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Capabilities {
-    /// `SET … NX GET`: Redis 7.0 and newer, every Valkey. Used only if the server named a holder when it was tried.
+    /// `SET … NX GET`: Redis 7.0 and newer, and Valkey. Enabled only if the handshake has seen it
+    /// return an existing value.
     pub(crate) set_get: bool,
-    /// A native compare-and-delete.
+    /// The server's compare-and-delete command, if it has one.
     pub(crate) delete: Option<NativeDelete>,
-    /// Only keys of one slot in one command: a server in cluster mode.
+    /// Whether all keys of a command must share a hash slot, as in cluster mode.
     pub(crate) one_slot: bool,
-    /// Scripts cannot be used, by this user or on this server, for want of this right.
+    /// If scripts cannot be used, the missing command or permission.
     pub(crate) no_scripts: Option<&'static str>,
     /// `SET … IFEQ`: Redis 8.4 and newer, Valkey 8.1 and newer.
     pub(crate) set_ifeq: bool,
-    /// Scripts may not call `TIME`.
+    /// Whether scripts are unable to call `TIME`.
     pub(crate) no_time: bool,
-    /// This user may run the scripts that batch releases and fencing counters.
+    /// Whether the scripts that batch releases and fencing counters can be used.
     pub(crate) batches: bool,
 }
 
 impl Capabilities {
-    /// Whether each lease has its own command.
-    pub(crate) fn one_by_one(&self) -> bool {
+    /// Whether batching is impossible, so that each operation needs its own command.
+    pub(crate) fn cannot_batch(&self) -> bool {
         self.one_slot || self.no_scripts.is_some()
     }
 
-    /// Whether a lock that is set can be extended and released: a life of a millisecond is as good as a native delete.
-    pub(crate) fn keeps_locks(&self) -> bool {
+    /// Whether locks can be extended and released. `SET IFEQ` suffices for both: it releases by
+    /// setting a TTL of 1 ms.
+    pub(crate) fn can_extend_and_release(&self) -> bool {
         self.no_scripts.is_none() || self.set_ifeq
     }
 
-    /// Why an operation is refused before anything is sent, if it is: nothing is set that could not be extended or released.
+    /// Returns the reason if this connection cannot perform the operation. A lock that could not be
+    /// extended or released is never set.
     pub(crate) fn refuses(&self, operation: &Operation) -> Option<ServerMessage> {
         if self.no_time
             && matches!(operation, Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. })
@@ -63,10 +66,10 @@ impl Capabilities {
     }
 }
 
-/// The rights to run scripts.
+/// The permissions needed to run scripts, as named in messages.
 pub(crate) const RUN_SCRIPTS: &str = "EVALSHA and EVAL";
 
-/// The servers' own compare-and-delete commands.
+/// A server's built-in compare-and-delete command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NativeDelete {
     /// `DELEX key IFEQ value`: Redis 8.4 and newer.

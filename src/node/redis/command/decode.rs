@@ -1,4 +1,4 @@
-//! What a reply or an error means.
+//! Decodes a server's values and errors into protocol replies.
 
 use redis::Value;
 
@@ -13,7 +13,7 @@ use crate::protocol::message::{
 };
 use crate::protocol::primitives::slots::Semaphore;
 
-/// The meaning of an answer to an operation in this form.
+/// Decodes the reply to an operation that was sent in `form`.
 pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply {
     match (form, value) {
         (Form::Set, Value::Okay)
@@ -25,10 +25,13 @@ pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
             match (operation, parts.as_slice()) {
                 (
                     Operation::SetFenced { candidate, retention, .. },
-                    [answer, Value::Int(raised), Value::Int(left)],
-                ) => match decode(operation, set, answer) {
-                    // A counter without an end was made just now.
-                    Reply::Granted if *raised == 1 && (*left == -1 || lives(*left, *retention)) => {
+                    [reply, Value::Int(raised), Value::Int(left)],
+                ) => match decode(operation, set, reply) {
+                    // A TTL of -1 means that the counter was just created. `expire_new_counter`
+                    // gives it one.
+                    Reply::Granted
+                        if *raised == 1 && (*left == -1 || covers_retention(*left, *retention)) =>
+                    {
                         Reply::Fenced(FencingToken::new(*candidate))
                     }
                     reply => reply,
@@ -38,8 +41,9 @@ pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
         }
         (Form::Set, Value::Nil) => Reply::Held(Holder::UNNAMED),
         (Form::SetGet | Form::SetIfEq, Value::BulkString(found)) => match HolderValue::read(found) {
-            // The client's own value. In a plain set, this owner is sent in one set per node only, so that set made the key.
-            // (Two addresses of one server would make this untrue: the later of them has no vote.)
+            // The key has this owner's value. An owner is sent in only one plain set per node, so
+            // that set created the key. (Two addresses for one server would break this, but the
+            // second has no vote.)
             HolderValue::Owner(found) if Some(found) == operation.owner() => Reply::Granted,
             value => Reply::Held(Holder { value, remaining: None }),
         },
@@ -120,7 +124,7 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
             }
         }
         (_, Value::Int(1)) => Reply::Granted,
-        // A claim has no such answer: if there is no key, it makes one.
+        // A claim never replies 0, because it creates a missing key.
         (_, Value::Int(0)) if !operation.creates() => Reply::Absent,
         (_, Value::Array(parts)) => match holder(parts) {
             Some(Some(holder)) => Reply::Held(holder),
@@ -130,11 +134,11 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
     }
 }
 
-/// The answers to the commands of one form, in one.
+/// Combines the replies of a multi-command form into one value.
 ///
-/// Those to a deletion and to the question behind it become what the script answers. A user that may not ask has no queue.
-/// Those to a set and to what raises the counter become a list. What is an error behind the set counts as "not raised", and
-/// the script that follows finds out why.
+/// A native delete and its waiter check become the number that `release.lua` would return; a failed
+/// check counts as no waiters. A set and its counter commands become an array. An error from those
+/// counts as "not raised", and the script that follows reports the cause.
 pub(crate) fn joined(form: Form, first: Value, rest: &[Value]) -> Value {
     match (form, rest) {
         (Form::SetAndCount { .. }, [Value::Int(raised), Value::Int(left)]) => {
@@ -146,18 +150,19 @@ pub(crate) fn joined(form: Form, first: Value, rest: &[Value]) -> Value {
     }
 }
 
-/// The form that follows an answer. A claim without a script finds that the key is already this owner's, and then lengthens
-/// its life. A fenced set that has the key, but no number, becomes a claim by script.
+/// The follow-up form, if this reply leaves the operation incomplete. A scriptless claim that finds
+/// its own value must still extend the TTL. A fenced set that got the key but no token continues
+/// with the claim script.
 pub(crate) fn next_form(
     operation: &Operation,
     form: Form,
-    answer: &Value,
+    reply: &Value,
     capabilities: Capabilities,
 ) -> Option<Form> {
     if matches!(form, Form::SetAndCount { .. }) {
-        return matches!(decode(operation, form, answer), Reply::Granted).then_some(Form::Digest);
+        return matches!(decode(operation, form, reply), Reply::Granted).then_some(Form::Digest);
     }
-    let Value::BulkString(found) = answer else { return None };
+    let Value::BulkString(found) = reply else { return None };
     let claims =
         matches!(operation, Operation::Claim { .. }) && form == Form::SetGet && capabilities.set_ifeq;
     let owns = operation.owner().is_some_and(|owner| found[..] == owner.to_hex()[..]);
@@ -185,7 +190,7 @@ const REFUSALS: [&str; 17] = [
     "UNKILLABLE",
 ];
 
-/// The meaning of an error, if no other form is left to try (rule 5).
+/// Decodes an error reply for which no fallback form is left (rule 5).
 pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
     match form {
         Form::Set
@@ -202,8 +207,8 @@ pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
             let holder = Holder { value: HolderValue::NotALock, remaining: None };
             Reply::Found(Found { holder: Some(holder), waiting: 0 })
         }
-        // A server executes a plain command or refuses it, never both. But a proxy in between may answer with an error of
-        // its own after it sent the command on: so only errors of the server's own are refusals.
+        // A plain command that fails has no effect. But a proxy may return its own error after
+        // forwarding the command, so only known server errors count as refusals.
         Form::Set
         | Form::SetGet
         | Form::SetAndCount { .. }
@@ -217,16 +222,18 @@ pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
             refused(error, faulty, false)
         }
         Form::Digest | Form::Text | Form::ReleaseAlone | Form::RecordWhenFull => {
-            // A script may have written before it failed; servers mark such errors with the script's name. If the lock's key
-            // is of another type, scripts answer so. As an error, it is about another key, a counter or a queue.
+            // A script may have written before it failed; servers mark such errors with the
+            // script's name. Scripts report a wrongly typed lock key as a value, so a `WRONGTYPE`
+            // error concerns a counter or a queue.
             let unknown_command = error.code == "ERR" && error.detail.starts_with("unknown command");
-            refused(error, unknown_command, error.is_from_inside())
+            refused(error, unknown_command, error.is_from_script())
         }
     }
 }
 
-/// The answer to a call whose last form was this one. A fenced set comes to a script only after it set the key. So if the
-/// script is refused, the key is there all the same.
+/// Corrects a reply for what the call may already have written. A fenced set falls back to the
+/// script only after setting the key, so a refused script makes its outcome unknown. An auxiliary
+/// script that an ACL stopped has written nothing.
 pub(crate) fn with_earlier_form(operation: &Operation, form: Form, reply: Reply) -> Reply {
     match (operation, reply) {
         (Operation::SetFenced { .. }, Reply::Refused(message) | Reply::Forbidden(message))
@@ -243,8 +250,9 @@ pub(crate) fn with_earlier_form(operation: &Operation, form: Form, reply: Reply)
     }
 }
 
-/// An error as a refusal, if it says that nothing was executed. `missing`: there is no such command. `inside`: it comes from
-/// inside a script, which may have written before.
+/// Classifies an error as a refusal if it proves that nothing was executed, and as unknown
+/// otherwise. `missing` means that the server does not support the command. `inside` means that the
+/// error was raised in a script, which may already have written.
 fn refused(error: &ServerError, missing: bool, inside: bool) -> Reply {
     let message = error.message();
     if inside || !(missing || REFUSALS.contains(&error.code.as_str())) {
@@ -256,12 +264,13 @@ fn refused(error: &ServerError, missing: bool, inside: bool) -> Reply {
     }
 }
 
-/// Whether a counter with this rest of its life lives for its retention.
-fn lives(left: i64, retention: Retention) -> bool {
+/// Whether a counter's remaining TTL, in milliseconds, covers the retention period.
+fn covers_retention(left: i64, retention: Retention) -> bool {
     u64::try_from(left).is_ok_and(|left| left >= retention.least_millis())
 }
 
-/// Names only the shape: the data of a confused server may be large, and may be anything.
+/// The reply for a malformed value. The message gives only its type, because the content could be
+/// large or sensitive.
 fn garbled(value: &Value) -> Reply {
     let shape = match value {
         Value::Nil => "nil".to_owned(),

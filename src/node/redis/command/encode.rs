@@ -1,4 +1,4 @@
-//! An operation as commands.
+//! Encodes operations as Redis commands.
 
 use redis::{Cmd, Pipeline, Value};
 
@@ -16,15 +16,17 @@ use crate::protocol::message::{Operation, Owner, OwnerHex};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
-/// Commands on keys up to this length need no second allocation.
+/// The key length up to which a command fits in its initial allocation.
 const SHORT_KEY: usize = 64;
 
-/// Room for the first command of this form. A `SET` gets no more than it needs, because allocators serve small sizes faster.
+/// An empty command with enough capacity for this form. A `SET` gets no more than it needs, because
+/// small allocations are faster.
 pub(crate) fn with_room_for(operation: &Operation, form: Form) -> Cmd {
     Cmd::with_capacity(7, if form.only_creates() { operation.key().len() + SHORT_KEY } else { 3 * SHORT_KEY })
 }
 
-/// Makes this command, which may have been another before, the operation in this form. `prefix` is the client's.
+/// Overwrites `cmd` with the first command of `operation` in `form`. `prefix` is the client's key
+/// prefix.
 pub(crate) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &[u8]) {
     let key = operation.key().as_bytes();
     let owner = operation.owner().map(Owner::to_hex).unwrap_or_default();
@@ -57,40 +59,44 @@ pub(crate) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &
     }
 }
 
-/// Adds the commands that follow the first one in this form.
+/// Appends the remaining commands of a multi-command form.
 pub(crate) fn add_rest(pipeline: &mut Pipeline, operation: &Operation, form: Form, prefix: &[u8]) {
     match operation {
         Operation::SetFenced { key, candidate, .. } if !form.is_script() => {
             let counter = names::counter(key.as_bytes(), prefix);
-            let (mut raise, mut life) = (Cmd::with_capacity(6, SHORT_KEY), Cmd::with_capacity(2, SHORT_KEY));
-            raise.arg("ZADD").arg(&counter[..]).arg("GT").arg("CH").arg(candidate).arg(NUMBER);
-            life.arg("PTTL").arg(&counter[..]);
-            pipeline.add_command(raise).add_command(life);
+            let mut raise = Cmd::with_capacity(6, SHORT_KEY);
+            let mut read_ttl = Cmd::with_capacity(2, SHORT_KEY);
+            raise.arg("ZADD").arg(&counter[..]).arg("GT").arg("CH").arg(candidate).arg(COUNTER_MEMBER);
+            read_ttl.arg("PTTL").arg(&counter[..]);
+            pipeline.add_command(raise).add_command(read_ttl);
         }
-        _ if form.commands() > 1 => drop(pipeline.add_command(question(operation, prefix))),
+        _ if form.commands() > 1 => drop(pipeline.add_command(waiter_check(operation, prefix))),
         _ => {}
     }
 }
 
-/// The member of a counter's sorted set whose score is the number. The scripts have it, too.
-const NUMBER: &str = "n";
+/// The member of a fencing counter's sorted set whose score is the counter's value. The scripts use
+/// the same name.
+const COUNTER_MEMBER: &str = "n";
 
-/// Whether a client waits for an operation's key: as long as one does, the hash of last looks is there.
-pub(super) fn question(operation: &Operation, prefix: &[u8]) -> Cmd {
+/// The command that checks for waiters. The queue's hash of polls exists as long as any client
+/// waits.
+pub(super) fn waiter_check(operation: &Operation, prefix: &[u8]) -> Cmd {
     let mut cmd = Cmd::new();
-    names::with_queue(operation.key().as_bytes(), prefix, |_, lives| {
-        cmd.arg("EXISTS").arg(lives);
+    names::with_queue(operation.key().as_bytes(), prefix, |_, hash| {
+        cmd.arg("EXISTS").arg(hash);
     });
     cmd
 }
 
-/// If a fenced set has made a counter, it has no end yet, even if the set was an error. The command that gives it one.
-pub(crate) fn end_of_counter(operation: &Operation, answer: &Value, prefix: &[u8]) -> Option<Cmd> {
-    let (Operation::SetFenced { key, retention, .. }, Value::Array(parts)) = (operation, answer) else {
+/// The `PEXPIRE` for a fencing counter that a fenced set has just created without a TTL. It is
+/// needed even if the `SET` itself failed.
+pub(crate) fn expire_new_counter(operation: &Operation, reply: &Value, prefix: &[u8]) -> Option<Cmd> {
+    let (Operation::SetFenced { key, retention, .. }, Value::Array(parts)) = (operation, reply) else {
         return None;
     };
-    let has_no_end = matches!(parts.as_slice(), [_, Value::Int(_), Value::Int(-1)]);
-    has_no_end.then(|| {
+    let has_no_ttl = matches!(parts.as_slice(), [_, Value::Int(_), Value::Int(-1)]);
+    has_no_ttl.then(|| {
         let mut cmd = Cmd::new();
         cmd.arg("PEXPIRE").arg(&names::counter(key.as_bytes(), prefix)[..]).arg(retention.given_millis());
         cmd
@@ -104,12 +110,13 @@ fn encode_delete(cmd: &mut Cmd, native: NativeDelete, key: &[u8], value: &[u8]) 
     };
 }
 
-/// The same by the text of a script.
+/// Encodes a compare-and-delete as an `EVAL` of the release script.
 fn encode_script_delete(cmd: &mut Cmd, key: &[u8], value: &[u8]) {
     cmd.arg("EVAL").arg(RELEASE.code).arg(1).arg(key).arg(value);
 }
 
-/// Deletes a key if it carries this value: natively, or by the text of the script.
+/// The command that deletes `key` if it has `value`: native for [`Form::Delete`], and by script
+/// otherwise.
 pub(crate) fn delete_if(key: &[u8], value: &[u8], form: Form) -> Cmd {
     let mut cmd = Cmd::new();
     match form {
@@ -127,8 +134,8 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             cmd.arg(1).arg(key.as_bytes()).arg(&owner[..]).arg(ttl(operation));
         }
         Operation::Release { key, asks: true, .. } => {
-            names::with_queue(key.as_bytes(), prefix, |_, lives| {
-                cmd.arg(2).arg(key.as_bytes()).arg(lives).arg(&owner[..]);
+            names::with_queue(key.as_bytes(), prefix, |_, hash| {
+                cmd.arg(2).arg(key.as_bytes()).arg(hash).arg(&owner[..]);
             });
         }
         Operation::Claim { key, fence: Some(Fence::Advance { candidate, retention }), .. }
@@ -149,7 +156,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             let (semaphore, slot) = Semaphore::of_slot(key).unzip();
             cmd.arg(if semaphore.is_some() { 5 } else { 3 }).arg(key.as_bytes());
             for key in [key].into_iter().chain(&semaphore) {
-                names::with_queue(key, prefix, |line, lives| _ = cmd.arg(line).arg(lives));
+                names::with_queue(key, prefix, |queue, hash| _ = cmd.arg(queue).arg(hash));
             }
             cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(hand_over.as_millis());
             cmd.arg(&names::channels(prefix)[..]).arg(MAX_SKIPPED_ENTRIES).arg(slot.map(u32::from));
@@ -157,8 +164,8 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
         Operation::Queue { key, owner: waiter, client, polls, rename_from, score, hand_over } => {
             match Semaphore::of_waiter(key, *waiter) {
                 Some(semaphore) => primitives::semaphore_keys(cmd, &semaphore, prefix),
-                None => names::with_queue(key.as_bytes(), prefix, |line, lives| {
-                    cmd.arg(3).arg(key.as_bytes()).arg(line).arg(lives);
+                None => names::with_queue(key.as_bytes(), prefix, |queue, hash| {
+                    cmd.arg(3).arg(key.as_bytes()).arg(queue).arg(hash);
                 }),
             }
             cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(u8::from(*polls));
@@ -177,8 +184,8 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
         }
         Operation::Reader { key, action, .. } => primitives::encode_reader(cmd, key, owner, action, prefix),
         Operation::Auxiliary { key, request } => primitives::encode(cmd, key, request, prefix),
-        Operation::Inspect { key } => names::with_queue(key.as_bytes(), prefix, |line, _| {
-            cmd.arg(2).arg(key.as_bytes()).arg(line);
+        Operation::Inspect { key } => names::with_queue(key.as_bytes(), prefix, |queue, _| {
+            cmd.arg(2).arg(key.as_bytes()).arg(queue);
         }),
     }
 }
@@ -198,16 +205,19 @@ fn source(operation: &Operation) -> Option<&'static Source> {
     })
 }
 
-/// A `SET … NX GET` of the marker, which must return its value. The version is no proof: if a server replied nil, every refusal
-/// would read as a grant. If the marker has just gone, this sets an empty value for a millisecond.
+/// A `SET … NX GET` of the marker, which tests that the command returns an existing key's value.
+/// The version is not proof enough: if a server replied nil, every refusal would be read as a
+/// grant. If the marker has just been deleted, this sets an empty value for 1 ms.
 pub(crate) fn holder_probe(prefix: &[u8]) -> Cmd {
     command!("SET", names::marker(prefix), "", "NX", "GET", "PX", 1)
 }
 
-/// Commands that show whether scripts may be run, by digest and by text. They find no key, and do nothing.
+/// An `EVALSHA` and an `EVAL` that test whether scripts may run. They do nothing, because `key`
+/// does not exist.
 pub(crate) fn script_probes(key: &[u8]) -> [Cmd; 2] {
     let mut digest = Cmd::new();
     digest.arg("EVALSHA").arg(EXTEND.digest.as_str()).arg(1).arg(key).arg("").arg(1);
-    // The shortest script that every lock needs. A proxy may allow only the scripts that it knows.
+    // Use a real script, because a proxy may allow only known ones. This is the shortest that every
+    // lock needs.
     [digest, delete_if(key, b"-", Form::Text)]
 }

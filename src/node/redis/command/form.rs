@@ -1,46 +1,48 @@
-//! The form in which an operation is sent, and the one to fall back to if the server refuses it.
+//! Chooses the commands for an operation, and the fallback if the server refuses them.
 
 use super::capabilities::{Capabilities, NativeDelete, RUN_SCRIPTS};
 use super::primitives;
 use crate::node::redis::server_error::ServerError;
 use crate::protocol::message::Operation;
 
-/// The form in which an operation was sent.
+/// The command or commands by which an operation is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Form {
     /// `SET … NX PX`.
     Set,
     /// `SET … NX GET PX`.
     SetGet,
-    /// One of these two, and behind it in the same write what raises the counter. Others' commands may come in between:
-    /// while the key is this owner's, others only raise the counter.
+    /// `Set` or `SetGet`, followed in the same write by `ZADD` and `PTTL` on the fencing counter.
+    /// This need not be atomic: while this owner has the key, other clients can only raise the
+    /// counter.
     SetAndCount {
-        /// With `GET`.
+        /// Whether the `SET` has the `GET` option.
         get: bool,
     },
     /// A native compare-and-delete.
     Delete(NativeDelete),
-    /// The same, and behind it the question whether a client waits: two commands in one write, in this order. A waiter that
-    /// enters the queue before the deletion is seen, and one that enters later finds the key free.
+    /// A native compare-and-delete, followed in the same write by a check for waiters. The order
+    /// matters: a waiter that enqueues before the delete is seen, and one that enqueues later finds
+    /// the key free.
     DeleteAndAsk(NativeDelete),
-    /// `SET … IFEQ … GET PX`, with a life of a millisecond to release.
+    /// `SET … IFEQ … GET PX`. A release uses it with a TTL of 1 ms.
     SetIfEq,
     /// `GET`.
     Get,
     /// `SET … PX`, `GETRANGE` or `PTTL` of a record.
     Record,
-    /// The script that writes a record on a full server, by its text.
+    /// `EVAL` of the script that writes a record on a server at `maxmemory`.
     RecordWhenFull,
-    /// A script by its digest.
+    /// `EVALSHA` of the operation's script.
     Digest,
-    /// A script by its text.
+    /// `EVAL` of the operation's script.
     Text,
-    /// The script that releases the key, by its text, without a look at the queue.
+    /// `EVAL` of the release script, without the check for waiters.
     ReleaseAlone,
 }
 
 impl Form {
-    /// How many commands it is.
+    /// The number of commands, and so of replies.
     pub(crate) fn commands(self) -> usize {
         match self {
             Self::DeleteAndAsk(_) => 2,
@@ -49,17 +51,17 @@ impl Form {
         }
     }
 
-    /// Whether it asks for the value under a key. A server may end a connection rather than send a long one.
+    /// Whether the reply includes the key's current value. Some servers close the connection
+    /// instead of sending a long one.
     pub(crate) fn asks_for_holder(self) -> bool {
         matches!(self, Self::SetGet | Self::SetAndCount { get: true })
     }
 
-    /// Whether it creates a key, and leaves one that is there as it is.
+    /// Whether the command can create a key but never changes an existing one.
     pub(crate) fn only_creates(self) -> bool {
         matches!(self, Self::Set | Self::SetGet | Self::SetAndCount { .. })
     }
 
-    /// Whether it is a script.
     pub(super) fn is_script(self) -> bool {
         matches!(self, Self::Digest | Self::Text | Self::ReleaseAlone | Self::RecordWhenFull)
     }
@@ -94,10 +96,10 @@ pub(crate) fn form(operation: &Operation, capabilities: Capabilities) -> Form {
     }
 }
 
-/// The form to try instead, if an error is about this form of the operation and not its answer. It also withdraws the
-/// ability.
+/// The fallback form, if the error shows that the server does not accept `form`. Disables the
+/// capability if the error applies to all keys.
 ///
-/// Only for errors that say that *nothing was executed*.
+/// Only errors that prove that *nothing was executed* lead to a fallback.
 pub(crate) fn other_form(form: Form, error: &ServerError, capabilities: &mut Capabilities) -> Option<Form> {
     let unknown = error.code == "ERR" && error.detail.contains("unknown command");
     match form {
@@ -109,7 +111,8 @@ pub(crate) fn other_form(form: Form, error: &ServerError, capabilities: &mut Cap
             capabilities.set_get = false;
             Some(Form::SetAndCount { get: false })
         }
-        // The user may write this key and not read it: that says nothing about other keys.
+        // The ACL may allow writing this key but not reading it. Other keys may differ, so keep
+        // `set_get`.
         Form::SetGet if error.code == "NOPERM" => Some(Form::Set),
         Form::SetAndCount { get: true } if error.code == "NOPERM" => Some(Form::SetAndCount { get: false }),
         Form::Delete(native) | Form::DeleteAndAsk(native) if unknown || error.forbids(native.name()) => {
@@ -128,8 +131,9 @@ pub(crate) fn other_form(form: Form, error: &ServerError, capabilities: &mut Cap
     }
 }
 
-/// The same for a release that names the key's queue. In cluster mode the queue of a key such as `a}b` has another slot, so the
-/// server refuses the whole command. No client waits in such a queue, since entering it is refused as well.
+/// The fallback for a release that failed with `CROSSSLOT`: release the key without touching its
+/// queue. In cluster mode, the queue of a key such as `a}b` has a different slot. Such a queue is
+/// always empty, since enqueuing fails in the same way.
 pub(crate) fn release_alone(
     operation: &Operation,
     form: Form,
@@ -142,7 +146,8 @@ pub(crate) fn release_alone(
         .then(|| capabilities.delete.map_or(Form::ReleaseAlone, Form::Delete))
 }
 
-/// The same for an operation whose script was refused in its last form: from then on, the connection goes without scripts.
+/// The fallback after `EVAL` itself was refused. Disables scripts for this connection, and returns
+/// the native form if there is one.
 pub(crate) fn without_scripts(
     operation: &Operation,
     form: Form,

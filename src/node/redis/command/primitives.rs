@@ -1,4 +1,4 @@
-//! The commands of readers and of auxiliary requests, and their replies.
+//! Encoding and decoding for read locks, semaphores and auxiliary requests.
 
 use redis::{Cmd, Value};
 
@@ -14,7 +14,7 @@ use crate::protocol::message::{
 };
 use crate::protocol::primitives::slots::Semaphore;
 
-/// The script of a request. Records use plain commands.
+/// The script for a request; `None` if it uses a plain command.
 pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
     match request {
         Auxiliary::WriteRecord { .. } | Auxiliary::RestoreRecord { .. } => None,
@@ -77,7 +77,7 @@ fn reader_keys<'c>(cmd: &'c mut Cmd, key: &Key, third: Option<&[u8]>, prefix: &[
     cmd.arg(2 + usize::from(third.is_some())).arg(key.as_bytes()).arg(readers.as_bytes()).arg(third)
 }
 
-/// Adds the whole command for a record, and otherwise the arguments of the script.
+/// Appends the whole command for a plain request, or the keys and arguments for a scripted one.
 pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8]) {
     match request {
         Auxiliary::WriteRecord { value, ttl } => {
@@ -114,7 +114,7 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
     };
 }
 
-/// Adds the whole command that writes a record on a full server.
+/// Appends the `EVAL` that writes a record on a server at `maxmemory`.
 pub(super) fn encode_record_script(cmd: &mut Cmd, operation: &Operation) {
     cmd.arg("EVAL")
         .arg(include_str!("../../scripts/primitives/record.lua"))
@@ -138,7 +138,7 @@ pub(super) fn is_denial(error: &str) -> bool {
     error.contains("can't run this command") || error.contains("no permissions to run")
 }
 
-/// The meaning of a reply; `None` if it has the wrong shape.
+/// Decodes the reply to an auxiliary request; `None` if it is malformed.
 pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
     let data = match (request, value) {
         (request, Value::Okay) if request.writes_record() => return Some(Reply::Granted),

@@ -1,4 +1,4 @@
-//! The Lua scripts, joined from their parts.
+//! The Lua scripts, each concatenated from files in `node/scripts`.
 
 use std::sync::LazyLock;
 
@@ -6,7 +6,7 @@ use redis::{Cmd, Script};
 
 use crate::node::redis::query::command;
 
-/// A script from its parts, in their order.
+/// Concatenates the named Lua files into one script.
 macro_rules! script {
     ($($part:literal),+) => {
         LazyLock::new(|| {
@@ -15,24 +15,40 @@ macro_rules! script {
     };
 }
 
-pub(super) static CLAIM: LazyLock<Source> = script!("found", "lengthen", "claim");
-pub(super) static FENCED_CLAIM: LazyLock<Source> = script!("found", "lengthen", "keep", "fenced_claim");
-pub(super) static RAISE: LazyLock<Source> = script!("found", "ours", "keep", "lift", "raise");
-pub(super) static EXTEND: LazyLock<Source> = script!("found", "ours", "keep", "lift", "lengthen", "extend");
-pub(super) static RELEASE: LazyLock<Source> = script!("release", "found", "ours", "refused");
-pub(super) static HAND_OVER: LazyLock<Source> = script!("nobody_waits", "found", "leave", "hand_over");
-pub(super) static QUEUE: LazyLock<Source> = script!("found", "lengthen", "leave", "queue", "enter", "turn");
-pub(super) static INSPECT: LazyLock<Source> = script!("found", "inspect");
-pub(super) static RELEASE_MANY: LazyLock<Source> = script!("found", "ours", "batch/release");
+pub(super) static CLAIM: LazyLock<Source> = script!("read_holder", "extend_ttl", "claim");
+pub(super) static FENCED_CLAIM: LazyLock<Source> =
+    script!("read_holder", "extend_ttl", "counter", "fenced_claim");
+pub(super) static RAISE: LazyLock<Source> =
+    script!("read_holder", "check_owner", "counter", "raise_counter", "raise");
+pub(super) static EXTEND: LazyLock<Source> =
+    script!("read_holder", "check_owner", "counter", "raise_counter", "extend_ttl", "extend");
+pub(super) static RELEASE: LazyLock<Source> = script!("release", "read_holder", "check_owner", "refused");
+pub(super) static HAND_OVER: LazyLock<Source> = script!("nobody_waits", "read_holder", "leave", "hand_over");
+pub(super) static QUEUE: LazyLock<Source> =
+    script!("read_holder", "extend_ttl", "leave", "queue", "enter", "turn");
+pub(super) static INSPECT: LazyLock<Source> = script!("read_holder", "inspect");
+pub(super) static RELEASE_MANY: LazyLock<Source> = script!("read_holder", "check_owner", "batch/release");
 pub(super) static COUNT_MANY: LazyLock<Source> = script!("batch/count");
-pub(super) static READER: LazyLock<Source> = script!("found", "lengthen", "primitives/reader");
-pub(super) static SLOT_QUEUE: LazyLock<Source> =
-    script!("found", "leave", "primitives/offer", "primitives/slot_queue", "enter", "primitives/slot_turn");
-pub(super) static SLOT_HAND_OVER: LazyLock<Source> =
-    script!("found", "leave", "primitives/offer", "primitives/slot_hand_over", "nobody_waits", "hand_over");
+pub(super) static READER: LazyLock<Source> = script!("read_holder", "extend_ttl", "primitives/reader");
+pub(super) static SLOT_QUEUE: LazyLock<Source> = script!(
+    "read_holder",
+    "leave",
+    "primitives/offer",
+    "primitives/slot_queue",
+    "enter",
+    "primitives/slot_turn"
+);
+pub(super) static SLOT_HAND_OVER: LazyLock<Source> = script!(
+    "read_holder",
+    "leave",
+    "primitives/offer",
+    "primitives/slot_hand_over",
+    "nobody_waits",
+    "hand_over"
+);
 pub(super) static GATE_HAND_OVER: LazyLock<Source> =
-    script!("found", "leave", "primitives/wake_readers", "nobody_waits", "hand_over");
-pub(super) static REVOKE: LazyLock<Source> = script!("found", "primitives/revoke");
+    script!("read_holder", "leave", "primitives/wake_readers", "nobody_waits", "hand_over");
+pub(super) static REVOKE: LazyLock<Source> = script!("read_holder", "primitives/revoke");
 pub(super) static RAISE_COUNT: LazyLock<Source> = script!("primitives/raise_count");
 pub(super) static LEAVE_QUEUE: LazyLock<Source> = script!("leave", "primitives/leave_queue");
 pub(super) static PROBE: LazyLock<Source> = script!("primitives/probe");
@@ -55,19 +71,20 @@ fn releases() -> [&'static Source; 4] {
     [&HAND_OVER, &READER, &SLOT_HAND_OVER, &GATE_HAND_OVER]
 }
 
-/// The scripts to load on a node that lacks any. All releases are among them, because a program that exits after dropping its
-/// guard cannot resend one by its text.
+/// The scripts that the handshake loads if the server lacks any. Others are sent as text on first
+/// use. Every release script is included, because a program that exits right after dropping its
+/// guard cannot resend one after `NOSCRIPT`.
 pub(crate) fn sources() -> impl Iterator<Item = &'static str> {
     let others: [&Source; 7] = [&RELEASE, &CLAIM, &FENCED_CLAIM, &RAISE, &EXTEND, &QUEUE, &INSPECT];
     releases().into_iter().chain(others).map(|source| source.code)
 }
 
-/// Commands that fail if the node lacks the script of a release. They do nothing, since the key `none` never exists. Unlike
-/// `SCRIPT EXISTS`, they need no further permission.
+/// Commands that fail with `NOSCRIPT` if a release script is not cached. They do nothing, since the
+/// key `none` never exists. Unlike `SCRIPT EXISTS`, they need no extra permission.
 pub(crate) fn release_probes(none: &[u8]) -> [Cmd; 4] {
     releases().map(|source| {
         let keys = if source.digest == SLOT_HAND_OVER.digest { 5 } else { 3 };
-        // An action and an owner for the reader's script; an owner and a client for the others.
+        // The read lock script takes these as action and owner, the others as owner and client.
         command!("EVALSHA", &source.digest, keys, vec![none; keys], "release", "-")
     })
 }

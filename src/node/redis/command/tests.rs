@@ -1,9 +1,9 @@
-//! What is sent, and what answers and errors mean: one invariant each.
+//! Tests of command encoding, reply decoding and fallbacks.
 
 use redis::{Cmd, Pipeline, Value};
 
 use super::batch::Batch;
-use super::encode::question;
+use super::encode::waiter_check;
 use super::*;
 use crate::node::redis::server_error::ServerError;
 use crate::protocol::fencing::*;
@@ -13,7 +13,8 @@ use crate::protocol::validity::{Drift, Ttl};
 const OWNER: Owner = Owner::from_bytes([7; 16]);
 
 fn operations() -> [Operation; 4] {
-    let (key, owner) = (Key::new(*b"k"), OWNER);
+    let key = Key::new(*b"k");
+    let owner = OWNER;
     let second = std::time::Duration::from_secs(1);
     let ttl = Ttl::new(second, Drift::default(), second).unwrap();
     [
@@ -36,7 +37,7 @@ fn packed(operation: &Operation, form: Form) -> String {
     String::from_utf8(packed).unwrap().replace("\r\n", " ")
 }
 
-/// The wire form that other clients share: `SET key owner NX PX ttl`.
+/// The lock is set with `SET key owner NX PX ttl`, as in other Redlock libraries.
 #[test]
 fn set_uses_the_standard_redlock_command() {
     let [set, _, _, release] = operations();
@@ -51,8 +52,8 @@ fn set_uses_the_standard_redlock_command() {
         form(&release, Capabilities { delete: Some(NativeDelete::Delifeq), ..Capabilities::default() });
     assert_eq!((asks, asks.commands()), (Form::DeleteAndAsk(NativeDelete::Delifeq), 2));
     assert_eq!(packed(&release, asks), packed(&release, Form::Delete(NativeDelete::Delifeq)));
-    let question = question(&release, b"app:").get_packed_command();
-    assert_eq!(question, b"*2\r\n$6\r\nEXISTS\r\n$23\r\napp:{k}:redquorum:lives\r\n");
+    let waiter_check = waiter_check(&release, b"app:").get_packed_command();
+    assert_eq!(waiter_check, b"*2\r\n$6\r\nEXISTS\r\n$23\r\napp:{k}:redquorum:lives\r\n");
     assert_eq!(
         packed(&release, Form::Delete(NativeDelete::Delex)),
         format!("*4 $5 DELEX $1 k $4 IFEQ $32 {owner} ")
@@ -60,7 +61,7 @@ fn set_uses_the_standard_redlock_command() {
     assert!(packed(&release, Form::Digest).contains("$40 "), "a SHA-1 digest");
 }
 
-/// Without scripts each operation has a command of its own, or is refused before it is sent.
+/// Without scripts, each operation uses a native command, or is refused before it is sent.
 #[test]
 fn native_commands_replace_scripts_where_possible() {
     let [set, claim, extend, release] = operations();
@@ -78,7 +79,7 @@ fn native_commands_replace_scripts_where_possible() {
         assert_eq!(Capabilities { no_scripts: None, ..no_scripts }.refuses(operation), None);
     }
     let owner = "07070707070707070707070707070707";
-    let ifeq = |life: &str| format!("*8 $3 SET $1 k $32 {owner} $4 IFEQ $32 {owner} $3 GET $2 PX {life} ");
+    let ifeq = |ttl: &str| format!("*8 $3 SET $1 k $32 {owner} $4 IFEQ $32 {owner} $3 GET $2 PX {ttl} ");
     assert_eq!(packed(&extend, Form::SetIfEq), ifeq("$4 1000"));
     assert_eq!(packed(&release, Form::SetIfEq), ifeq("$1 1"));
 
@@ -87,39 +88,40 @@ fn native_commands_replace_scripts_where_possible() {
     assert_eq!(decode(&extend, Form::SetIfEq, &Value::Nil), Reply::Absent);
     let theirs = decode(&release, Form::SetIfEq, &Value::BulkString(b"theirs".to_vec()));
     assert!(matches!(theirs, Reply::Held(_)));
-    // A claim that finds its own key has to lengthen its life; a first set is the one that made it.
+    // A claim that finds its own value must still extend the TTL. A plain set has just created the
+    // key.
     assert_eq!(next_form(&claim, Form::SetGet, &mine, able), Some(Form::SetIfEq));
     assert_eq!(next_form(&set, Form::SetGet, &mine, able), None);
     assert_eq!(next_form(&claim, Form::SetGet, &Value::BulkString(b"theirs".to_vec()), able), None);
     assert_eq!(decode(&claim, Form::SetIfEq, &Value::Nil), Reply::Held(Holder::UNNAMED));
 }
 
-/// What no command can do is refused with its own reason: a queue, and a fenced lock. Looking needs no lock, and one extension of
-/// many is taken apart first.
+/// Without scripts, a queue operation is refused with its own reason, but inspection still works.
 #[test]
 fn without_scripts_there_is_no_queue() {
     let able = Capabilities { set_ifeq: true, no_scripts: Some(RUN_SCRIPTS), ..Capabilities::default() };
     let refused = |operation: &Operation| able.refuses(operation).unwrap_or_else(|| "nothing".into());
-    assert!(refused(&look()).contains("the wait queue needs scripts"), "{}", refused(&look()));
+    assert!(refused(&poll()).contains("the wait queue needs scripts"), "{}", refused(&poll()));
     let inspect = Operation::Inspect { key: Key::new(*b"k") };
     assert_eq!(Capabilities { set_ifeq: false, ..able }.refuses(&inspect), None);
 }
 
-fn look() -> Operation {
+fn poll() -> Operation {
     let client = crate::protocol::message::ClientId::from_bytes([1; 16]);
     let hand_over = Ttl::unchecked(std::time::Duration::from_millis(500));
     let key = Key::new(*b"k");
     Operation::Queue { key, owner: OWNER, client, polls: false, rename_from: None, score: None, hand_over }
 }
 
-/// The answer to a look: a vote, a place, or no place. A place may be unfinished, if too many dead entries were before it.
+/// A poll returns a reservation or a queue position. The position is marked unfinished if there
+/// were too many dead entries to skip.
 #[test]
 fn poll_replies_decode_to_a_vote_or_a_queue_position() {
     let [_, _, extend, _] = operations();
     let place = |rest: &[Value]| {
         let score = Value::BulkString(b"17".to_vec());
         let place = [Value::Int(3), score, Value::Int(1), Value::Int(1_000), Value::BulkString(Vec::new())];
-        decode(&look(), Form::Digest, &Value::Array([&place, rest].concat()))
+        decode(&poll(), Form::Digest, &Value::Array([&place, rest].concat()))
     };
     let unfinished = |reply| match reply {
         Reply::Queued(Place { before: 3, score: 17, entered: true, time: 1_000, unfinished, .. }) => {
@@ -128,17 +130,17 @@ fn poll_replies_decode_to_a_vote_or_a_queue_position() {
         reply => panic!("{reply:?}"),
     };
     assert!(unfinished(place(&[Value::Int(1)])) && !unfinished(place(&[])));
-    assert_eq!(decode(&look(), Form::Digest, &Value::Int(1)), Reply::Reserved);
+    assert_eq!(decode(&poll(), Form::Digest, &Value::Int(1)), Reply::Reserved);
     let inspect = Operation::Inspect { key: Key::new(*b"k") };
-    for (operation, number) in [(look(), 0), (inspect.clone(), 0), (inspect, 1)] {
+    for (operation, number) in [(poll(), 0), (inspect.clone(), 0), (inspect, 1)] {
         let reply = decode(&operation, Form::Digest, &Value::Int(number));
         assert!(matches!(reply, Reply::Unknown(Unknown::Garbled(_))), "{operation:?}: {reply:?}");
     }
     assert_eq!(decode(&extend, Form::Digest, &Value::Int(1)), Reply::Granted);
 }
 
-/// A native release that asks is answered like the script. A waiter matters only if the key was deleted, and a user that may
-/// not ask has no queue.
+/// A native release with a waiter check decodes like the script. Waiters count only if the key was
+/// deleted, and a failed check means no waiters.
 #[test]
 fn a_native_release_and_its_waiter_check_decode_as_one_reply() {
     let [.., release] = operations();
@@ -150,8 +152,8 @@ fn a_native_release_and_its_waiter_check_decode_as_one_reply() {
         (0, Value::Int(1), Reply::NotOurs),
     ] {
         let native = Form::DeleteAndAsk(NativeDelete::Delex);
-        let answer = joined(native, Value::Int(deleted), &[awaited]);
-        assert_eq!(decode(&release, native, &answer), reply);
+        let value = joined(native, Value::Int(deleted), &[awaited]);
+        assert_eq!(decode(&release, native, &value), reply);
     }
     assert_eq!(decode(&release, Form::Digest, &Value::Int(2)), Reply::Awaited);
     let Operation::Release { key, owner, .. } = release else { panic!("a release") };
@@ -159,11 +161,11 @@ fn a_native_release_and_its_waiter_check_decode_as_one_reply() {
     assert!(matches!(silent, Reply::Unknown(Unknown::Garbled(_))), "{silent:?}");
 }
 
-/// Invariant: a release that is refused because the queue has another slot is sent once more, for the key alone. Not a third time.
 #[test]
 fn a_cross_slot_release_is_retried_once_without_the_queue() {
     let [.., release] = operations();
-    let (crossed, capabilities) = (error("CROSSSLOT Keys in request"), Capabilities::default());
+    let crossed = error("CROSSSLOT Keys in request");
+    let capabilities = Capabilities::default();
     let native = Capabilities { delete: Some(NativeDelete::Delex), ..capabilities };
     let next = |form, capabilities| release_alone(&release, form, &crossed, &capabilities);
     for form in [Form::Digest, Form::Text] {
@@ -183,11 +185,13 @@ fn a_cross_slot_release_is_retried_once_without_the_queue() {
     );
 }
 
-/// A fenced set has its candidate as the number only if the counter was raised to it, and lives long enough. If not, a claim
-/// by script follows, and what refuses the script does not say that the key is free.
+/// A fenced set's candidate becomes its token only if the counter rose to it and has enough TTL.
+/// Otherwise the claim script follows, and a refusal of that script leaves the outcome unknown.
 #[test]
 fn a_fenced_set_falls_back_to_a_claim_if_its_candidate_fails() {
-    let (key, owner, ttl) = (Key::new(*b"k"), OWNER, Ttl::unchecked(std::time::Duration::from_secs(1)));
+    let key = Key::new(*b"k");
+    let owner = OWNER;
+    let ttl = Ttl::unchecked(std::time::Duration::from_secs(1));
     let retention = Retention::new(std::time::Duration::from_secs(60));
     let set = Operation::SetFenced { key, owner, ttl, candidate: 4711, retention };
     let get = form(&set, Capabilities { set_get: true, ..Capabilities::default() });
@@ -198,31 +202,30 @@ fn a_fenced_set_falls_back_to_a_claim_if_its_candidate_fails() {
     let counter = "$23 app:{k}:redquorum:fence";
     assert_eq!(rest, format!("*6 $4 ZADD {counter} $2 GT $2 CH $4 4711 $1 n *2 $4 PTTL {counter} "));
 
-    let answer = |set, raised, left| joined(get, set, &[Value::Int(raised), Value::Int(left)]);
+    let reply = |set, raised, left| joined(get, set, &[Value::Int(raised), Value::Int(left)]);
     let fenced = Reply::Fenced(FencingToken::new(4711));
     for (value, reply, follows) in [
-        (answer(Value::Nil, 1, 61_000), &fenced, None),
-        (answer(Value::Nil, 1, -1), &fenced, None),
-        (answer(Value::Nil, 1, 60_999), &Reply::Granted, Some(Form::Digest)),
-        (answer(Value::Nil, 0, 61_000), &Reply::Granted, Some(Form::Digest)),
+        (reply(Value::Nil, 1, 61_000), &fenced, None),
+        (reply(Value::Nil, 1, -1), &fenced, None),
+        (reply(Value::Nil, 1, 60_999), &Reply::Granted, Some(Form::Digest)),
+        (reply(Value::Nil, 0, 61_000), &Reply::Granted, Some(Form::Digest)),
         (joined(get, Value::Nil, &[Value::Nil, Value::Int(61_000)]), &Reply::Granted, Some(Form::Digest)),
     ] {
         assert_eq!(decode(&set, get, &value), *reply, "{value:?}");
         assert_eq!(next_form(&set, get, &value, Capabilities::default()), follows, "{value:?}");
     }
-    let held = answer(Value::BulkString(b"theirs".to_vec()), 1, -1);
+    let held = reply(Value::BulkString(b"theirs".to_vec()), 1, -1);
     assert!(matches!(decode(&set, get, &held), Reply::Held(_)));
     assert_eq!(next_form(&set, get, &held, Capabilities::default()), None);
-    let end = end_of_counter(&set, &held, b"app:").expect("the counter is new").get_packed_command();
+    let end = expire_new_counter(&set, &held, b"app:").expect("the counter is new").get_packed_command();
     assert!(end.starts_with(b"*3\r\n$7\r\nPEXPIRE\r\n$23\r\napp:{k}:redquorum:fence\r\n"));
-    assert!(end_of_counter(&set, &answer(Value::Nil, 1, 7), b"app:").is_none());
+    assert!(expire_new_counter(&set, &reply(Value::Nil, 1, 7), b"app:").is_none());
 
     let refused = decode_error(Form::Digest, &error("READONLY a replica"));
     assert!(matches!(with_earlier_form(&set, Form::Digest, refused.clone()), Reply::Unknown(_)));
     assert_eq!(with_earlier_form(&set, get, refused.clone()), refused);
 }
 
-/// Scripts that are refused in their last form are done without from then on.
 #[test]
 fn refused_scripts_are_not_used_again() {
     let [_, _, extend, _] = operations();
@@ -251,8 +254,8 @@ fn nil_is_granted_with_get_and_held_without() {
     assert!(matches!(theirs, Reply::Held(Holder { value: HolderValue::Foreign(_), .. })));
 }
 
-/// Rule 5: an error from inside a script may have written; one from before it has not. What the user may not do, and what the
-/// server does not know, will be refused again.
+/// Rule 5: an error inside a script has an unknown outcome, while one before the script starts is a
+/// refusal. Missing permissions and unknown commands are permanent refusals.
 #[test]
 fn errors_inside_scripts_are_unknown() {
     let refused = [
@@ -277,7 +280,7 @@ fn errors_inside_scripts_are_unknown() {
         "ERR Error running script (call to f_1234): @user_script:3: NOPERM",
         "OOM command not allowed when used memory > 'maxmemory'. script: 1234, on @user_script:4.",
         "ERR something never heard of",
-        // Of a counter or a line: about the lock it says nothing.
+        // These concern a counter or a queue, and say nothing about the lock's key.
         "WRONGTYPE Operation against a key holding the wrong kind of value",
         "WRONGTYPE Operation against a key holding the wrong kind of value script: 1234, on @user_script:5.",
     ];
@@ -299,7 +302,8 @@ fn errors_inside_scripts_are_unknown() {
     }
 }
 
-/// A batch of extensions needs one reply for each lease. The short reply of other batches confirms none.
+/// A batch of extensions needs one reply per lease. The single `1` that other batches may return
+/// confirms none.
 #[test]
 fn each_extension_of_a_batch_has_its_own_reply() {
     let [_, _, extend, _] = operations();
@@ -325,7 +329,7 @@ fn each_extension_of_a_batch_has_its_own_reply() {
     assert!(!error("LOADING").is_about_keys());
 }
 
-/// Capabilities are taken back when the server refuses them, and each form has at most one after it.
+/// A refused form disables its capability, and has at most one fallback.
 #[test]
 fn refused_forms_fall_back_once() {
     let delete = Some(NativeDelete::Delifeq);
@@ -362,7 +366,7 @@ fn refused_forms_fall_back_once() {
     assert_eq!(other_form(Form::Digest, &no_key, &mut capabilities), None);
 }
 
-/// Rule 10: an answer of any other shape is unknown, and named without being repeated.
+/// Rule 10: a malformed reply has an unknown outcome, and the message does not quote it.
 #[test]
 fn replies_of_an_unexpected_shape_are_unknown() {
     let shapes = [
@@ -397,7 +401,7 @@ fn replies_of_an_unexpected_shape_are_unknown() {
     assert!(matches!(zero, Reply::Unknown(Unknown::Garbled(_))), "a claim is never answered so: {zero:?}");
 }
 
-/// Rule 10: what a server says is shown in one line of bounded length.
+/// Rule 10: a server's error is displayed as one line of bounded length.
 #[test]
 fn server_messages_are_one_short_line() {
     let hostile = error(&format!("ERR \x1b[31m\r\nsecond line {}", "x".repeat(10_000)));

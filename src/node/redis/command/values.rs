@@ -1,10 +1,11 @@
-//! Parts that the replies of several scripts have in common.
+//! Decodes the fields that several scripts' replies have in common.
 
 use redis::Value;
 
 use crate::protocol::message::{Holder, HolderValue, Operation};
 
-/// The value found and its remaining life, as scripts answer them; nothing if the key is free. `None` for any other shape.
+/// Decodes a script's `[value, remaining TTL]` pair. Returns `Some(None)` if the key is free, and
+/// `None` if the reply is malformed.
 pub(super) fn holder(parts: &[Value]) -> Option<Option<Holder>> {
     match parts {
         [] => Some(None),
@@ -18,7 +19,7 @@ pub(super) fn holder(parts: &[Value]) -> Option<Option<Holder>> {
     }
 }
 
-/// `PTTL` answers with a negative number if there is no expiry or no key.
+/// Converts a `PTTL` reply, which is negative if the key is missing or never expires.
 pub(super) fn remaining(millis: i64) -> Option<std::time::Duration> {
     u64::try_from(millis).ok().map(std::time::Duration::from_millis)
 }

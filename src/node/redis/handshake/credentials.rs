@@ -1,4 +1,5 @@
-//! The call of a credentials provider, which may outlast the connection attempt that began it.
+//! Calls the credentials provider. A call may continue after the connection attempt that started
+//! it.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,16 +11,17 @@ use crate::node::redis::address::Address;
 use crate::node::redis::settings::Settings;
 use crate::protocol::message::ServerMessage;
 
-/// A call that takes longer is taken to hang, and is dropped.
+/// The time after which a provider call is considered hung, and is cancelled.
 const MAX_FETCH_TIME: Duration = Duration::from_secs(60);
 
-/// At most one call in progress. If each attempt began its own, a provider that is slower than an attempt would never finish,
-/// nor fill its cache.
+/// The provider call in progress, shared by successive connection attempts. If each attempt
+/// restarted it, a provider slower than the connect timeout would never finish.
 #[derive(Default)]
 pub(super) struct Fetch(Option<BoxFuture<'static, Result<Address, ServerMessage>>>);
 
 impl Fetch {
-    /// The node's address with the result of the call in progress, or else of a new one.
+    /// Returns the node's address with fresh credentials. Resumes the call in progress, if there is
+    /// one.
     pub(super) async fn address(&mut self, settings: &Settings) -> Result<Address, ServerMessage> {
         let call = self.0.get_or_insert_with(|| {
             let hangs =

@@ -1,7 +1,9 @@
-//! The commands of a handshake: one round trip after `HELLO` for a new client on a node that was used before, otherwise
-//! two. A missing marker and a group's confirmation take more.
+//! The commands of the handshake. After `HELLO`, a client's first connection to an initialized node
+//! takes one round trip, and other connections take two. Writing a marker or confirming a group
+//! takes more.
 //!
-//! If an ACL forbids any of them, the client works without it: a lock needs only `SET` and scripts.
+//! If an ACL forbids any of them, the client continues without it: locking needs only `SET` and
+//! scripts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +30,9 @@ use crate::node::redis::settings::Settings;
 use crate::protocol::message::ServerMessage;
 use crate::protocol::restart::{Adoption, Role};
 
-/// If only some nodes have a marker, the client waits this long before it marks the others: another client may be marking
-/// all of them at this moment.
-const ADOPTED_BY_OTHERS: Duration = Duration::from_millis(200);
+/// How long to wait before writing a marker if only some nodes have one. Another client may be
+/// writing all of them right now.
+const CONCURRENT_MARKING_WAIT: Duration = Duration::from_millis(200);
 
 /// What the handshake found out about a connection.
 #[derive(Debug, Default)]
@@ -39,7 +41,7 @@ pub(crate) struct Negotiated {
     /// Whether the session must check the capabilities and increment the probe counter, ahead of its first request.
     pub(crate) defers_checks: bool,
     pub(crate) subscription: Subscription,
-    /// Whether the server announces the loss of the marker.
+    /// Whether the server sends an invalidation message when the marker changes.
     pub(crate) tracked: bool,
     pub(crate) run_id: Option<Arc<str>>,
     pub(crate) client_id: Option<u64>,
@@ -52,11 +54,12 @@ struct Greeting {
     probe: Probe,
     permissions: Permissions,
     client_id: Option<u64>,
-    /// Whether the node may lack scripts, and this user may load them.
+    /// Whether to load the scripts: some may be missing, and this user is allowed to load them.
     needs_scripts: bool,
 }
 
-/// Shakes hands. `polls` is a reason not to subscribe.
+/// Runs the handshake. If `polls` gives a reason why waiters must poll, the connection does not
+/// subscribe to wake-ups.
 pub(super) async fn run(
     connection: &MultiplexedConnection,
     settings: &Settings,
@@ -65,9 +68,10 @@ pub(super) async fn run(
     pushes: Option<&Pushes>,
     polls: Option<ServerMessage>,
 ) -> Result<Negotiated, Aborted> {
-    // Only a client that remembers a probe counter can learn of a rollback by incrementing it.
+    // On the first connection the increment can be deferred: there is no earlier counter value
+    // against which it could reveal a rollback.
     let is_first = health.run_to_count().is_none() && !health.has_marker();
-    // Last, because a subscription may shift the replies behind it.
+    // Subscribe last, because on some servers a message would misalign the replies that follow.
     let subscribe = async {
         match (pushes, polls) {
             _ if !settings.in_queue => Ok(Subscription::Ready),
@@ -83,7 +87,8 @@ pub(super) async fn run(
     if matches!(subscription, Subscription::Unproven(_)) {
         return Ok(Negotiated { subscription, ..Negotiated::default() });
     }
-    let (round_trip, tracked) = (probe.received.since(probe.sent), probe.tracked == Some(true));
+    let round_trip = probe.received.since(probe.sent);
+    let tracked = probe.tracked == Some(true);
     probe.info.redact(address);
     check_role(connection, settings, address, &probe.info).await?;
     health.log.note_missing(&permissions.missing);
@@ -106,7 +111,8 @@ pub(super) async fn run(
         confirmation = Some((confirming, verdict));
     }
 
-    let (by_version, sent) = (probe.info.capabilities(), settings.clock.now());
+    let by_version = probe.info.capabilities();
+    let sent = settings.clock.now();
     let lacks_canary = !needs_marker && health.may_leave_canary() && probe.has_canary == Some(false);
     let has_set_get = by_version.set_get && health.has_marker();
     let defers_checks =
@@ -172,7 +178,8 @@ pub(super) async fn reject_sentinel(
     check_role(connection, settings, address, &info).await
 }
 
-/// Whether `confirm` could work here, given the right permissions. Hosted services may lack `WAIT`, or emulate replication.
+/// Whether the server has the commands that `confirm` needs, ignoring ACLs. Hosted services may
+/// lack `WAIT`, or only emulate replication.
 async fn supports_confirm(connection: &MultiplexedConnection) -> RedisResult<bool> {
     let commands = [Some(command!("WAIT", 0, 1)), Some(command!("INFO", "stats"))];
     let [wait, stats] = query_some(connection, commands).await?;
@@ -202,7 +209,8 @@ async fn check_role(
             "this is a Sentinel, which stores no locks: use one redis+sentinel://host:port/NAME address"
                 .into(),
         ),
-        // Discovery names the successor within moments. An address that stays with a replica must not be hammered.
+        // With discovery, the new primary will be found shortly. A fixed address may stay on a
+        // replica, so back off.
         Some(Role::Replica) if topology.discovery.is_some() => Failed::away("the server is a replica".into()),
         Some(Role::Replica) if topology.is_group() => Failed::refused(
             "the server is a replica, but the address must lead to the group's primary".into(),
@@ -221,15 +229,17 @@ async fn greet(
     let plan = health.plan(settings, true, resp3);
     let setup = [
         Some(command!("CLIENT", "SETNAME", &settings.client_name)),
-        // For the connection's id. Without a version, some servers would fall back to RESP2.
+        // The reply has the connection ID. Pass the version, or some servers would fall back to
+        // RESP2.
         Some(command!("HELLO", if resp3 { 3 } else { 2 })),
-        // Only for the key that the client names, which is the marker, and not for its own writes.
+        // `OPTIN` limits tracking to the marker, and `NOLOOP` excludes this client's own writes.
         plan.tracked.then(|| command!("CLIENT", "TRACKING", "ON", "OPTIN", "NOLOOP")),
-        // Shows the permission.
+        // Tests the permission to load scripts.
         Some(command!("SCRIPT", "LOAD", "return 1")),
     ];
     let (ping, setup, releases, probe, permissions) = join5(
-        // By itself, since a server that turns the client away may send one error and hang up.
+        // Sent separately, since a server that rejects the client may send one error and
+        // disconnect.
         query(connection, command!("PING")),
         query_some(connection, setup),
         query_all(connection, release_probes(&names::none(&settings.prefix))),
@@ -247,35 +257,37 @@ async fn greet(
         |response: &Option<Response>| matches!(response, Some(Err(error)) if is_forbidden(error));
     let missing = [("PING", &ping), ("CLIENT SETNAME", &name), ("SCRIPT LOAD", &load)]
         .map(|(command, response)| is_missing(response).then_some(command));
-    let (mut probe, mut permissions) = (probe?, permissions?);
+    let mut probe = probe?;
+    let mut permissions = permissions?;
     permissions.missing.extend(missing.into_iter().flatten());
     if settings.delay.is_some() && !resp3 {
         probe.forbidden.push("CLIENT TRACKING (RESP2 only)");
     }
     let may_load = matches!(load, Some(Ok(_)));
-    // Clients that may load no scripts leave no canary.
+    // If this user cannot load scripts, no canary was ever loaded, so its absence proves nothing.
     probe.has_served = probe.has_canary.filter(|_| may_load);
     let has_scripts = permissions.runs_scripts && releases?.iter().all(Result::is_ok);
     let client_id = hello.and_then(|hello| old_connections::number(&hello.ok()?));
     Ok(Greeting { probe, permissions, client_id, needs_scripts: may_load && !has_scripts })
 }
 
-/// Gives the node a marker, if enough is known of the other nodes to date it. Otherwise the session does this later, and the
-/// node does not vote until then.
+/// Writes the node's marker, if enough is known about the other nodes to date it. Otherwise the
+/// session writes it later, and the node cannot vote until then.
 async fn mark(
     connection: &MultiplexedConnection,
     settings: &Settings,
     health: &mut Health,
     tracked: bool,
 ) -> RedisResult<()> {
-    // Without a restart delay the client does not need the age of the data, and a date that is too late does no harm.
+    // Without a restart delay this client ignores the marker's date, and a late date is safe for
+    // other clients.
     let mut adoption = Adoption::Renew;
     if settings.delay.is_some() && !health.has_marker() {
         // A long connect timeout must not let one hung node hold up the handshakes of the others.
         let limit = settings.stall_timeout().min(LONGEST_CONNECT);
         adoption = settings.node_table.adopt_within(settings.node, limit / 2, &settings.clock).await;
         if adoption == Adoption::Renew {
-            tokio::time::sleep(ADOPTED_BY_OTHERS.min(limit / 4)).await;
+            tokio::time::sleep(CONCURRENT_MARKING_WAIT.min(limit / 4)).await;
         }
     }
     let Some(age) = adoption.age(health.uptime()) else { return Ok(()) };

@@ -1,6 +1,7 @@
-//! One connection attempt: credentials, the choice of protocol, and the time limits.
+//! One connection attempt: fetching credentials, choosing the RESP version, and enforcing timeouts.
 //!
-//! RESP3 is tried first, for its pushes. If `HELLO` is refused (renamed away, or a proxy), RESP2 follows.
+//! RESP3 is tried first, because it supports push messages. If a server or proxy rejects `HELLO`,
+//! the attempt falls back to RESP2.
 
 mod credentials;
 mod exchange;
@@ -17,7 +18,7 @@ use self::pushes::{Pushes, Subscription};
 use super::address::Address;
 use super::connect::bounds::Unread;
 use super::connect::{Connected, Dialer};
-use super::failure::{Aborted, Failed, Understood, hello_understood};
+use super::failure::{Aborted, Failed, HelloSupport, hello_support};
 use super::group::discovery::{Locator, Named, members};
 use super::group::seed::{Server, redirect};
 use super::group::watch::Discovered;
@@ -28,13 +29,15 @@ use crate::config::LONGEST_CONNECT;
 use crate::protocol::reconnect::Failure;
 use crate::protocol::restart::Id;
 
-/// How many servers one attempt tries, following `MOVED` or news of a successor.
+/// The maximum number of servers that one attempt tries, following `MOVED` errors or a newly
+/// announced primary.
 const MAX_REDIRECTS: usize = 5;
 
 /// A connection that is ready for requests.
 pub(super) struct Link {
     pub(super) connected: Connected,
-    /// With the credentials that the server has seen, which no output may show.
+    /// The address with the credentials used on this connection, which must be masked in all
+    /// output.
     pub(super) address: Address,
     pub(super) unread: Arc<Unread>,
     /// `None` with RESP2.
@@ -43,24 +46,24 @@ pub(super) struct Link {
     pub(super) discovered: Option<Discovered>,
 }
 
-/// Makes the connections to one address, and remembers what earlier attempts showed.
+/// Opens the connections to one node, and keeps state between attempts.
 #[derive(Debug, Default)]
 pub(super) struct Connector {
     dialer: Dialer,
     credentials: Fetch,
     locator: Option<Arc<Locator>>,
-    /// The IDs of the cluster seeds that named the server, one of which it must know.
+    /// The IDs of the cluster seeds that announced the primary. The primary must know one of them.
     seed_ids: Vec<Id>,
-    /// The IDs of the cluster nodes that the server of the last attempt knew.
+    /// The cluster node IDs reported by the server of the last attempt.
     members: Vec<Id>,
     has_connected: bool,
     has_found_primary: bool,
-    /// An error that is not about `HELLO`, since RESP2 got it as well.
+    /// An error that RESP2 got as well. If it recurs, falling back to RESP2 is pointless.
     not_about_hello: Option<String>,
 }
 
 impl Connector {
-    /// Also warns of the settings that weaken this node.
+    /// Also logs warnings about settings that weaken this node's safety.
     pub(super) fn new(settings: &Settings) -> Self {
         let Settings { node, address, delay, .. } = settings;
         if address.is_insecure() {
@@ -80,7 +83,7 @@ impl Connector {
     }
 
     pub(super) async fn connect(&mut self, settings: &Settings, health: &mut Health) -> Result<Link, Failed> {
-        // A provider shows no progress, so only the overall limit applies to it.
+        // The credentials provider reports no progress, so only the overall timeout applies to it.
         let overall = settings.connect_timeout.unwrap_or(LONGEST_CONNECT);
         let deadline = tokio::time::sleep(overall);
         tokio::pin!(deadline);
@@ -130,9 +133,10 @@ impl Connector {
             self.dialer.addresses.clone_from(&primary.addresses);
             self.seed_ids.clone_from(&named.seed_ids);
             self.members.clear();
-            // A frozen primary would hide its successor for a whole timeout. A server that makes progress is not given up, since
-            // the seeds that name another may be out of date.
-            let overtaken = async {
+            // Keep searching while connecting, or a frozen primary would delay the failover by a
+            // whole timeout. Switch only if the attempt has stalled, since the seeds may be out of
+            // date.
+            let replaced = async {
                 loop {
                     let progress = unread.progress();
                     let successor = locator.successor(settings, address, &primary).await;
@@ -144,11 +148,12 @@ impl Connector {
             let result = tokio::select! {
                 biased;
                 result = self.connect_to(settings, &server, health, &unread) => Ok(result),
-                successor = overtaken => Err(successor),
+                successor = replaced => Err(successor),
             };
             match result {
                 Ok(Ok(link)) => {
-                    // A name that has led to the server is no echo of the password, even if it contains it.
+                    // This host name has led to a server, so it is not an echo of the password and
+                    // needs no masking.
                     let shown = Some(primary.to_string().into());
                     settings.node_table.update_group(settings.node, |group| group.primary = shown);
                     if !named.choice.has_majority && !self.has_found_primary {
@@ -163,7 +168,8 @@ impl Connector {
                     return Ok(Link { discovered: Some(Discovered { locator, primary }), ..link });
                 }
                 Ok(Err((failed, error))) => match error.and_then(|error| redirect(&error, &primary)) {
-                    // Only a server that is known to be in the seeds' cluster may lead the client on.
+                    // Follow a redirect only from a server that is known to belong to the seeds'
+                    // cluster.
                     Some(owner) if !self.seed_ids.is_empty() && !self.members.is_empty() => primary = owner,
                     Some(_) if address.topology().is_cluster() => {
                         let failed = Failed::away("it does not own the slot".into());
@@ -183,7 +189,8 @@ impl Connector {
         )))
     }
 
-    /// Adds who named the `primary`, and what to do if this client has never been able to reach a server of the group.
+    /// Adds to the error which seed announced `primary`, and configuration advice if the client has
+    /// never reached this group.
     fn explain(&self, failed: Failed, primary: &Server, named: &Named, address: &Address) -> Failed {
         let primary = address.redact(&primary.to_string());
         let mut reason = format!("primary {primary}, announced by {}: {}", named.seed, failed.reason);
@@ -218,7 +225,8 @@ impl Connector {
         };
         match (result, unread.why()) {
             (Ok(link), _) => {
-                (self.has_connected, self.not_about_hello) = (true, None);
+                self.has_connected = true;
+                self.not_about_hello = None;
                 Ok(link)
             }
             (Err(_), Some(reason)) => Err((Failed::refused(reason.clone()), None)),
@@ -232,12 +240,13 @@ impl Connector {
 
     fn timed_out(&self, settings: &Settings, limit: Duration) -> Failed {
         let hint = if settings.address.is_tls() && !self.has_connected {
-            // A plain server takes a TLS greeting for the beginning of a command, and never replies.
+            // A plain-text server reads a TLS hello as an incomplete command, and never replies.
             " (does this port speak TLS? servers have one of their own for it, tls-port)"
         } else {
             ""
         };
-        // A busy server still does the work of a late handshake. Clients that all retry at once would keep each other out.
+        // Back off if the server accepted the connection. It may be overloaded, and immediate
+        // retries from all clients would keep it so.
         let failure = if self.dialer.is_accepted { Failure::Refused } else { Failure::Away };
         Failed { failure, ..Failed::away(format!("no connection within {limit:?}{hint}")) }
     }
@@ -249,23 +258,26 @@ impl Connector {
         health: &mut Health,
         unread: &Arc<Unread>,
     ) -> Result<Link, Aborted> {
-        // The error of RESP3 once RESP2 is tried, and the reason not to subscribe.
-        let (mut hello_error, mut polls) = (None, None);
+        // `hello_error` is set on falling back to RESP2, and `polls` after a failed subscription
+        // test.
+        let mut hello_error = None;
+        let mut polls = None;
         let error = loop {
             let pushes = hello_error.is_none().then(Arc::<Pushes>::default);
             let protocol = if pushes.is_some() { ProtocolVersion::RESP3 } else { ProtocolVersion::RESP2 };
-            let (info, config) = (address.with_protocol(protocol), config(settings, pushes.as_ref()));
+            let info = address.with_protocol(protocol);
+            let config = config(settings, pushes.as_ref());
             let mut connected = match self.dialer.connect(&settings.connection, info, config, unread).await {
                 Ok(connected) => connected,
                 Err(error) if address.database() != 0 && lacks_select(&error) => {
                     self.reject_sentinel(settings, address, unread).await?;
                     return Err(error.into());
                 }
-                Err(error) => match hello_understood(&error, address.has_password()) {
+                Err(error) => match hello_support(&error, address.has_password()) {
                     _ if pushes.is_none() => break error,
-                    Understood::Yes => break error,
-                    Understood::Perhaps if self.not_about_hello == Some(error.to_string()) => break error,
-                    Understood::Perhaps | Understood::No => {
+                    HelloSupport::Yes => break error,
+                    HelloSupport::Unknown if self.not_about_hello == Some(error.to_string()) => break error,
+                    HelloSupport::Unknown | HelloSupport::No => {
                         hello_error = Some(error.to_string());
                         continue;
                     }
@@ -304,7 +316,8 @@ impl Connector {
         Err(error.into())
     }
 
-    /// Fails if the server is a Sentinel. Those have no databases, so the handshake has ended before it could notice.
+    /// Fails if the server is a Sentinel. A Sentinel rejects `SELECT`, which ends the handshake
+    /// before its usual role check.
     async fn reject_sentinel(
         &mut self,
         settings: &Settings,
@@ -319,18 +332,17 @@ impl Connector {
     }
 }
 
-/// Whether the server does not know `SELECT`.
 fn lacks_select(error: &RedisError) -> bool {
     is_unknown_command(error) && error.to_string().contains("SELECT")
 }
 
 fn config(settings: &Settings, pushes: Option<&Arc<Pushes>>) -> AsyncConnectionConfig {
     let config = AsyncConnectionConfig::new()
-        // This crate keeps both limits itself.
+        // The handshake and the session enforce their own timeouts.
         .set_connection_timeout(None)
         .set_response_timeout(None)
-        // Every admitted call finds room, so calls are written in the order of admission. Probes and second forms are within
-        // the factor of two.
+        // The buffer must never fill, so that calls are written in admission order. Up to twice the
+        // backlog is admitted, and doubling that leaves room for probes and fallbacks.
         .set_pipeline_buffer_size(4 * settings.backlog + 16);
     match pushes {
         Some(pushes) => config.set_push_sender(pushes.clone().handler(settings)),
@@ -338,10 +350,13 @@ fn config(settings: &Settings, pushes: Option<&Arc<Pushes>>) -> AsyncConnectionC
     }
 }
 
-/// Resolves when an attempt has made no progress for too long. Returns that limit.
+/// Resolves when a connection attempt has made no progress for the stall timeout, and returns that
+/// timeout.
 async fn stalled(settings: &Settings, unread: &Unread) -> Duration {
     const CHECKS: u32 = 16;
-    let (limit, mut seen, mut unchanged) = (settings.stall_timeout(), unread.progress(), 0);
+    let limit = settings.stall_timeout();
+    let mut seen = unread.progress();
+    let mut unchanged = 0;
     while unchanged < CHECKS {
         tokio::time::sleep(limit / CHECKS).await;
         let before = std::mem::replace(&mut seen, unread.progress());

@@ -22,9 +22,9 @@ use crate::node::redis::{names, server_error};
 use crate::protocol::message::{Key, Owner, OwnerHex, ServerMessage};
 
 /// How long after the reply to `PUBLISH` the test message may arrive.
-const DELIVERY: Duration = Duration::from_millis(250);
+const TEST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// What the pushes of one connection have announced.
+/// The state that a connection's push handler shares with its session.
 #[derive(Debug, Default)]
 pub(crate) struct Pushes {
     pub(crate) disconnected: AtomicBool,
@@ -35,28 +35,32 @@ pub(crate) struct Pushes {
 /// Whether wake-ups reach a connection.
 #[derive(Debug, Default)]
 pub(crate) enum Subscription {
-    /// They do, or the client has no use for them.
+    /// Wake-ups arrive, or the client does not need them.
     #[default]
     Ready,
-    /// They do not, for this reason. Waiters poll.
+    /// Wake-ups are unavailable for this reason, so waiters must poll.
     Absent(ServerMessage),
-    /// The connection is subscribed, but the test failed. It must not carry requests.
+    /// The connection is subscribed, but the test message did not arrive as a push. It must not
+    /// carry requests.
     Unproven(ServerMessage),
 }
 
 impl Pushes {
-    /// A closure and not a channel, so that unwanted pushes cannot pile up.
+    /// The callback for push messages. It handles them immediately, because a channel could fill up
+    /// with unwanted ones.
     pub(super) fn handler(
         self: Arc<Self>,
         settings: &Settings,
     ) -> impl Fn(PushInfo) -> Result<(), Infallible> + use<> {
-        let (node, wakeups, node_table) =
-            (settings.node, settings.wakeups.clone(), settings.node_table.clone());
+        let node = settings.node;
+        let wakeups = settings.wakeups.clone();
+        let node_table = settings.node_table.clone();
         move |push| {
             match (&push.kind, wake_up(&push)) {
                 (_, Some((owner, key))) => wakeups.heard(node, owner, key),
                 (PushKind::Message, None) => self.test_message.notify_one(),
-                // Pushes and replies are handed over in the order of arrival, so this precedes the count of any later grant.
+                // Pushes and replies are processed in arrival order, so this takes effect before
+                // any later grant is counted.
                 (PushKind::Invalidate, _) => node_table.doubt(node),
                 (PushKind::Disconnection, _) => {
                     self.disconnected.store(true, Ordering::SeqCst);
@@ -80,7 +84,8 @@ impl Pushes {
         channel.extend_from_slice(&settings.wakeups.client().to_hex());
         let subscribe = query(connection, command!("SUBSCRIBE", &channel[..]));
         let publish = query(connection, command!("PUBLISH", &channel[..], ""));
-        let arrives = async || tokio::time::timeout(DELIVERY, self.test_message.notified()).await.is_ok();
+        let arrives =
+            async || tokio::time::timeout(TEST_MESSAGE_TIMEOUT, self.test_message.notified()).await.is_ok();
         Ok(match try_join(subscribe, publish).await? {
             (Err(error), _) => Subscription::Absent(server_error::describe(&error, address)),
             (_, Err(error)) => Subscription::Unproven(server_error::describe(&error, address)),
@@ -90,7 +95,7 @@ impl Pushes {
     }
 }
 
-/// The owner and the key that a wake-up names.
+/// Parses a wake-up message into the waiter's owner and the lock's key.
 pub(crate) fn wake_up(push: &PushInfo) -> Option<(Owner, Key)> {
     let (PushKind::Message, [_, Value::BulkString(payload)]) = (&push.kind, push.data.as_slice()) else {
         return None;

@@ -1,7 +1,8 @@
-//! Serves releases, extensions or the counters of fenced sets with one script if several are ready together.
+//! Combines releases, extensions or fencing counter updates into one script call when several are
+//! ready at once.
 //!
-//! A batch goes out behind the other calls that were ready with it. So it is sent early if a later call has one of its keys:
-//! the commands for one key keep their order.
+//! A batch is sent after the unbatched calls of the same write. To keep each key's commands in
+//! order, it is sent early if a later call uses one of its keys.
 
 use redis::Value;
 use smallvec::SmallVec;
@@ -15,27 +16,30 @@ use crate::node::redis::connect::bounds::TRUNCATED_LEN;
 use crate::protocol::message::Operation;
 use crate::protocol::time::Instant;
 
-/// The fewest operations for which the script is cheaper than their own commands.
+/// The smallest batch for which the script is cheaper than separate commands.
 const MIN_BATCH: usize = 3;
 
-/// The calls that are collected for the next batches.
+/// The calls collected for the next batch of each kind.
 #[derive(Default)]
 pub(super) struct Batches {
-    /// By [`Batch`].
+    /// Indexed by [`Batch`].
     calls: [Vec<Call>; 3],
-    /// The hashes of their keys.
+    /// The hashes of the collected calls' keys.
     keys: Vec<u64>,
-    /// Whether the server has been sent the script's text.
+    /// Whether each kind's script has been sent as text, so that `EVALSHA` can be used.
     is_loaded: [bool; 3],
 }
 
 impl Pipeline<'_> {
-    /// The batch that a call may join. Sends those that it must not overtake.
+    /// The kind of batch that `call` can join, if any. First sends the collected batches if the
+    /// call must not overtake them.
     pub(super) fn batch_for(&mut self, call: &Call) -> Option<Batch> {
-        let (request, can_batch) = (call.request()?, self.capabilities.batches);
+        let request = call.request()?;
+        let can_batch = self.capabilities.batches;
         let batch = match request.operation {
-            _ if self.capabilities.one_by_one() => None,
-            // Without a cleanup the key is known to be another's, and its value may be long.
+            _ if self.capabilities.cannot_batch() => None,
+            // A release without a cleanup targets a key known to hold another value, which may be
+            // too long to read in a batch.
             Operation::Release { .. } if can_batch => request.cleanup.as_ref().map(|_| Batch::Releases),
             Operation::SetFenced { .. } if can_batch && !self.capabilities.no_time => Some(Batch::Counters),
             Operation::Extend { .. } => Some(Batch::Extensions),
@@ -83,7 +87,8 @@ impl Pipeline<'_> {
                 asking += 1;
             }
         }
-        let (prefix, mut form) = (&self.settings.prefix, Form::Digest);
+        let prefix = &self.settings.prefix;
+        let mut form = Form::Digest;
         let operations: SmallVec<[_; MAX_BATCH]> = calls.iter().filter_map(Call::operation).collect();
         for operation in operations.iter().filter(|_| batch == Batch::Counters) {
             form = command::form(operation, self.capabilities);
@@ -98,7 +103,7 @@ impl Pipeline<'_> {
         self.pending.extend(calls.drain(..).map(|call| Pending::Call(call, form)));
     }
 
-    /// Takes the replies to a batch, and gives each of its requests an outcome of its own.
+    /// Consumes a batch's replies, and handles the outcome of each of its calls.
     pub(super) fn handle_batch(
         &mut self,
         (batch, count): (Batch, usize),
@@ -118,10 +123,12 @@ impl Pipeline<'_> {
             }
             reply => batch.expand(reply, count).ok_or(OutOfSync)?,
         };
-        let (mut sets, mut each) = (sets.into_iter(), each.into_iter());
+        let mut sets = sets.into_iter();
+        let mut each = each.into_iter();
         for _ in 0..count {
             match (sets.next(), each.next()) {
-                // The script has checked the counter's TTL. If it failed, the fenced claim follows.
+                // The script has already checked the counter's TTL. If it failed, the claim script
+                // follows.
                 (Some(set), raised) => {
                     let parts = vec![set, raised.unwrap_or(Value::Int(0)), Value::Int(i64::MAX)];
                     self.handle_reply(Value::Array(parts), address, at)?;
@@ -133,8 +140,9 @@ impl Pipeline<'_> {
                     _ => return Err(OutOfSync),
                 },
                 (None, Some(reply)) => {
-                    // MGET reads whole values, so it stays away from keys that may hold long ones.
-                    self.capabilities.batches &= batch != Batch::Releases || !is_cut_value(&reply);
+                    // The batch script's `MGET` reads whole values, so stop batching once a long
+                    // value has been seen.
+                    self.capabilities.batches &= batch != Batch::Releases || !is_truncated_value(&reply);
                     self.handle_reply(reply, address, at)?;
                 }
             }
@@ -143,6 +151,6 @@ impl Pipeline<'_> {
     }
 }
 
-fn is_cut_value(reply: &Value) -> bool {
+fn is_truncated_value(reply: &Value) -> bool {
     matches!(reply.as_sequence(), Some([Value::BulkString(value), ..]) if value.len() >= TRUNCATED_LEN)
 }

@@ -1,4 +1,5 @@
-//! Checks of the server's commands that share a round trip with the first requests.
+//! Capability checks that are deferred from the handshake, to share a round trip with the first
+//! requests.
 //!
 //! They are the first commands in the pipeline, so their results are known before the reply to any request is read.
 
@@ -43,8 +44,8 @@ impl Pipeline<'_> {
         }
     }
 
-    /// What follows from the reply to a `SET … NX GET` that was sent before its check failed. Nil may mean "held" there, so
-    /// the reply is ignored, and the claim script finds out who has the key.
+    /// Handles a `SET … NX GET` that was already sent when its check failed. On such a server nil
+    /// may mean "held", so the reply is ignored, and the claim script finds out who has the key.
     pub(super) fn after_failed_check(&self, form: Form, may_repeat: bool) -> Option<Next> {
         (self.distrusts_set_get && form.asks_for_holder()).then(|| {
             if may_repeat {

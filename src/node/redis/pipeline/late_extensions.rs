@@ -1,45 +1,47 @@
-//! What was sent over earlier connections, and may be executed late: above all extensions without a script.
+//! Tracks unanswered scriptless extensions from earlier connections, which the server may still
+//! execute.
 //!
-//! A script never shortens a life, even if it is executed late. `SET … IFEQ … PX` sets the life. If a connection ends, such
-//! a command may be executed after a later, longer extension, and would shorten the life again. So after an owner's first
-//! unanswered extension, longer ones are not confirmed until the owner is released.
+//! The extension script never shortens a TTL, but `SET … IFEQ … PX` overwrites it. If such a
+//! command from a dead connection runs after a newer, longer extension, it shortens the TTL again.
+//! So while an owner has one outstanding, its longer extensions are reported as unknown.
 
 use std::collections::BTreeMap;
 
 use crate::protocol::message::{Operation, Owner, Reply, ServerMessage, Unknown};
 use crate::protocol::validity::Ttl;
 
-/// The number of owners that are remembered. Of further ones, only the shortest life is.
+/// The maximum number of owners tracked individually. Beyond that, one shortest TTL applies to all
+/// owners.
 const MAX_OWNERS: usize = 16_384;
 
-/// What was left unanswered on earlier connections to one server.
+/// For each owner, the shortest TTL that an unanswered extension may still set on one server.
 #[derive(Debug, Default)]
 pub(crate) struct LateExtensions {
     owners: BTreeMap<Owner, Ttl>,
-    /// The shortest of those that found no room.
-    of_any: Option<Ttl>,
+    /// The shortest TTL among the extensions that did not fit in `owners`.
+    overflow: Option<Ttl>,
 }
 
 impl LateExtensions {
-    /// This was sent without a script and not answered before its connection ended.
-    pub(crate) fn left(&mut self, operation: &Operation) {
-        let Some((owner, ttl)) = life(operation) else { return };
+    /// Records a scriptless extension whose connection ended before its reply.
+    pub(crate) fn add_unanswered(&mut self, operation: &Operation) {
+        let Some((owner, ttl)) = owner_and_ttl(operation) else { return };
         if self.owners.len() < MAX_OWNERS || self.owners.contains_key(&owner) {
             let shortest = self.owners.entry(owner).or_insert(ttl);
             *shortest = ttl.min(*shortest);
         } else {
-            self.of_any = Some(self.of_any.map_or(ttl, |shortest| ttl.min(shortest)));
+            self.overflow = Some(self.overflow.map_or(ttl, |shortest| ttl.min(shortest)));
         }
     }
 
-    /// The server has forgotten all earlier connections. It executes nothing late from now on.
+    /// Call once the server has closed all earlier connections, so that nothing can run late.
     pub(crate) fn forget(&mut self) {
         self.owners.clear();
-        self.of_any = None;
+        self.overflow = None;
     }
 
-    /// An operation is sent. A release ends the entry of its owner.
-    pub(crate) fn sends(&mut self, operation: &Operation) {
+    /// Call for each operation that is sent. A release removes its owner's entry.
+    pub(crate) fn handle_send(&mut self, operation: &Operation) {
         if operation.releases()
             && let Some(owner) = operation.owner()
         {
@@ -47,10 +49,11 @@ impl LateExtensions {
         }
     }
 
-    /// What an answer is worth to an operation that lengthens lives.
-    pub(crate) fn weigh(&self, operation: &Operation, reply: Reply) -> Reply {
-        let (Some((owner, ttl)), Reply::Granted) = (life(operation), &reply) else { return reply };
-        let shortest = self.owners.get(&owner).copied().into_iter().chain(self.of_any).min();
+    /// Downgrades a granted extension or claim to "unknown" if a shorter one may still overwrite
+    /// it.
+    pub(crate) fn qualify(&self, operation: &Operation, reply: Reply) -> Reply {
+        let (Some((owner, ttl)), Reply::Granted) = (owner_and_ttl(operation), &reply) else { return reply };
+        let shortest = self.owners.get(&owner).copied().into_iter().chain(self.overflow).min();
         if shortest.is_some_and(|shortest| shortest < ttl) {
             let why: ServerMessage =
                 "extended, but an earlier extension by less may still be under way".into();
@@ -60,7 +63,7 @@ impl LateExtensions {
     }
 }
 
-fn life(operation: &Operation) -> Option<(Owner, Ttl)> {
+fn owner_and_ttl(operation: &Operation) -> Option<(Owner, Ttl)> {
     match operation {
         Operation::Extend { owner, ttl, .. } | Operation::Claim { owner, ttl, .. } => Some((*owner, *ttl)),
         _ => None,
@@ -81,35 +84,33 @@ mod tests {
     }
 
     fn is_granted(late: &LateExtensions, operation: &Operation) -> bool {
-        late.weigh(operation, Reply::Granted) == Reply::Granted
+        late.qualify(operation, Reply::Granted) == Reply::Granted
     }
 
-    /// A longer extension does not count while a shorter one of the same owner may come late; one by as much or less does.
     #[test]
     fn a_longer_extension_does_not_count_while_a_shorter_may_arrive() {
         let mut late = LateExtensions::default();
-        late.left(&extend(1, 10));
-        late.left(&extend(1, 20));
+        late.add_unanswered(&extend(1, 10));
+        late.add_unanswered(&extend(1, 20));
         assert!(is_granted(&late, &extend(1, 10)) && is_granted(&late, &extend(1, 5)));
         assert!(!is_granted(&late, &extend(1, 11)) && is_granted(&late, &extend(2, 60)));
-        assert_eq!(late.weigh(&extend(1, 60), Reply::Absent), Reply::Absent);
+        assert_eq!(late.qualify(&extend(1, 60), Reply::Absent), Reply::Absent);
 
-        let (key, owner) = (Key::new(&b"k"[..]), Owner::from_bytes([1; 16]));
-        late.sends(&Operation::Release { key, owner, asks: false });
+        let key = Key::new(&b"k"[..]);
+        let owner = Owner::from_bytes([1; 16]);
+        late.handle_send(&Operation::Release { key, owner, asks: false });
         assert!(is_granted(&late, &extend(1, 60)));
     }
 
-    /// Nothing is held against an extension once the server has forgotten the connections of earlier ones.
     #[test]
     fn extensions_on_connections_closed_by_the_server_are_discarded() {
         let mut late = LateExtensions::default();
-        late.left(&extend(1, 10));
+        late.add_unanswered(&extend(1, 10));
         assert!(!is_granted(&late, &extend(1, 11)));
         late.forget();
         assert!(is_granted(&late, &extend(1, 11)));
     }
 
-    /// What finds no room is remembered all the same.
     #[test]
     fn extensions_beyond_the_capacity_are_merged() {
         let mut late = LateExtensions::default();
@@ -117,7 +118,12 @@ mod tests {
             let Operation::Extend { key, ttl, .. } = extend(0, 10) else { panic!() };
             let mut bytes = [0; 16];
             bytes[..8].copy_from_slice(&(number as u64).to_be_bytes());
-            late.left(&Operation::Extend { key, owner: Owner::from_bytes(bytes), ttl, carry: None });
+            late.add_unanswered(&Operation::Extend {
+                key,
+                owner: Owner::from_bytes(bytes),
+                ttl,
+                carry: None,
+            });
         }
         assert!(is_granted(&late, &extend(9, 10)) && !is_granted(&late, &extend(9, 11)));
     }

@@ -1,21 +1,24 @@
-//! Notices that a foreign value under a lock's key is too long to fetch. From then on `SET` goes without `GET`.
+//! Detects that some lock key holds a foreign value too long to fetch. From then on, `SET` is sent
+//! without `GET`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A server that closes the connection rather than send a long value does so again within this time.
+/// A connection that ends this soon during a `SET … GET` may have been closed because of a long
+/// value.
 const SHORT_LIVED: Duration = Duration::from_secs(3);
 
 /// The evidence from all connections to one address.
 #[derive(Debug, Default)]
 pub(crate) struct LongValues {
     pub(crate) are_present: bool,
-    /// The run of the server, if its last connection ended during a `SET … GET`.
+    /// The server's run ID, if the last connection ended during a `SET … GET`.
     suspected: Option<Option<Arc<str>>>,
 }
 
 impl LongValues {
-    /// A connection to this run has ended. One end during a `SET … GET` proves nothing, since a restart looks the same.
+    /// Records the end of a connection. It takes two in a row that end during a `SET … GET`, on the
+    /// same server run, since a single one could be a restart.
     pub(crate) fn handle_end(&mut self, run_id: Option<Arc<str>>, lived: Duration, was_fetching: bool) {
         let before = std::mem::replace(&mut self.suspected, was_fetching.then_some(run_id));
         self.are_present |= was_fetching && lived < SHORT_LIVED && before == self.suspected;

@@ -1,6 +1,6 @@
 //! The request pipeline of one connection: encodes calls, matches replies to them by order, and falls back to other forms.
 //!
-//! It owns every call until it is answered, so a caller may be gone long before.
+//! The pipeline owns each call until its reply arrives, even if the caller has been dropped.
 
 mod batching;
 mod checks;
@@ -33,42 +33,43 @@ use crate::protocol::message::{Operation, Reply, ServerMessage, Unknown};
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
-/// Most commands in one write. Larger ones save no more CPU time, and delay the first reply.
-const MOST_PER_WRITE: usize = 64;
+/// The maximum number of commands in one write. Larger writes save no more CPU time, and delay the
+/// first reply.
+const MAX_COMMANDS_PER_WRITE: usize = 64;
 
-/// A reply cannot belong to its request, so no later reply on this connection can be trusted.
+/// A reply does not match its request, so no later reply on this connection can be trusted.
 pub(super) struct OutOfSync;
 
-/// What the next reply belongs to.
+/// A request that awaits its reply.
 #[expect(
     clippy::large_enum_variant,
     reason = "nearly all are calls, and a box would be freed on another thread"
 )]
 enum Pending {
     Call(Call, Form),
-    /// A script for this many of the calls that follow.
+    /// A batch script that covers the next this many `Call` entries.
     Batch(Batch, usize),
-    /// A `PING` with the number that its reply must have.
+    /// A `PING` with the number that its reply must echo.
     Ping(u64),
-    /// A write whose integer reply changes nothing.
-    Upkeep,
-    /// A reading of the record of node lists, with the node's last known time in microseconds.
+    /// A housekeeping write whose integer reply is ignored.
+    Housekeeping,
+    /// A read of the recorded node lists, with the node's last known time in microseconds.
     Lists(u64),
     Check(Check),
 }
 
-/// What follows from a reply.
+/// What to do with a call after its reply.
 enum Next {
     Finish(Reply),
     Resend(Form),
 }
 
-/// The requests on one connection. See the module.
+/// The requests that are queued or in flight on one connection.
 pub(super) struct Pipeline<'a> {
     settings: &'a Settings,
     pub(super) capabilities: Capabilities,
     pub(super) late: &'a mut LateExtensions,
-    /// A reply suggests that the server's role has changed.
+    /// Set when a reply suggests that the server's role has changed.
     pub(super) wants_probe: bool,
     /// `SET … NX GET` has failed its check.
     distrusts_set_get: bool,
@@ -84,7 +85,9 @@ impl<'a> Pipeline<'a> {
         capabilities: Capabilities,
         late: &'a mut LateExtensions,
     ) -> Self {
-        let (wire, pending, batches) = (Wire::new(connection), VecDeque::new(), Batches::default());
+        let wire = Wire::new(connection);
+        let pending = VecDeque::new();
+        let batches = Batches::default();
         Self {
             settings,
             capabilities,
@@ -100,7 +103,7 @@ impl<'a> Pipeline<'a> {
     /// Adds a call to the next write.
     pub(super) fn push(&mut self, call: Call) {
         let Some(operation) = call.operation() else { return };
-        self.late.sends(operation);
+        self.late.handle_send(operation);
         match self.batch_for(&call) {
             Some(batch) => self.collect(batch, call),
             None => self.send(call),
@@ -112,19 +115,20 @@ impl<'a> Pipeline<'a> {
         self.pending.push_back(Pending::Ping(token));
     }
 
-    /// Adds a write with an integer reply that nobody needs.
-    pub(super) fn push_upkeep(&mut self, command: Cmd) {
+    /// Adds a housekeeping command, whose integer reply is ignored.
+    pub(super) fn push_housekeeping(&mut self, command: Cmd) {
         self.wire.next.add_command(command);
-        self.pending.push_back(Pending::Upkeep);
+        self.pending.push_back(Pending::Housekeeping);
     }
 
-    /// Adds a reading of the record of node lists, which is checked for conflicts. `time` is the node's last known time.
+    /// Adds a read of the recorded node lists, to check them for conflicts. `time` is the node's
+    /// last known time.
     pub(super) fn push_read_lists(&mut self, time: u64) {
         self.wire.next.add_command(lists::get(&self.settings.prefix));
         self.pending.push_back(Pending::Lists(time));
     }
 
-    /// Hands the next write to the connection.
+    /// Sends the collected batches and commands.
     pub(super) fn flush(&mut self) {
         self.send_batches();
         self.wire.flush();
@@ -144,7 +148,7 @@ impl<'a> Pipeline<'a> {
     }
 
     fn send_as(&mut self, mut call: Call, form: Form) {
-        // Only this form can shorten a TTL, and a call that falls back to it goes out behind later calls.
+        // Only this form can shorten a TTL, and as a fallback it is sent after newer calls.
         if form == Form::SetIfEq && call.is_superseded() {
             let reply = Reply::Refused("superseded by a later request for this lock".into());
             return self.finish(&mut call, reply, self.settings.clock.now());
@@ -154,7 +158,7 @@ impl<'a> Pipeline<'a> {
         command::encode(&mut first, operation, form, &self.settings.prefix);
         command::add_rest(self.wire.next.add_command(first), operation, form, &self.settings.prefix);
         self.pending.push_back(Pending::Call(call, form));
-        if self.wire.next.len() >= MOST_PER_WRITE {
+        if self.wire.next.len() >= MAX_COMMANDS_PER_WRITE {
             self.wire.flush();
         }
     }
@@ -172,9 +176,10 @@ impl<'a> Pipeline<'a> {
         self.wire.poll_replies(cx)
     }
 
-    /// Gives each reply to its request. Neither a reply nor an error passes on the password of `address`.
+    /// Matches each reply to its request, and masks the password of `address` in it.
     pub(super) fn handle_replies(&mut self, replies: Vec<Value>, address: &Address) -> Result<(), OutOfSync> {
-        let (mut replies, at) = (replies.into_iter(), self.settings.clock.now());
+        let mut replies = replies.into_iter();
+        let at = self.settings.clock.now();
         let is_count = |reply: &Value| matches!(reply, Value::Int(_) | Value::ServerError(_));
         while let Some(reply) = replies.next() {
             match self.pending.front() {
@@ -197,7 +202,7 @@ impl<'a> Pipeline<'a> {
                     }
                     Some(Pending::Ping(token)) if is_echo(&reply, token) => {}
                     Some(Pending::Check(check)) => self.handle_check(&check, reply),
-                    Some(Pending::Upkeep) if is_count(&reply) => {}
+                    Some(Pending::Housekeeping) if is_count(&reply) => {}
                     Some(Pending::Lists(time))
                         if matches!(reply, Value::Array(_) | Value::ServerError(_)) =>
                     {
@@ -210,12 +215,12 @@ impl<'a> Pipeline<'a> {
         }
         self.flush();
         if self.pending.is_empty() {
-            self.pending.shrink_to(4 * MOST_PER_WRITE);
+            self.pending.shrink_to(4 * MAX_COMMANDS_PER_WRITE);
         }
         Ok(())
     }
 
-    /// The reply to the oldest request.
+    /// Completes or resends the oldest pending call.
     fn handle_reply(&mut self, reply: Value, address: &Address, at: Instant) -> Result<(), OutOfSync> {
         let Some(Pending::Call(mut call, form)) = self.pending.pop_front() else {
             return Err(OutOfSync);
@@ -231,11 +236,12 @@ impl<'a> Pipeline<'a> {
         Ok(())
     }
 
-    /// `None` if the reply has the wrong shape.
+    /// Decides whether a reply completes its call or needs a resend. Returns `None` if it is
+    /// malformed.
     fn interpret(&mut self, call: &Call, form: Form, value: Value, address: &Address) -> Option<Next> {
         let operation = call.operation()?;
-        if let Some(expire) = command::end_of_counter(operation, &value, &self.settings.prefix) {
-            self.push_upkeep(expire);
+        if let Some(expire) = command::expire_new_counter(operation, &value, &self.settings.prefix) {
+            self.push_housekeeping(expire);
         }
         let value = match server_error::read(Ok(value)).ok()? {
             Ok(value) => redact::without_password(operation, value, address),
@@ -255,7 +261,7 @@ impl<'a> Pipeline<'a> {
         match command::decode(operation, form, &value) {
             Reply::Unknown(Unknown::Garbled(_)) => None,
             reply if form.only_creates() => Some(Next::Finish(reply)),
-            reply => Some(Next::Finish(self.late.weigh(operation, reply))),
+            reply => Some(Next::Finish(self.late.qualify(operation, reply))),
         }
     }
 
@@ -281,7 +287,7 @@ impl<'a> Pipeline<'a> {
     fn finish(&mut self, call: &mut Call, reply: Reply, at: Instant) {
         let Settings { node, node_table, .. } = self.settings;
         if let Some(operation) = call.operation() {
-            // A replica takes no writes, so this one may have been promoted.
+            // A replica rejects writes, so a grant suggests that it has been promoted.
             self.wants_probe |= operation.creates()
                 && reply.is_granted()
                 && node_table.last_eligibility(*node) == Eligibility::Replica;
@@ -299,13 +305,15 @@ impl<'a> Pipeline<'a> {
         self.pending.iter().any(|pending| matches!(pending, Pending::Call(_, form) if form.asks_for_holder()))
     }
 
-    /// The connection has ended: the outcome of every request in flight is unknown. Returns whether there was one.
+    /// Fails all calls in flight as "unknown", after the connection has ended. Returns whether
+    /// there were any.
     pub(super) fn abort(&mut self, reason: &ServerMessage) -> bool {
-        let (mut any, at) = (false, self.settings.clock.now());
+        let mut any = false;
+        let at = self.settings.clock.now();
         for pending in std::mem::take(&mut self.pending) {
             let Pending::Call(mut call, form) = pending else { continue };
             if let (Form::SetIfEq, Some(operation)) = (form, call.operation()) {
-                self.late.left(operation);
+                self.late.add_unanswered(operation);
             }
             self.finish(&mut call, Reply::Unknown(Unknown::ConnectionLost(reason.clone())), at);
             any = true;
@@ -314,11 +322,12 @@ impl<'a> Pipeline<'a> {
     }
 }
 
-/// Whether this may be the reply to a `PING`. An error says nothing: the command may be forbidden, or the server busy.
+/// Whether this is a plausible reply to `PING token`. Errors are accepted, since the command may be
+/// forbidden or the server busy.
 fn is_echo(reply: &Value, token: u64) -> bool {
     match reply {
         Value::BulkString(bytes) => *bytes == token.to_string().as_bytes(),
-        // From a server that does not know PING with an argument.
+        // Some servers ignore the argument of `PING`.
         Value::SimpleString(word) => word == "PONG",
         reply => matches!(reply, Value::ServerError(_)),
     }

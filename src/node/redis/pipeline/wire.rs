@@ -1,11 +1,12 @@
-//! The commands in flight on one connection, grouped into writes. No command waits for others.
+//! The commands in flight on one connection, grouped into writes. A write is sent without waiting
+//! for earlier replies.
 //!
-//! Facts about the `redis` crate that shape this:
+//! Three properties of the `redis` crate shape this code:
 //!
-//! - A request is queued at its first poll if the connection's buffer has room. So the buffer holds more than the node admits,
-//!   and each write is polled at once.
-//! - A request whose future is dropped before the connection took it is never sent. So none is dropped.
-//! - Without tokio's cooperation budget a first poll queues nothing. So the session is
+//! - A request is queued on its first poll, if the connection's buffer has room. So the buffer is
+//!   larger than the admission limit, and each write is polled immediately.
+//! - A request whose future is dropped early may never be sent. So the futures are kept.
+//! - A first poll queues nothing once tokio's cooperative budget is spent. So the session runs
 //!   [unconstrained](tokio::task::unconstrained).
 
 use std::collections::VecDeque;
@@ -25,7 +26,7 @@ struct Write {
 /// The sending side of a connection.
 pub(super) struct Wire {
     connection: MultiplexedConnection,
-    /// The next write.
+    /// The commands collected for the next write.
     pub(super) next: Pipeline,
     writes: VecDeque<Write>,
 }
@@ -35,16 +36,18 @@ impl Wire {
         Self { connection, next: Pipeline::new(), writes: VecDeque::new() }
     }
 
-    /// Hands the next write to the connection.
+    /// Queues the collected commands on the connection.
     pub(super) fn flush(&mut self) {
         if self.next.is_empty() {
             return;
         }
         let next = Pipeline::with_capacity(self.next.len());
-        let (commands, mut connection) = (std::mem::replace(&mut self.next, next), self.connection.clone());
+        let commands = std::mem::replace(&mut self.next, next);
+        let mut connection = self.connection.clone();
         let mut replies: BoxFuture<'static, _> =
             Box::pin(async move { connection.send_packed_commands(&commands, 0, commands.len()).await });
-        // Ready at once if the connection is dead, or if its driver runs on another thread.
+        // The first poll can complete if the connection is dead, or its driver runs on another
+        // thread.
         if let Poll::Ready(result) = replies.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             replies = Box::pin(std::future::ready(result));
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::info::Info;
 use super::reading::{MarkerValue, Probe};
 use crate::metrics;
-use crate::node::redis::permissions::lost;
+use crate::node::redis::permissions::lost_feature;
 use crate::protocol::message::ServerMessage;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{Eligibility, Episode, Evidence};
@@ -74,7 +74,8 @@ impl Log {
     pub(crate) fn flush_missing(&mut self) {
         let (missing, logged) = &mut self.missing;
         let news = missing.iter().skip(std::mem::replace(logged, missing.len()));
-        let forbidden = news.map(|what| format!("{what} ({})", lost(what))).collect::<Vec<_>>().join(", ");
+        let forbidden =
+            news.map(|what| format!("{what} ({})", lost_feature(what))).collect::<Vec<_>>().join(", ");
         let node = self.node;
         let address = &self.address;
         if !forbidden.is_empty() {

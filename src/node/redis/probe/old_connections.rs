@@ -15,7 +15,7 @@ const MAX_CONNECTIONS: usize = 16;
 /// Abandoned connections that may still be open on the server.
 #[derive(Debug, Default)]
 pub(crate) struct OldConnections {
-    left: Vec<Abandoned>,
+    abandoned: Vec<Abandoned>,
 }
 
 /// An abandoned connection: the server's run ID and the connection ID that it assigned, if known.
@@ -27,33 +27,35 @@ struct Abandoned {
 
 impl OldConnections {
     /// Records a connection that ended with unanswered commands.
-    pub(crate) fn left(&mut self, run: Option<Arc<str>>, number: Option<u64>) {
-        if self.left.len() < MAX_CONNECTIONS {
-            return self.left.push(Abandoned { run, number });
+    pub(crate) fn add(&mut self, run: Option<Arc<str>>, number: Option<u64>) {
+        if self.abandoned.len() < MAX_CONNECTIONS {
+            return self.abandoned.push(Abandoned { run, number });
         }
         // The last entry now represents all untracked connections, so only a restart can clear it.
-        if let Some(last) = self.left.last_mut() {
+        if let Some(last) = self.abandoned.last_mut() {
             *last = Abandoned { run, number: None };
         }
     }
 
     /// Removes the connections of earlier server runs. Returns `true` if that removed the last one.
-    pub(crate) fn meets(&mut self, run: Option<&Arc<str>>) -> bool {
-        let before = self.left.len();
-        self.left.retain(|left| left.run.as_ref().zip(run).is_none_or(|(left, run)| left == run));
-        before > 0 && self.left.is_empty()
+    pub(crate) fn handle_connected(&mut self, run: Option<&Arc<str>>) -> bool {
+        let before = self.abandoned.len();
+        self.abandoned.retain(|abandoned| {
+            abandoned.run.as_ref().zip(run).is_none_or(|(abandoned, run)| abandoned == run)
+        });
+        before > 0 && self.abandoned.is_empty()
     }
 
     /// The ID of the next connection to check.
     pub(crate) fn next(&self) -> Option<u64> {
-        self.left.iter().find_map(|left| left.number)
+        self.abandoned.iter().find_map(|abandoned| abandoned.number)
     }
 
     /// Removes a connection that the server has closed. Returns `true` if it was the last one.
-    pub(crate) fn forgotten(&mut self, number: u64) -> bool {
-        let before = self.left.len();
-        self.left.retain(|left| left.number != Some(number));
-        before > 0 && self.left.is_empty()
+    pub(crate) fn handle_closed(&mut self, number: u64) -> bool {
+        let before = self.abandoned.len();
+        self.abandoned.retain(|abandoned| abandoned.number != Some(number));
+        before > 0 && self.abandoned.is_empty()
     }
 }
 
@@ -68,7 +70,7 @@ pub(crate) fn is_known(number: u64) -> Cmd {
 
 /// Whether the reply to [`is_known`] shows that the connection is closed; `None` if it is
 /// inconclusive.
-pub(crate) fn is_forgotten(reply: &RedisResult<Value>) -> Option<bool> {
+pub(crate) fn is_closed(reply: &RedisResult<Value>) -> Option<bool> {
     let error = reply.as_ref().err().filter(|error| error.code() == Some("ERR"))?;
     match error.detail().unwrap_or_default().to_ascii_lowercase().as_str() {
         detail if detail.contains("does not exist") => Some(true),
@@ -106,18 +108,21 @@ mod tests {
     #[test]
     fn old_connections_are_settled_only_when_all_are_closed() {
         let mut earlier = OldConnections::default();
-        assert!(!earlier.meets(run("a").as_ref()) && !earlier.forgotten(3), "there was nothing to forget");
+        assert!(
+            !earlier.handle_connected(run("a").as_ref()) && !earlier.handle_closed(3),
+            "there was nothing to forget"
+        );
 
-        earlier.left(run("a"), Some(3));
-        earlier.left(run("a"), Some(4));
-        assert!(!earlier.meets(run("a").as_ref()) && !earlier.meets(None));
+        earlier.add(run("a"), Some(3));
+        earlier.add(run("a"), Some(4));
+        assert!(!earlier.handle_connected(run("a").as_ref()) && !earlier.handle_connected(None));
         assert_eq!(earlier.next(), Some(3));
-        assert!(!earlier.forgotten(3) && earlier.forgotten(4));
+        assert!(!earlier.handle_closed(3) && earlier.handle_closed(4));
         assert_eq!(earlier.next(), None);
 
-        earlier.left(run("a"), None);
+        earlier.add(run("a"), None);
         assert_eq!(earlier.next(), None, "nothing to ask about");
-        assert!(earlier.meets(run("b").as_ref()), "a restart forgets all");
+        assert!(earlier.handle_connected(run("b").as_ref()), "a restart forgets all");
     }
 
     /// Only the "does not exist" error proves that a connection is closed.
@@ -131,7 +136,7 @@ mod tests {
             ("+OK\r\n", None),
         ] {
             let reply = redis::parse_redis_value(reply.as_bytes()).and_then(Value::extract_error);
-            assert_eq!(is_forgotten(&reply), expected, "{reply:?}");
+            assert_eq!(is_closed(&reply), expected, "{reply:?}");
         }
     }
 
@@ -139,14 +144,14 @@ mod tests {
     fn too_many_old_connections_are_settled_only_by_a_restart() {
         let mut earlier = OldConnections::default();
         for number in 0..MAX_CONNECTIONS as u64 + 5 {
-            earlier.left(run("a"), Some(number));
+            earlier.add(run("a"), Some(number));
         }
         let mut asked = 0;
         while let Some(number) = earlier.next() {
-            assert!(!earlier.forgotten(number));
+            assert!(!earlier.handle_closed(number));
             asked += 1;
         }
         assert_eq!(asked, MAX_CONNECTIONS - 1);
-        assert!(earlier.meets(run("b").as_ref()));
+        assert!(earlier.handle_connected(run("b").as_ref()));
     }
 }

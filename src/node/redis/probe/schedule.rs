@@ -1,5 +1,5 @@
-//! When a session probes its server, and the upkeep that follows from a probe. One job is in flight at a time, so that results
-//! are handled in the order in which the server produced them.
+//! Schedules a session's probes and the housekeeping that follows them. Only one job runs at a
+//! time, so that results are handled in the order in which the server produced them.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -25,25 +25,26 @@ use crate::protocol::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::rank::NodeName;
 
-/// The least time between two probes that events ask for.
-const LEAST_INTERVAL: Duration = Duration::from_millis(100);
+/// The minimum interval between event-triggered probes.
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The first pause between two queries about old connections. It doubles each time.
+/// The initial delay between checks of old connections. It doubles each time.
 const OLD_CONNECTION_PAUSE: Duration = Duration::from_millis(50);
 
-/// How often the client tries to set a marker on a server that refuses it, for instance a full one.
-const MARK_EVERY: Duration = Duration::from_secs(1);
+/// The retry interval for writing a marker to a server that refuses it, such as a full one.
+const MARKER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A wall clock that goes further or less far than the client's own is a hint that one of them stood still.
-const CLOCKS_APART: Duration = Duration::from_secs(1);
+/// How far the wall clock and the client's clock may diverge between ticks before a pause is
+/// suspected.
+const MAX_CLOCK_DIVERGENCE: Duration = Duration::from_secs(1);
 
-/// What a session must act on.
+/// A probe result that the session must act on.
 pub(crate) enum Finding {
     /// The node's name for ranking, which may have changed.
     Named(NodeName),
     /// The server has closed all of this client's old connections.
     OldConnectionsClosed,
-    /// A new connection would do better, for this reason.
+    /// The session should reconnect, for this reason.
     Reconnect(&'static str),
 }
 
@@ -53,7 +54,7 @@ enum Done {
     Counted(Option<Count>),
     CopiedMarkerDeleted(bool),
     ScriptsAllowed(bool),
-    /// Whether the old connection with this id is closed, if the server tells.
+    /// Whether the old connection with this ID is closed; `None` if the server cannot tell.
     OldConnection(u64, Option<bool>),
 }
 
@@ -62,11 +63,11 @@ struct Due {
     probe: TokioInstant,
     marker: TokioInstant,
     permissions: TokioInstant,
-    /// With the pause that follows.
+    /// The next check, and the delay before the one after it.
     old_connections: (TokioInstant, Duration),
 }
 
-/// The probes on one connection.
+/// Runs the probes and housekeeping jobs of one connection.
 pub(crate) struct Prober<'a> {
     settings: &'a Settings,
     health: &'a mut Health,
@@ -75,11 +76,12 @@ pub(crate) struct Prober<'a> {
     tracked: bool,
     job: Option<BoxFuture<'a, RedisResult<Done>>>,
     due: Due,
-    /// When the last probe began, also on the clock that counts a suspend.
+    /// When the last probe began, by tokio's clock and by the client's, which also counts system
+    /// suspend.
     last: (TokioInstant, Instant),
-    /// No request was sent since then.
+    /// Whether no request has been sent since the last probe.
     is_idle: bool,
-    /// Generation of the last probe request to all nodes.
+    /// The last generation of client-wide probe requests that this prober has seen.
     generation: u64,
     /// The client's clock and the wall clock, in microseconds, when they were last compared.
     clocks: (Instant, u64),
@@ -93,7 +95,8 @@ impl<'a> Prober<'a> {
         connection: MultiplexedConnection,
         tracked: bool,
     ) -> Self {
-        let (now, clock) = (TokioInstant::now(), &settings.clock);
+        let now = TokioInstant::now();
+        let clock = &settings.clock;
         let next = now + settings.connection.probe_interval;
         Self {
             settings,
@@ -115,7 +118,7 @@ impl<'a> Prober<'a> {
         }
     }
 
-    /// Increments the probe counter ahead of the first request, in place of the handshake.
+    /// Increments the probe counter ahead of the first request, if the handshake has deferred that.
     pub(crate) fn count_first(&mut self) {
         let settings = self.settings;
         let Some(run) = self.health.run_to_count() else { return };
@@ -124,15 +127,17 @@ impl<'a> Prober<'a> {
         });
     }
 
-    /// Probes at once, unless that was just done.
+    /// Schedules a probe as soon as [`MIN_PROBE_INTERVAL`] allows.
     pub(crate) fn probe_soon(&mut self) {
-        self.probe_by(self.last.0 + LEAST_INTERVAL);
+        self.probe_by(self.last.0 + MIN_PROBE_INTERVAL);
     }
 
-    /// Requests are about to be sent. If the last probe is too old, a new one goes ahead of them and is answered first.
+    /// Call before sending requests. If the last probe is too old, starts a new one, which is sent
+    /// and answered ahead of them.
     pub(crate) fn before_requests(&mut self) {
         if self.health.is_out_of_date() {
-            // A probe that began before this client was paused does not help.
+            // Discard a probe that began before the client was paused, because its result would be
+            // stale.
             if self.settings.clock.now().since(self.last.1) > PROBE_VALIDITY {
                 self.job = None;
             }
@@ -144,9 +149,10 @@ impl<'a> Prober<'a> {
         }
     }
 
-    /// Probes if another node's task, or an invalidation from this node, has asked for it.
+    /// Schedules a probe if one was requested for all nodes, or this node has sent an invalidation.
     pub(crate) fn poll_triggers(&mut self, cx: &Context<'_>) {
-        let (node, node_table) = (self.settings.node, &self.settings.node_table);
+        let node = self.settings.node;
+        let node_table = &self.settings.node_table;
         node_table.wake_for_probes(node, cx.waker());
         let generation = node_table.probe_generation();
         if std::mem::replace(&mut self.generation, generation) != generation {
@@ -160,9 +166,10 @@ impl<'a> Prober<'a> {
     /// Begins the most urgent job that is due.
     pub(crate) fn tick(&mut self, now: TokioInstant, capabilities: Capabilities) {
         let settings = self.settings;
-        // The wall clock is no evidence, but it may show at once that the client's clock was paused. Then the nodes prove it.
+        // A wall-clock jump may mean that the client's clock was paused. It is not proof, so probe
+        // the node's clock.
         let clocks = (settings.clock.now(), settings.clock.wall_micros());
-        if are_apart(std::mem::replace(&mut self.clocks, clocks), clocks) {
+        if have_diverged(std::mem::replace(&mut self.clocks, clocks), clocks) {
             self.probe_soon();
         }
         self.probe_by(self.due.probe);
@@ -171,7 +178,7 @@ impl<'a> Prober<'a> {
             return;
         }
         if let Some(copy) = self.health.copied_marker().filter(|_| self.due.marker <= now) {
-            self.due.marker = now + MARK_EVERY;
+            self.due.marker = now + MARKER_RETRY_INTERVAL;
             self.begin(|connection| async move {
                 marker::delete(&connection, &settings.prefix, &copy, capabilities.delete)
                     .await
@@ -182,7 +189,7 @@ impl<'a> Prober<'a> {
             self.due.old_connections = (now + pause, (2 * pause).min(PROBE_INTERVAL));
             self.begin(|connection| async move {
                 let response = query(&connection, old_connections::is_known(id)).await?;
-                Ok(Done::OldConnection(id, old_connections::is_forgotten(&response)))
+                Ok(Done::OldConnection(id, old_connections::is_closed(&response)))
             });
         } else if capabilities.no_scripts.is_some() && self.due.permissions <= now {
             self.due.permissions = now + settings.connection.probe_interval;
@@ -194,12 +201,13 @@ impl<'a> Prober<'a> {
         }
     }
 
-    /// Queues the commands of a new job, and handles a finished one. To be called until it returns `None`.
+    /// Drives the current job, and handles its result. Call repeatedly until it returns `None`.
     pub(crate) fn poll(&mut self, address: &Address, cx: &mut Context<'_>) -> Option<Finding> {
         while let Poll::Ready(result) = self.job.as_mut()?.as_mut().poll(cx) {
             self.job = None;
             let finding = result.map(|done| self.handle(done, address)).unwrap_or_else(|error| {
-                // The handshake read the marker, so its slot has moved since. A name or a proxy may lead to the new owner.
+                // The handshake could read the marker, so its slot has moved since. Reconnecting
+                // may reach the new owner through DNS or a proxy.
                 match error.code() {
                     Some("MOVED") => return Some(Finding::Reconnect("another cluster node owns the slot")),
                     Some("CLUSTERDOWN") if self.settings.address.topology().is_cluster() => {
@@ -207,7 +215,8 @@ impl<'a> Prober<'a> {
                     }
                     _ => {}
                 }
-                // Not ready, or gone: what is known stays, and the requests will show it.
+                // The server is not ready or has gone. Keep the last known state; requests will
+                // surface the error.
                 let why = server_error::describe(&error, address);
                 tracing::debug!(node = %self.settings.node, %why, "probe failed");
                 None
@@ -236,7 +245,7 @@ impl<'a> Prober<'a> {
                 return self.health.name().map(Finding::Named);
             }
             Done::Counted(count) => self.health.handle_count(&count?),
-            // The probe finds no marker, or one that another client has set meanwhile.
+            // Probe again, to find either no marker or one that another client has just written.
             Done::CopiedMarkerDeleted(true) => {
                 self.due.marker = now;
                 self.probe_by(now);
@@ -244,7 +253,7 @@ impl<'a> Prober<'a> {
             Done::ScriptsAllowed(true) => return Some(Finding::Reconnect("scripts may be used again")),
             Done::OldConnection(id, Some(true)) => {
                 self.due.old_connections = (now, OLD_CONNECTION_PAUSE);
-                return self.old_connections.forgotten(id).then_some(Finding::OldConnectionsClosed);
+                return self.old_connections.handle_closed(id).then_some(Finding::OldConnectionsClosed);
             }
             Done::OldConnection(_, None) => self.due.old_connections.0 += Duration::from_secs(86_400),
             Done::CopiedMarkerDeleted(false)
@@ -254,7 +263,8 @@ impl<'a> Prober<'a> {
         None
     }
 
-    /// After a probe: sets the marker, or else writes the probe counter, the record of lists and the canary.
+    /// After a probe, writes the marker if needed. Otherwise writes the probe counter, the node
+    /// lists and the canary.
     fn follow_up(&mut self, probe: &Probe, now: TokioInstant) {
         if self.health.awaits_clock() {
             self.due.probe = self.due.probe.min(now + CLOCK_SETTLES);
@@ -263,7 +273,8 @@ impl<'a> Prober<'a> {
         if self.job.is_some() {
             return;
         }
-        let (settings, run) = (self.settings, self.health.run_to_count());
+        let settings = self.settings;
+        let run = self.health.run_to_count();
         let change = settings.lists_in_use.change(settings.node, settings.clock.now());
         let mut writes = change.map(|change| lists::write(&settings.prefix, &change)).unwrap_or_default();
         if probe.has_canary == Some(false) && self.health.may_leave_canary() {
@@ -276,13 +287,15 @@ impl<'a> Prober<'a> {
         });
     }
 
-    /// Lets the next probe begin no later than `due`.
+    /// Brings the next probe forward to `due` at the latest, and starts it if that time has come.
     fn probe_by(&mut self, due: TokioInstant) {
-        let (settings, now) = (self.settings, TokioInstant::now());
+        let settings = self.settings;
+        let now = TokioInstant::now();
         self.due.probe = self.due.probe.min(due);
         if self.job.is_none() && self.due.probe <= now {
             self.due.probe = now + settings.connection.probe_interval;
-            (self.last, self.is_idle) = ((now, settings.clock.now()), true);
+            self.last = (now, settings.clock.now());
+            self.is_idle = true;
             let plan = self.health.plan(settings, false, self.tracked);
             self.begin(|connection| async move {
                 Ok(Done::Probed(Box::new(reading::read(&connection, &settings.clock, &plan).await?)))
@@ -295,7 +308,7 @@ impl<'a> Prober<'a> {
             return;
         }
         let settings = self.settings;
-        self.due.marker = now + MARK_EVERY;
+        self.due.marker = now + MARKER_RETRY_INTERVAL;
         let adoption = settings.node_table.adopt(settings.node, false, settings.clock.now());
         let Some(age) = adoption.age(self.health.uptime()) else { return };
         let plan = self.health.plan(settings, false, self.tracked);
@@ -312,8 +325,9 @@ impl<'a> Prober<'a> {
     }
 }
 
-/// Whether the wall clock went further or less far than the client's own, or back.
-pub(crate) fn are_apart((before, wall_before): (Instant, u64), (now, wall): (Instant, u64)) -> bool {
-    let went = Duration::from_micros(wall.saturating_sub(wall_before));
-    now.since(before).abs_diff(went) > CLOCKS_APART || wall < wall_before
+/// Whether the wall clock went backwards, or diverged from the client's clock, between two
+/// readings.
+pub(crate) fn have_diverged((before, wall_before): (Instant, u64), (now, wall): (Instant, u64)) -> bool {
+    let wall_elapsed = Duration::from_micros(wall.saturating_sub(wall_before));
+    now.since(before).abs_diff(wall_elapsed) > MAX_CLOCK_DIVERGENCE || wall < wall_before
 }

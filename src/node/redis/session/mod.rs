@@ -36,19 +36,22 @@ use crate::node::Inbox;
 use crate::protocol::message::{ConnectionId, Operation, ServerMessage};
 use crate::protocol::wait_queue::rank::NodeName;
 
-/// How long a client that was dropped goes on writing what it admitted: the releases of its last guards.
+/// How long a dropped client keeps serving admitted calls, such as the releases of its last guards.
 pub(crate) const LINGER: Duration = Duration::from_millis(500);
 
-/// Calls taken in one poll before replies are read and other tasks get their turn.
+/// The maximum number of calls to take in one poll, before reading replies and yielding to other
+/// tasks.
 const CALLS_PER_POLL: usize = 128;
 
 /// Why a session ended.
 pub(super) enum Ended {
-    /// The server is probably still there, so calls wait for the next connection.
+    /// The server is probably still up, so new calls wait for the next connection.
     Closed(ServerMessage),
-    /// Like `Closed`, but the client left because the server stayed unconfirmed, which is already in the log.
+    /// Like `Closed`, but the client disconnected because confirmations kept failing. That has
+    /// already been logged.
     Unconfirmed(ServerMessage),
-    /// The server hangs or misbehaves.
+    /// The server is unresponsive or violates the protocol. Calls are rejected until the next
+    /// connection is up.
     GivenUp(ServerMessage),
     ClientGone,
 }
@@ -68,7 +71,7 @@ impl From<Leave> for Ended {
     }
 }
 
-/// What outlives a connection.
+/// The node's state that persists across connections.
 pub(super) struct History {
     pub(super) health: Health,
     late: LateExtensions,
@@ -96,17 +99,17 @@ pub(super) struct Session<'a> {
     link: Link,
     pipeline: Pipeline<'a>,
     prober: Prober<'a>,
-    /// Only for a group that needs confirmation.
+    /// Present only for a group that needs confirmation.
     monitor: Option<Monitor<'a>>,
-    /// Likewise.
+    /// Present whenever `monitor` is.
     replicator: Option<Replicator<'a>>,
-    /// Only for a primary that seeds have named.
+    /// Present only if the primary was found by discovery.
     watch: Option<Watch<'a>>,
     liveness: Liveness,
     coalescing: Coalescing,
     changes: BoxStream<'a, Change>,
     long_values: &'a mut LongValues,
-    /// The client's node lists were recorded along with its first lock.
+    /// Whether the client's node lists have been recorded, which happens with the first lock.
     has_announced: bool,
     tick: Pin<Box<Sleep>>,
     /// Until when a dropped client may finish its admitted calls.
@@ -121,18 +124,19 @@ impl<'a> Session<'a> {
         settings: &'a Settings,
     ) -> Self {
         let History { health, late, old_connections, long_values } = history;
-        let (now, negotiated, connection) =
-            (TokioInstant::now(), &link.negotiated, &link.connected.connection);
+        let now = TokioInstant::now();
+        let negotiated = &link.negotiated;
+        let connection = &link.connected.connection;
         let polls = if let Subscription::Absent(why) = &negotiated.subscription { Some(why) } else { None };
         health.log.connected(settings.node_table.server_info(settings.node).version.as_deref(), polls);
         let name = health.name().unwrap_or_else(|| NodeName::of(settings.address.name().as_bytes()));
-        // Before the node takes calls, whose replies need the confirmation.
+        // Publish the confirmation before admitting calls, whose replies depend on it.
         let monitor = Monitor::new(settings, &link);
         let id = inbox.open(name, polls.is_some());
         link.unread.serve();
-        if old_connections.meets(negotiated.run_id.as_ref()) {
+        if old_connections.handle_connected(negotiated.run_id.as_ref()) {
             late.forget();
-            inbox.tell_forgotten();
+            inbox.report_old_connections_closed();
         }
         let mut pipeline = Pipeline::new(settings, connection.clone(), negotiated.capabilities, late);
         let mut prober =
@@ -163,7 +167,8 @@ impl<'a> Session<'a> {
 
     /// Serves the inbox until the connection ends or the client is gone.
     pub(super) async fn run(mut self, shutdown: &CancellationToken) -> Ended {
-        let (began, mut cancelled) = (TokioInstant::now(), pin!(shutdown.cancelled()));
+        let began = TokioInstant::now();
+        let mut cancelled = pin!(shutdown.cancelled());
         let serving = std::future::poll_fn(|cx| {
             if self.linger.is_none() && cancelled.as_mut().poll(cx).is_ready() {
                 self.inbox.shut();
@@ -197,9 +202,10 @@ impl<'a> Session<'a> {
         if callers_gone && self.pipeline.waiting_since().is_none() { Err(Ended::ClientGone) } else { Ok(()) }
     }
 
-    /// Moves queued calls into the pipeline. Returns whether there will never be another.
+    /// Moves queued calls into the pipeline. Returns `true` once the inbox is closed and empty.
     fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Ended> {
-        // Fetching such a value takes the server and the network long. A refusal without it is enough.
+        // Once a long foreign value has been seen, stop fetching holders. It is slow, and a plain
+        // refusal is enough.
         self.long_values.are_present |= self.link.unread.has_truncated();
         self.pipeline.capabilities.set_get &= !self.long_values.are_present;
         if self.inbox.is_corked(cx) {
@@ -253,7 +259,7 @@ impl<'a> Session<'a> {
         {
             let (replies, sent) =
                 batch.map_err(|error| Ended::Closed(server_error::describe(&error, &self.link.address)))?;
-            // An earlier probe was answered before, and says what these replies are worth.
+            // Apply any earlier probe first, because it determines whether these replies count.
             self.poll_prober(cx)?;
             let now = TokioInstant::now();
             self.liveness.handle_reply(now);
@@ -290,7 +296,8 @@ impl<'a> Session<'a> {
         if has_ended { Err(Ended::Closed("closed by the server".into())) } else { Ok(()) }
     }
 
-    /// When a command that was `sent` could be executed, given that a `WAIT` may have blocked the connection.
+    /// The earliest time at which the server could execute a command that was `sent`, given that
+    /// `WAIT` may have blocked the connection.
     fn unblocked(&self, sent: TokioInstant) -> TokioInstant {
         let sent = self.replicator.as_ref().map_or(sent, |replicator| sent.max(replicator.blocked_until()));
         self.monitor.as_ref().map_or(sent, |monitor| sent.max(monitor.blocked_until()))
@@ -303,7 +310,7 @@ impl<'a> Session<'a> {
                 Finding::Named(name) => self.inbox.rename(name),
                 Finding::OldConnectionsClosed => {
                     self.pipeline.late.forget();
-                    self.inbox.tell_forgotten();
+                    self.inbox.report_old_connections_closed();
                 }
                 Finding::Reconnect(reason) => return Err(Ended::to_reconnect(reason)),
             }
@@ -311,10 +318,12 @@ impl<'a> Session<'a> {
         self.monitor.as_mut().map_or(Ok(()), |monitor| Ok(monitor.poll(cx)?))
     }
 
-    /// Everything that goes by time.
+    /// Runs the periodic work: timeouts, pings, probes, confirmations, and DNS and credential
+    /// changes.
     fn on_tick(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
-        let (now, timeouts, since) =
-            (TokioInstant::now(), self.settings.timeouts(), self.pipeline.waiting_since());
+        let now = TokioInstant::now();
+        let timeouts = self.settings.timeouts();
+        let since = self.pipeline.waiting_since();
         let since = since.map(|sent| self.unblocked(sent));
         if self.linger.is_some_and(|until| until <= now) {
             return Err(Ended::ClientGone);
@@ -322,8 +331,10 @@ impl<'a> Session<'a> {
         match self.liveness.silence(since, timeouts, self.tick.deadline(), now) {
             Silence::Normal => {}
             Silence::Suspect => self.inbox.set_suspect(true),
-            Silence::TooLong(owed) => {
-                return Err(Ended::GivenUp(format!("no answer for {owed:.1?}, connection given up").into()));
+            Silence::TooLong(overdue) => {
+                return Err(Ended::GivenUp(
+                    format!("no answer for {overdue:.1?}, connection given up").into(),
+                ));
             }
         }
         if let Some(token) = self.liveness.ping(since, timeouts, now) {
@@ -349,14 +360,17 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Records the client's node lists ahead of its first lock, because a short job ends before the first probe. The
-    /// record is then read again, so that of two clients that start together at least one sees the other.
+    /// Records the client's node lists before its first lock, because a short job may end before
+    /// the first probe. Then reads the record back, so that if two clients start together, at least
+    /// one sees the other.
     fn announce_lists(&mut self) {
         let Settings { lists_in_use, node, clock, prefix, .. } = self.settings;
         self.has_announced = true;
         lists_in_use.note_lock(clock.now());
         if let Some(change) = lists_in_use.change(*node, clock.now()) {
-            lists::write(prefix, &change).into_iter().for_each(|command| self.pipeline.push_upkeep(command));
+            lists::write(prefix, &change)
+                .into_iter()
+                .for_each(|command| self.pipeline.push_housekeeping(command));
             self.pipeline.push_read_lists(change.time);
         }
     }
@@ -372,7 +386,8 @@ impl<'a> Session<'a> {
             Ended::Closed(reason) | Ended::Unconfirmed(reason) | Ended::GivenUp(reason) => reason.clone(),
             Ended::ClientGone => "client closed".into(),
         };
-        // First, so that no call is admitted to this connection while its calls are failed.
+        // Update admission first, so that no new call is assigned to this connection while its
+        // calls are being failed.
         let is_closed = matches!(ended, Ended::Closed(_) | Ended::Unconfirmed(_));
         if is_closed {
             self.inbox.reconnect(reason.clone())
@@ -383,15 +398,15 @@ impl<'a> Session<'a> {
         self.long_values.are_present |= self.link.unread.has_truncated();
         self.long_values.handle_end(negotiated.run_id.clone(), lived, self.pipeline.fetches_holder());
         if self.pipeline.abort(&reason) {
-            self.prober.old_connections.left(negotiated.run_id.clone(), negotiated.client_id);
+            self.prober.old_connections.add(negotiated.run_id.clone(), negotiated.client_id);
         }
         ended
     }
 }
 
 impl Drop for Session<'_> {
-    /// If the runtime shuts down under the session, this writes the queued releases as far as the socket takes them without
-    /// blocking. So a guard that is dropped at the end of `main` does not leave its lock to the TTL.
+    /// If the runtime shuts down during the session, writes as many queued releases as the socket
+    /// accepts without blocking. So a guard dropped at the end of `main` still releases its lock.
     fn drop(&mut self) {
         if self.id.is_none() {
             return;

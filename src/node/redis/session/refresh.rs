@@ -1,4 +1,5 @@
-//! Keeps an open connection current with its DNS name and its credentials. Both lookups may be slow, so no probe waits for them.
+//! Watches for DNS and credential changes on an open connection. Both lookups may be slow, so they
+//! run separately from the probes.
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::reconnect::{NAME_EVERY, NameWatch};
 
-/// How often the credentials provider is asked. Cloud tokens last for 15 minutes or more.
-pub(super) const CREDENTIALS_EVERY: Duration = Duration::from_secs(60);
+/// How often the credentials provider is called. Cloud tokens last for 15 minutes or more.
+pub(super) const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What has changed.
+/// A change that the session must apply.
 pub(super) enum Change {
     NameMoved,
     /// The connection has authenticated with the credentials of this address.
@@ -35,7 +36,7 @@ pub(super) fn changes<'a>(settings: &'a Settings, link: &Link) -> BoxStream<'a, 
     stream::select(moved, authenticated).chain(stream::pending()).boxed()
 }
 
-/// Resolves once the name leads elsewhere. A failed lookup says nothing.
+/// Resolves once the host name points to a different address. Failed lookups are ignored.
 async fn name_moved(peer: Peer) -> Change {
     let mut watch = NameWatch::default();
     loop {
@@ -46,15 +47,16 @@ async fn name_moved(peer: Peer) -> Change {
     }
 }
 
-/// Resolves once the server has accepted other credentials. A failed `AUTH` leaves the connection as it was.
+/// Resolves once the server has accepted new credentials. A failed `AUTH` leaves the connection as
+/// it was.
 async fn reauthenticate(
     connection: &MultiplexedConnection,
     settings: &Settings,
     current: &Address,
 ) -> Address {
     loop {
-        tokio::time::sleep(CREDENTIALS_EVERY).await;
-        let why = match tokio::time::timeout(CREDENTIALS_EVERY, settings.current_address()).await {
+        tokio::time::sleep(CREDENTIALS_INTERVAL).await;
+        let why = match tokio::time::timeout(CREDENTIALS_INTERVAL, settings.current_address()).await {
             Ok(Ok(next)) if next.credentials() == current.credentials() => continue,
             Ok(Ok(next)) => match query(connection, command!("AUTH", next.credentials())).await {
                 Ok(Ok(_)) => return next,

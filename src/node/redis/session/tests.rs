@@ -1,4 +1,4 @@
-//! What a session keeps to, with the other end of the connection in the test's hand: one invariant each.
+//! Tests of a session against a scripted server on an in-memory stream.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -17,9 +17,9 @@ use super::super::connect::dns::Peer;
 use super::super::connect::io::Io;
 use super::super::failure::Failed;
 use super::super::handshake::{Connector, Negotiated};
-use super::super::probe::schedule::are_apart;
+use super::super::probe::schedule::have_diverged;
 use super::super::tests::serve;
-use super::liveness::PING_EVERY;
+use super::liveness::BUSY_PING_INTERVAL;
 use super::*;
 use crate::clock::Clock;
 use crate::config::{ConnectionOptions, Credentials, CredentialsProvider};
@@ -39,7 +39,7 @@ use crate::registry::{CleanupChannel, ListsInUse, Mailbox, NodeTable, Wakeups};
 const REPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// One node of a client, before its first connection.
-struct Stage {
+struct Fixture {
     node: Node,
     inbox: Inbox,
     history: History,
@@ -48,13 +48,14 @@ struct Stage {
     mailbox: Arc<Mailbox>,
 }
 
-impl Stage {
+impl Fixture {
     fn new() -> Self {
         let clock = Clock::Tokio(TokioInstant::now());
         let (cleanups, _) = CleanupChannel::channel();
         let node_table = NodeTable::new(Quorum::of(1).unwrap());
         let address = Address::parse("redis://192.0.2.1").unwrap();
-        let (id, limits) = (NodeId::new(0), Limits { backlog: 16 });
+        let id = NodeId::new(0);
+        let limits = Limits { backlog: 16 };
         let name = address.name().clone();
         let (node, inbox) = node(id, name, limits, cleanups.clone(), Arc::default(), node_table.clone());
         let settings = Settings {
@@ -73,7 +74,8 @@ impl Stage {
             node_table,
             lists_in_use: ListsInUse::new(Quorum::of(1).unwrap(), Vec::new(), false),
         };
-        let (shutdown, mailbox) = (CancellationToken::new(), Mailbox::new());
+        let shutdown = CancellationToken::new();
+        let mailbox = Mailbox::new();
         Self { node, inbox, history: History::new(&settings), settings, shutdown, mailbox }
     }
 }
@@ -105,7 +107,7 @@ async fn link() -> (Link, DuplexStream) {
 /// Corked calls stay in the queue, and are written as soon as the cork is dropped.
 #[tokio::test(start_paused = true)]
 async fn corked_calls_are_written_when_the_cork_is_dropped() {
-    let Stage { node, inbox, history, settings, shutdown, mailbox } = &mut Stage::new();
+    let Fixture { node, inbox, history, settings, shutdown, mailbox } = &mut Fixture::new();
     let (link, server) = link().await;
     tokio::spawn(serve(server, |_| "+OK\r\n".to_owned()));
     let mut running = pin!(Session::new(inbox, link, history, settings).run(shutdown));
@@ -124,16 +126,16 @@ async fn corked_calls_are_written_when_the_cork_is_dropped() {
     assert!(replies_within(1).await);
 }
 
-/// Rule 4: a call that was admitted on one connection is never sent on another.
+/// Rule 4: a call is only sent on the connection for which it was admitted.
 #[tokio::test(start_paused = true)]
 async fn calls_of_another_connection_are_not_sent() {
-    let mut stage = Stage::new();
-    let earlier = stage.inbox.open(NodeName::of(b"name"), false);
-    assert_eq!(set(&stage.node, &stage.mailbox), Ok(earlier));
-    stage.inbox.close("connection reset".into());
+    let mut fixture = Fixture::new();
+    let earlier = fixture.inbox.open(NodeName::of(b"name"), false);
+    assert_eq!(set(&fixture.node, &fixture.mailbox), Ok(earlier));
+    fixture.inbox.close("connection reset".into());
 
     let (link, mut server) = link().await;
-    let Stage { inbox, history, settings, shutdown, mailbox, .. } = &mut stage;
+    let Fixture { inbox, history, settings, shutdown, mailbox, .. } = &mut fixture;
     let session = Session::new(inbox, link, history, settings);
     let answers = tokio::select! {
         _ = session.run(shutdown) => panic!("the connection was given up"),
@@ -146,18 +148,20 @@ async fn calls_of_another_connection_are_not_sent() {
     assert_eq!(sent.escape_ascii().to_string(), "");
 }
 
-/// A node that owes an answer gets no new work after three reply timeouts, is used again once it speaks, and loses its
-/// connection otherwise.
+/// An unresponsive node becomes suspect after three reply timeouts. It recovers if it replies, and
+/// is disconnected otherwise.
 #[tokio::test(start_paused = true)]
 async fn unresponsive_nodes_become_suspect() {
-    for speaks in [false, true] {
-        let mut stage = Stage::new();
+    for replies_late in [false, true] {
+        let mut fixture = Fixture::new();
         let (link, mut server) = link().await;
-        let (suspect, replace) =
-            (stage.settings.timeouts.suspect_after(), stage.settings.timeouts.close_after());
-        let (node, mailbox) = (stage.node.clone(), stage.mailbox.clone());
-        let (started, mut state) = (TokioInstant::now(), stage.node.state());
-        let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
+        let suspect = fixture.settings.timeouts.suspect_after();
+        let replace = fixture.settings.timeouts.close_after();
+        let node = fixture.node.clone();
+        let mailbox = fixture.mailbox.clone();
+        let started = TokioInstant::now();
+        let mut state = fixture.node.state();
+        let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
         let session = Session::new(inbox, link, history, settings);
         let mut running = pin!(session.run(shutdown));
         set(&node, &mailbox).unwrap();
@@ -171,7 +175,7 @@ async fn unresponsive_nodes_become_suspect() {
         assert!((suspect..suspect * 3 / 2).contains(&silent), "{silent:?}");
         assert_eq!(set(&node, &mailbox), Err(NotSent::Suspect));
 
-        if speaks {
+        if replies_late {
             server.write_all(b"+OK\r\n").await.unwrap();
             tokio::select! {
                 biased;
@@ -187,24 +191,27 @@ async fn unresponsive_nodes_become_suspect() {
     }
 }
 
-/// How long an idle or busy client takes until its first probe. Busy is one that sets a key at these intervals, on a server that
-/// has left out one reply: it answers each command with the reply to the one before.
+/// The time until the client's first `PING`. With `busy`, the client sets a key at that interval.
+/// The server drops its first reply, so all later ones are off by one.
 async fn first_probe(reply_timeout: Duration, busy: Option<Duration>) -> Duration {
-    let mut stage = Stage::new();
-    stage.settings.timeouts = Timeouts::fixed(reply_timeout);
+    let mut fixture = Fixture::new();
+    fixture.settings.timeouts = Timeouts::fixed(reply_timeout);
     let (link, server) = link().await;
     let (probe, probed) = tokio::sync::oneshot::channel();
-    let (mut probe, mut left_out) = (Some(probe), false);
+    let mut probe = Some(probe);
+    let mut left_out = false;
     tokio::spawn(serve(server, move |command| {
         if command.starts_with("PING") {
             probe.take().map(|probe| probe.send(()));
         }
         if std::mem::replace(&mut left_out, true) { "+OK\r\n".into() } else { String::new() }
     }));
-    // From here on the clock shows whole milliseconds, as its timers do.
+    // Align the clock to a whole millisecond, the resolution of tokio's timers.
     tokio::time::sleep(Duration::from_millis(1)).await;
-    let (node, mailbox, started) = (stage.node.clone(), stage.mailbox.clone(), TokioInstant::now());
-    let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
+    let node = fixture.node.clone();
+    let mailbox = fixture.mailbox.clone();
+    let started = TokioInstant::now();
+    let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
     let session = Session::new(inbox, link, history, settings);
     let sets = async {
         while let Some(interval) = busy {
@@ -222,23 +229,22 @@ async fn first_probe(reply_timeout: Duration, busy: Option<Duration>) -> Duratio
     started.elapsed()
 }
 
-/// A client finds a connection that is gone, or out of step, by a ping every five seconds.
-/// It sends one at once if its calls take too long although answers come.
+/// A ping every five seconds detects a dead or out-of-sync connection. One is sent earlier if calls
+/// are overdue while replies keep arriving.
 #[tokio::test(start_paused = true)]
 async fn connections_are_probed() {
     let ms = Duration::from_millis;
     assert_eq!(first_probe(ms(400), None).await, PROBE_INTERVAL);
-    assert_eq!(first_probe(ms(400), Some(ms(60))).await, PING_EVERY);
+    assert_eq!(first_probe(ms(400), Some(ms(60))).await, BUSY_PING_INTERVAL);
     assert_eq!(first_probe(ms(100), Some(ms(200))).await, Timeouts::fixed(ms(100)).suspect_after());
 }
 
-/// Once there is a session, too many unread answers wait until it has read them.
 #[tokio::test(start_paused = true)]
 async fn a_session_applies_backpressure_to_unread_replies() {
-    let mut stage = Stage::new();
+    let mut fixture = Fixture::new();
     let (link, _server) = link().await;
     let mut bound = ReplyLimiter::new(link.unread.clone());
-    let Stage { inbox, history, settings, .. } = &mut stage;
+    let Fixture { inbox, history, settings, .. } = &mut fixture;
     let _session = Session::new(inbox, link, history, settings);
     let mut cx = Context::from_waker(std::task::Waker::noop());
     while let Poll::Ready(room) = bound.poll_room(&mut cx) {
@@ -247,7 +253,7 @@ async fn a_session_applies_backpressure_to_unread_replies() {
     }
 }
 
-/// A server without scripts, on which every key is the test's owner's.
+/// The capabilities of a server that forbids scripts but has `SET IFEQ`.
 fn without_scripts() -> Capabilities {
     Capabilities { no_scripts: Some("EVAL"), set_ifeq: true, set_get: true, ..Capabilities::default() }
 }
@@ -258,7 +264,8 @@ fn answer_without_scripts(command: &str) -> String {
 }
 
 fn extend(node: &Node, mailbox: &Arc<Mailbox>, seconds: u64) {
-    let (owner, ttl) = (Owner::from_bytes([7; 16]), Ttl::unchecked(Duration::from_secs(seconds)));
+    let owner = Owner::from_bytes([7; 16]);
+    let ttl = Ttl::unchecked(Duration::from_secs(seconds));
     let operation = Operation::Extend { key: Key::new(*b"k"), owner, ttl, carry: None };
     node.send(Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
 }
@@ -267,9 +274,10 @@ fn extend(node: &Node, mailbox: &Arc<Mailbox>, seconds: u64) {
 /// one is not confirmed.
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_extension_blocks_confirming_a_longer_one() {
-    let mut stage = Stage::new();
-    let (node, mailbox) = (stage.node.clone(), stage.mailbox.clone());
-    let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
+    let mut fixture = Fixture::new();
+    let node = fixture.node.clone();
+    let mailbox = fixture.mailbox.clone();
+    let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
     let (first, mut server) = link().await;
     let first =
         Link { negotiated: Negotiated { capabilities: without_scripts(), ..Negotiated::default() }, ..first };
@@ -302,15 +310,14 @@ async fn an_unanswered_extension_blocks_confirming_a_longer_one() {
     assert!(matches!(replies[0], Reply::Unknown(_)) && replies[1] == Reply::Granted, "{replies:?}");
 }
 
-/// Rule 10: a node that says its own password, when it is asked about itself, has it shown nowhere. A marker that it refuses is
-/// tried again once a second.
+/// Rule 10: a password echoed in `INFO` is masked. A refused marker write is retried once a second.
 #[tokio::test(start_paused = true)]
 async fn probes_mask_the_password_and_retry_a_refused_marker() {
-    let mut stage = Stage::new();
-    stage.settings.address = Address::parse("redis://:S3ntinel@192.0.2.1").unwrap();
-    stage.settings.in_queue = true;
+    let mut fixture = Fixture::new();
+    fixture.settings.address = Address::parse("redis://:S3ntinel@192.0.2.1").unwrap();
+    fixture.settings.in_queue = true;
     let (link, server) = link().await;
-    let link = Link { address: stage.settings.address.clone(), ..link };
+    let link = Link { address: fixture.settings.address.clone(), ..link };
     let marks = Arc::new(AtomicU64::new(0));
     let counted = marks.clone();
     tokio::spawn(serve(server, move |command| {
@@ -327,7 +334,7 @@ async fn probes_mask_the_password_and_retry_a_refused_marker() {
         };
         format!("{answer}\r\n")
     }));
-    let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
+    let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
     let session = Session::new(inbox, link, history, settings);
     tokio::select! {
         _ = session.run(shutdown) => panic!("the connection was given up"),
@@ -339,12 +346,11 @@ async fn probes_mask_the_password_and_retry_a_refused_marker() {
     assert_eq!(marks.load(Ordering::Relaxed), 4);
 }
 
-/// A password hides nothing from the client itself. Numbers that have its digits are read as they are, and so are owners
-/// and the codes of errors.
+/// Masking a password such as `0` must not alter ping numbers or owners that contain it.
 #[tokio::test(start_paused = true)]
 async fn a_numeric_password_does_not_corrupt_replies() {
-    let mut stage = Stage::new();
-    stage.settings.address = Address::parse("redis://:0@192.0.2.1").unwrap();
+    let mut fixture = Fixture::new();
+    fixture.settings.address = Address::parse("redis://:0@192.0.2.1").unwrap();
     let (link, server) = link().await;
     tokio::spawn(serve(server, |command| match command.split(' ').collect::<Vec<_>>()[..] {
         ["PING", token] => format!("${}\r\n{token}\r\n", token.len()),
@@ -358,32 +364,32 @@ async fn a_numeric_password_does_not_corrupt_replies() {
         },
         ..link
     };
-    let link = Link { address: stage.settings.address.clone(), ..link };
-    set_after(&mut stage, link, Duration::from_secs(12)).await;
+    let link = Link { address: fixture.settings.address.clone(), ..link };
+    set_after(&mut fixture, link, Duration::from_secs(12)).await;
 
-    assert_eq!(stage.mailbox.take()[0].reply, Reply::Granted);
+    assert_eq!(fixture.mailbox.take()[0].reply, Reply::Granted);
 }
 
-/// A name that cannot be resolved is asked for less and less often.
 #[tokio::test]
 async fn an_unresolvable_host_is_retried_with_backoff() {
-    let Stage { mut history, mut settings, .. } = Stage::new();
-    // A part of a name has 63 characters at most, so no server is asked.
+    let Fixture { mut history, mut settings, .. } = Fixture::new();
+    // A DNS label has at most 63 characters, so the lookup fails without a query.
     settings.address = Address::parse(&format!("redis://{}.invalid", "a".repeat(64))).unwrap();
     let connected = Connector::default().connect(&settings, &mut history.health).await;
-    let Err(Failed { reason: trouble, failure, .. }) = connected else { panic!("connected") };
-    assert_eq!(failure, Failure::Refused, "{trouble}");
+    let Err(Failed { reason: error, failure, .. }) = connected else { panic!("connected") };
+    assert_eq!(failure, Failure::Refused, "{error}");
 }
 
-/// A connection ends once its server's name leads elsewhere, although the old server runs on.
+/// The connection ends once its host name resolves elsewhere, even though the old server still
+/// runs.
 #[tokio::test(start_paused = true)]
 async fn a_connection_closes_when_its_dns_name_moves() {
     for (address, moves) in [([192, 0, 2, 1], true), ([127, 0, 0, 1], false)] {
-        let mut stage = Stage::new();
+        let mut fixture = Fixture::new();
         let (link, server) = link().await;
         tokio::spawn(serve(server, |_| "+PONG\r\n".into()));
         let peer = Some(Peer { host: "localhost".into(), port: 6379, addresses: vec![address.into()] });
-        let Stage { inbox, history, settings, shutdown, .. } = &mut stage;
+        let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
         let mut running = pin!(
             Session::new(
                 inbox,
@@ -393,7 +399,7 @@ async fn a_connection_closes_when_its_dns_name_moves() {
             )
             .run(shutdown)
         );
-        // The clock of this test does not wait for the resolver, so both get some real time.
+        // The paused test clock does not wait for the resolver's thread, so give it some real time.
         let mut ended = None;
         for _ in 0..40 {
             ended = tokio::time::timeout(NAME_EVERY / 4, &mut running).await.ok();
@@ -403,21 +409,21 @@ async fn a_connection_closes_when_its_dns_name_moves() {
             std::thread::sleep(Duration::from_millis(5));
         }
         let told = ended.map(|ended| match ended {
-            Ended::Closed(trouble) => trouble.contains("another address"),
+            Ended::Closed(error) => error.contains("another address"),
             _ => false,
         });
         assert_eq!(told, moves.then_some(true), "{address:?}");
     }
 }
 
-/// Serves this connection for a time, which must not end it, and then for as long as a set takes.
-async fn set_after(stage: &mut Stage, link: Link, idle: Duration) {
-    let Stage { node, inbox, history, settings, shutdown, mailbox } = stage;
+/// Runs a session that is idle for `idle` and then sets a key. Panics if the session ends.
+async fn set_after(fixture: &mut Fixture, link: Link, idle: Duration) {
+    let Fixture { node, inbox, history, settings, shutdown, mailbox } = fixture;
     let mut running = pin!(Session::new(inbox, link, history, settings).run(shutdown));
     for pause in [idle, Duration::from_millis(50)] {
         tokio::select! {
             ended = &mut running => match ended {
-                Ended::Closed(trouble) => panic!("{trouble}"),
+                Ended::Closed(error) => panic!("{error}"),
                 _ => panic!("ended"),
             },
             () = tokio::time::sleep(pause) => drop(set(node, mailbox)),
@@ -425,7 +431,6 @@ async fn set_after(stage: &mut Stage, link: Link, idle: Duration) {
     }
 }
 
-/// A wall clock that was set is a reason to probe the node, as is one that went on while the client's own stood still.
 #[test]
 fn a_wall_clock_jump_triggers_a_probe() {
     let at = |millis: u64, wall: u64| (Instant::default().after(Duration::from_millis(millis)), wall * 1_000);
@@ -435,14 +440,14 @@ fn a_wall_clock_jump_triggers_a_probe() {
         (at(0, 5_000), at(250, 6_251), true),
         (at(0, 5_000), at(250, 4_999), true),
     ] {
-        assert_eq!(are_apart(before, now), expected, "{before:?} {now:?}");
+        assert_eq!(have_diverged(before, now), expected, "{before:?} {now:?}");
     }
 }
 
-/// A reply of the wrong shape ends the connection, and the grant behind it is credited to nobody.
+/// A malformed reply closes the connection, and the grant that follows it is not counted.
 #[tokio::test(start_paused = true)]
 async fn a_malformed_reply_makes_all_outcomes_unknown() {
-    let Stage { node, inbox, history, settings, shutdown, mailbox } = &mut Stage::new();
+    let Fixture { node, inbox, history, settings, shutdown, mailbox } = &mut Fixture::new();
     let (link, server) = link().await;
     let mut replies = ["*1\r\n+message\r\n", "+OK\r\n"].into_iter();
     tokio::spawn(serve(server, move |_| replies.next().unwrap_or_default().into()));
@@ -456,24 +461,25 @@ async fn a_malformed_reply_makes_all_outcomes_unknown() {
     assert_eq!(unknown, [true; 2]);
 }
 
-/// The commands of a session that is idle for this time and then sets a key.
-async fn commands_after(mut stage: Stage, idle: Duration) -> Vec<String> {
-    let ((link, server), (sender, commands)) = (link().await, std::sync::mpsc::channel());
+/// The commands that a session sends if it is idle for `idle` and then sets a key.
+async fn commands_after(mut fixture: Fixture, idle: Duration) -> Vec<String> {
+    let (link, server) = link().await;
+    let (sender, commands) = std::sync::mpsc::channel();
     tokio::spawn(serve(server, move |command| {
         sender.send(command.to_owned()).unwrap();
         if command.starts_with("PING") { "+PONG\r\n" } else { "+OK\r\n" }.into()
     }));
-    set_after(&mut stage, link, idle).await;
+    set_after(&mut fixture, link, idle).await;
     commands.try_iter().collect()
 }
 
 /// With a long probe interval an idle client sends nothing, and a probe goes ahead of its next request.
 #[tokio::test(start_paused = true)]
 async fn an_idle_client_is_silent_for_its_probe_interval() {
-    let mut stage = Stage::new();
-    stage.settings.connection.probe_interval = Duration::from_secs(300);
+    let mut fixture = Fixture::new();
+    fixture.settings.connection.probe_interval = Duration::from_secs(300);
 
-    let commands = commands_after(stage, Duration::from_secs(290)).await;
+    let commands = commands_after(fixture, Duration::from_secs(290)).await;
 
     assert_eq!(commands[..3], ["INFO replication", "TIME", "INFO server"]);
     assert!(commands[3].starts_with("SET k"), "{commands:?}");
@@ -482,13 +488,14 @@ async fn an_idle_client_is_silent_for_its_probe_interval() {
 /// An open connection authenticates again when the provider's credentials change, and only then.
 #[tokio::test(start_paused = true)]
 async fn changed_credentials_are_sent() {
-    let (mut stage, calls) = (Stage::new(), AtomicU64::new(0));
-    stage.settings.connection.credentials = Some(CredentialsProvider(Arc::new(move |_| {
+    let mut fixture = Fixture::new();
+    let calls = AtomicU64::new(0);
+    fixture.settings.connection.credentials = Some(CredentialsProvider(Arc::new(move |_| {
         let token = format!("token-{}", calls.fetch_add(1, Ordering::Relaxed) / 2);
         Box::pin(async { Ok(Credentials::new("app", token)) })
     })));
 
-    let mut commands = commands_after(stage, refresh::CREDENTIALS_EVERY * 9 / 2).await;
+    let mut commands = commands_after(fixture, refresh::CREDENTIALS_INTERVAL * 9 / 2).await;
 
     commands.retain(|command| command.starts_with("AUTH"));
     assert_eq!(commands, ["AUTH app token-0", "AUTH app token-1"]);

@@ -1,32 +1,37 @@
--- A part of slot_queue.lua and slot_hand_over.lua.
--- A semaphore's queue offers a free slot to its first waiter, which then acquires the slot like any lock. The offer is the field
--- '@' .. the slot's number in the queue's hash: the waiter's entry, and the offer's start and end in ms since 1970.
--- If the waiter's claim fails, the slot is probably held on the other nodes. Its offer then becomes a *pause*, which is an offer
--- to no client. It lasts some round trips, or until the holder's release arrives.
+-- Slot offers, shared by slot_queue.lua and slot_hand_over.lua. A semaphore's queue offers a free
+-- slot to its first waiter, which then acquires the slot like any lock.
+-- An offer is stored in the queue's hash under '@' .. slot number. Its value is the waiter's entry,
+-- then the offer's start and end in Unix ms.
+-- If the waiter's claim fails, the slot is probably held on the other nodes. The offer is then
+-- reassigned to NOBODY, which blocks the slot for a few round trips or until the holder releases
+-- it.
 local NOBODY = string.rep('0', 32)
 
--- Returns the entry that has an offer of this slot, and the offer's end. A client that let an offer lapse is unresponsive.
-local function offered(lives, number, now)
-    local offer = redis.call('HGET', lives, '@' .. number)
+-- Returns the entry to which this slot is offered, and the offer's end. An expired offer is
+-- removed, and its client is marked as unresponsive.
+local function offered(polls, number, now)
+    local offer = redis.call('HGET', polls, '@' .. number)
     if not offer then return end
     local ends = tonumber(string.sub(offer, 78))
     if ends >= now then return string.sub(offer, 1, 64), ends end
-    redis.call('HDEL', lives, '@' .. number)
+    redis.call('HDEL', polls, '@' .. number)
     local client = string.sub(offer, 33, 64)
-    suspend(lives, client, redis.call('HGET', lives, client), 0)
+    suspend(polls, client, redis.call('HGET', polls, client), 0)
 end
 
--- Ends the offer of this slot if it was made to `owner`. Returns its start if so.
-local function withdraw(lives, number, owner)
-    local offer = redis.call('HGET', lives, '@' .. number)
+-- Removes the slot's offer if it was made to `owner`, and returns the offer's start time.
+local function withdraw(polls, number, owner)
+    local offer = redis.call('HGET', polls, '@' .. number)
     if not offer or string.sub(offer, 1, 32) ~= owner then return end
-    redis.call('HDEL', lives, '@' .. number)
+    redis.call('HDEL', polls, '@' .. number)
     return tonumber(string.sub(offer, 65, 77))
 end
 
--- Offers a slot until `ends` to the first live waiter that has such a slot: its owner's third byte is its highest one. The entry
--- `asking` needs no wake-up. Returns the chosen entry, if any, and how many of `budget` dead entries may still be dropped.
-local function offer(queue, lives, slot, number, now, ends, channels, budget, asking)
+-- Offers a slot, until `ends`, to the first live waiter that can use it. An owner's third byte is
+-- its highest slot number. The entry `asking` needs no wake-up.
+-- Returns the chosen entry, if any, and what is left of `budget`, the number of dead entries that
+-- may be dropped.
+local function offer(queue, polls, slot, number, now, ends, channels, budget, asking)
     local index = 0
     while budget > 0 and index < 16 do
         local member = redis.call('ZRANGE', queue, index, index)[1]
@@ -34,21 +39,21 @@ local function offer(queue, lives, slot, number, now, ends, channels, budget, as
         if tonumber(string.sub(member, 5, 6), 16) < number then
             index = index + 1
         else
-            local client, heard = string.sub(member, 33), 0
-            local poll = redis.call('HGET', lives, client)
+            local client, receivers = string.sub(member, 33), 0
+            local poll = redis.call('HGET', polls, client)
             if poll and now - tonumber(string.sub(poll, 2, 14)) <= 3000 then
-                local polls = member == asking or string.sub(poll, 1, 1) == 'p'
-                heard = polls and 1 or redis.pcall('PUBLISH', channels .. client, string.sub(member, 1, 32) .. slot)
+                local skips_wake_up = member == asking or string.sub(poll, 1, 1) == 'p'
+                receivers = skips_wake_up and 1 or redis.pcall('PUBLISH', channels .. client, string.sub(member, 1, 32) .. slot)
             end
-            -- This user may not wake clients. The waiter finds the slot by its next poll.
-            if type(heard) == 'table' then break end
+            -- This user may not publish. The waiter will find the slot at its next poll.
+            if type(receivers) == 'table' then break end
             redis.call('ZREM', queue, member)
-            if heard > 0 then
-                redis.call('HSET', lives, '@' .. number, string.format('%s%.0f%.0f', member, now, ends))
-                leave(lives, client, poll, 1)
+            if receivers > 0 then
+                redis.call('HSET', polls, '@' .. number, string.format('%s%.0f%.0f', member, now, ends))
+                leave(polls, client, poll, 1)
                 return member, budget
             end
-            suspend(lives, client, poll, 1)
+            suspend(polls, client, poll, 1)
             budget = budget - 1
         end
     end

@@ -1,11 +1,12 @@
--- The commands of a reader. Readers share a lock's key under a constant value, and a sorted set maps each of them to its
--- deadline in ms on this node's clock. The key stays until every reader has left or expired.
+-- All read lock operations. Readers hold the lock's key with a constant value, and a sorted set
+-- maps each reader to its deadline in ms on this node's clock. The key stays until every reader has
+-- left or expired.
 -- KEYS: key, readers, and optionally the gate (claim) or the queue's hash (release).
--- ARGV: 'claim', 'extend', 'release' or 'count'; owner; TTL in ms; the most readers.
--- Replies as claim.lua, extend.lua and release.lua do, or with the number of readers.
+-- ARGV: 'claim', 'extend', 'release' or 'count'; owner; TTL in ms; maximum number of readers.
+-- Returns the same as claim.lua, extend.lua or release.lua, or the number of readers.
 local key, readers, action, owner, ttl = KEYS[1], KEYS[2], ARGV[1], ARGV[2], ARGV[3]
 local call, SHARED = redis.call, 'redquorum:readers'
-local held, failed = found(key)
+local held, failed = read_holder(key)
 if failed then return failed end
 
 local function refuse(name, value)
@@ -29,12 +30,13 @@ local is_member = held and tonumber(call('ZSCORE', readers, owner) or -1) >= now
 if action == 'extend' and not is_member then return 0 end
 
 if action == 'release' then
-    -- Without the set, nothing shows that the other readers have left.
+    -- If the set is missing, other readers may still hold the lock, so keep the key.
     if not is_member and call('ZCARD', readers) == 0 then return 0 end
     call('ZREM', readers, owner)
     local latest = tonumber(call('ZREVRANGE', readers, '0', '0', 'WITHSCORES')[2] or -1)
     if latest >= now then
-        -- The key may have been lengthened for a reader that has left. It ends with the last one that remains.
+        -- The departing reader may have had the latest deadline. Shorten the key's TTL to the
+        -- latest remaining one.
         if is_member then redis.pcall('PEXPIRE', key, string.format('%.0f', math.max(latest - now - 1, 1))) end
         return is_member and 1 or 0
     end
@@ -44,29 +46,30 @@ if action == 'release' then
 end
 
 if is_member then
-    -- A full server refuses ZADD unless the script has written before. This write changes nothing.
+    -- At maxmemory, ZADD is refused unless the script has already written, so do a no-op write.
     redis.pcall('ZREM', readers, '')
 else
-    -- The first bit of the gate's owner marks a writer.
-    local gate = KEYS[3] and found(KEYS[3])
+    -- The top bit of the gate's owner is set if it is a writer.
+    local gate = KEYS[3] and read_holder(KEYS[3])
     if type(gate) == 'string' and string.find(gate, '^[89A-F]') then return refuse(KEYS[3], gate) end
     if held then
-        local count, gone = call('ZCARD', readers), expired('8')
-        -- Without the set, this reader would take itself for the last one and delete the key of the others.
-        if count == 0 or count - #gone >= tonumber(ARGV[4]) then return refuse(key, held) end
-        for _, member in ipairs(gone) do call('ZREM', readers, member) end
+        local count, stale = call('ZCARD', readers), expired('8')
+        -- Refuse if the set is full or missing. Without the set, this reader would later delete the
+        -- key while others still hold it.
+        if count == 0 or count - #stale >= tonumber(ARGV[4]) then return refuse(key, held) end
+        for _, member in ipairs(stale) do call('ZREM', readers, member) end
     else
         call('DEL', readers)
     end
 end
 
--- The member comes first, so that a failure leaves no key that a release would not delete.
+-- Add the member before the key, so that a failure cannot leave a key that no release would delete.
 local deadline = string.format('%.0f', now + tonumber(ttl) + 1)
 call('ZADD', readers, 'GT', deadline, owner)
-local done = lengthen(readers, ttl)
-if done == 1 then done = held and lengthen(key, ttl) or 0 end
+local done = extend_ttl(readers, ttl)
+if done == 1 then done = held and extend_ttl(key, ttl) or 0 end
 if done ~= 0 or action == 'extend' then return done end
--- There is no key, or one of the two expired during this script.
+-- The key is absent, or the key or the set expired during this script.
 if held then return refuse(key, held) end
 call('SET', key, SHARED, 'PX', ttl)
 return 1

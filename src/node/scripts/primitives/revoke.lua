@@ -1,8 +1,8 @@
--- Replace a value with its tombstone, and keep the key's expiry.
+-- Replaces a key's value with its tombstone, and keeps the TTL.
 -- KEYS: key. ARGV: value.
--- Replies { remaining ms } if the key has the tombstone, 0 if it is absent, or { found value, -1 }.
+-- Returns { remaining ms } if the key now has the tombstone, 0 if it is absent, or { holder, -1 }.
 local key, tombstone = KEYS[1], 'revoked:' .. ARGV[1]
-local held, failed = found(key)
+local held, failed = read_holder(key)
 if failed then return failed end
 local left = redis.call('PTTL', key)
 if not held or left == -2 then return 0 end

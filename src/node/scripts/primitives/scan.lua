@@ -1,9 +1,9 @@
--- One step of SCAN that keeps only locks. Filtering here spares the client a request for every other key.
--- ARGV: cursor, pattern, count, the client's prefix, the last byte of a record to read.
--- Replies { next cursor, then for each lock: key, value, remaining ms, waiters, holder record }, or 0 if that would exceed
--- the client's limit for one reply.
+-- Runs one step of SCAN, and returns only the locks. Filtering here saves a request per key.
+-- ARGV: cursor, pattern, count, the client's prefix, index of the last record byte to read.
+-- Returns { next cursor, then per lock: key, value, remaining ms, waiters, holder record }, or 0 if
+-- that would exceed the client's reply size limit.
 local page = redis.call('SCAN', ARGV[1], 'MATCH', ARGV[2], 'COUNT', ARGV[3], 'TYPE', 'string')
-local call, find, reply, weight = redis.pcall, string.find, { page[1] }, 0
+local call, find, reply, size = redis.pcall, string.find, { page[1] }, 0
 
 local function optional(default, value)
     return type(value) == type(default) and value or default
@@ -19,8 +19,8 @@ for _, key in ipairs(page[2]) do
         local base = ARGV[4] .. '{' .. key .. '}'
         if find(key, '^[^{]*{[^}]+}') then base = find(key, '}:*$') and key .. ':' or key end
         local record = optional('', call('GETRANGE', base .. ':redquorum:holder', '0', ARGV[5]))
-        weight = weight + #key + #record + 600
-        if weight > 200000 then return 0 end
+        size = size + #key + #record + 600
+        if size > 200000 then return 0 end
         local n = #reply
         reply[n + 1], reply[n + 2], reply[n + 3] = key, value, optional(-1, call('PTTL', key))
         reply[n + 4], reply[n + 5] = optional(0, call('ZCARD', base .. ':redquorum:line')), record

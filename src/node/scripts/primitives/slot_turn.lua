@@ -2,14 +2,15 @@
 local budget = tonumber(ARGV[9])
 for _, number in ipairs(free) do
     local waiter
-    waiter, budget = offer(queue, lives, KEYS[3 + number], number, now, now + ARGV[6], ARGV[8], budget, member)
+    waiter, budget = offer(queue, polls, KEYS[3 + number], number, now, now + ARGV[6], ARGV[8], budget, member)
     if waiter == member then return { number } end
     if waiter and not soonest then holder, soonest = string.sub(waiter, 1, 32), tonumber(ARGV[6]) end
 end
 local before = redis.call('ZRANK', queue, member)
 score = string.format('%.0f', tonumber(score))
 if budget == 0 then return { before, score, entered, now, '', 1 } end
--- Only the first waiter needs the slots' TTLs. With many slots, one that is found free a second late matters little.
+-- Only the first waiter needs the slots' TTLs, and 32 are enough: an expiry that is missed is found
+-- by a later poll.
 local examined = 0
 for number = 0, permits - 1 do
     local held = values[number + 1]
