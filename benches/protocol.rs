@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use divan::{AllocProfiler, Bencher};
 use redquorum::protocol::answer::Answer;
-use redquorum::protocol::lease::{Asking, Event, Lease, Options, Released, Terms};
+use redquorum::protocol::lease::{Asking, Event, Lease, Options, Params, Released};
 use redquorum::protocol::message::{ConnectionId, Key, Owner, Reply};
 use redquorum::protocol::quorum::Quorum;
 use redquorum::protocol::restart::Eligibility;
@@ -23,12 +23,12 @@ fn main() {
 /// Every node grants, and every node confirms.
 #[divan::bench(args = [1, 3, 5, 7])]
 fn acquire_and_release(bencher: Bencher<'_, '_>, nodes: usize) {
-    let terms = terms(nodes);
+    let params = params(nodes);
     let key = Key::new(b"key".as_slice());
     bencher.bench_local(|| {
         let (started, answered) = (Instant::from_nanos(1), Instant::from_nanos(100_000));
         let owner = Owner::from_bytes(divan::black_box([7; 16]));
-        let mut lease = Lease::acquire(terms, key.clone(), owner, Asking::Set, Options::default(), started);
+        let mut lease = Lease::acquire(params, key.clone(), owner, Asking::Set, Options::default(), started);
         play(&mut lease, answered);
         assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
         lease.release(answered);
@@ -54,8 +54,8 @@ fn play(lease: &mut Lease, now: Instant) {
     }
 }
 
-fn terms(nodes: usize) -> Terms {
-    Terms {
+fn params(nodes: usize) -> Params {
+    Params {
         quorum: Quorum::of(nodes).expect("a number of nodes in range"),
         ttl: Ttl::unchecked(Duration::from_secs(10)),
         drift: Drift::default(),

@@ -250,7 +250,7 @@ mod on {
                             Some((told, true)) if now >= told => "max_hold_reached",
                             _ => return,
                         },
-                        End::NotAcquired | End::HandedOn => return,
+                        End::NotAcquired | End::Transferred => return,
                     };
                     counter!("redquorum_locks_lost_total", labels(self.kind, Some(("reason", lost))))
                         .increment(1);

@@ -148,8 +148,8 @@ impl OnceRequest {
     }
 
     /// Limits how long the lock is renewed. See [`LockRequest::max_hold`].
-    pub fn max_hold(mut self, longest: Duration) -> Self {
-        self.inner = self.inner.max_hold(longest);
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.inner = self.inner.max_hold(max_hold);
         self
     }
 

@@ -77,8 +77,8 @@ impl<G: Guard> LockRequest<G> {
 
     /// Renews the lock in the background for at most this long. See
     /// [`redquorum::LockRequest::max_hold`](crate::LockRequest::max_hold).
-    pub fn max_hold(mut self, longest: Duration) -> Self {
-        self.inner = self.inner.max_hold(longest);
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.inner = self.inner.max_hold(max_hold);
         self
     }
 
@@ -212,8 +212,8 @@ impl ResumeRequest {
     }
 
     /// Renews the lock in the background for at most this long, counted from the resumption.
-    pub fn max_hold(mut self, longest: Duration) -> Self {
-        self.inner = self.inner.max_hold(longest);
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.inner = self.inner.max_hold(max_hold);
         self
     }
 

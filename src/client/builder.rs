@@ -16,8 +16,8 @@ use crate::client::lists::Lists;
 use crate::clock::Clock;
 use crate::config::{Config, Delay, InvalidRequest};
 use crate::node::Address;
-use crate::protocol::acquire::Wait;
 use crate::protocol::validity::Drift;
+use crate::protocol::wait_strategy::Wait;
 
 /// Builds a [`Redlock`]. Only the nodes must be given; every other setting has a default.
 ///
@@ -296,8 +296,8 @@ impl RedlockBuilder {
     /// It frees the lock of work that hangs, but also ends healthy work that runs longer. It does not turn renewal on:
     /// it applies to locks with [`keep_alive`](Self::keep_alive), and to those of [`Redlock::run`] and
     /// [`Redlock::with_lock`].
-    pub fn max_hold(mut self, longest: Duration) -> Self {
-        self.config.keeping.longest = Some(longest);
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.config.keeping.max_hold = Some(max_hold);
         self
     }
 
@@ -482,7 +482,7 @@ mod tests {
             "| `max_hold` | none: until it is released |".to_owned(),
             format!("again after a {}th of the TTL", renewal::RETRY_DIVISOR),
         ];
-        assert_eq!(Config::default().keeping, KeepAlive { alive: false, longest: None });
+        assert_eq!(Config::default().keeping, KeepAlive { alive: false, max_hold: None });
         assert_eq!(
             (renewal::INTERVAL_DIVISOR, renewal::JITTER_DIVISOR),
             (3, 3),

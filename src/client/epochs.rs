@@ -295,7 +295,7 @@ impl Epochs {
     async fn see_off(epochs: Weak<Self>, epoch: Arc<Epoch>) {
         epoch.end(Instant::FAR_FUTURE).await;
         // Locks that were turned into parts may be valid until then, and must block an incompatible change.
-        epoch.shared.clock.sleep_until(epoch.shared.handed_on_until()).await;
+        epoch.shared.clock.sleep_until(epoch.shared.transferred_until()).await;
         if let Some(epochs) = epochs.upgrade() {
             epochs.in_use_mut().earlier.retain(|earlier| !Arc::ptr_eq(earlier, &epoch));
         }

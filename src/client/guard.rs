@@ -255,7 +255,7 @@ impl LockGuard {
             }
         }
         let key = self.key.clone();
-        match self.watched().term().extension_result(event, self.shared.clock.now()) {
+        match self.watched().view().extension_result(event, self.shared.clock.now()) {
             Ok(()) => Ok(()),
             Err(NotExtended::Unconfirmed) => {
                 let now = self.shared.clock.now();

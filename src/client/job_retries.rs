@@ -5,10 +5,10 @@ use rand::random;
 use crate::client::Redlock;
 use crate::client::error::AcquireError;
 use crate::client::target::{Acquired, Target};
-use crate::protocol::acquire::Wait;
 use crate::protocol::backoff::Backoff;
 use crate::protocol::primitives::holder::Occupancy;
 use crate::protocol::primitives::job_retries::{Cause, JobRetries};
+use crate::protocol::wait_strategy::Wait;
 use crate::runtime::inspect::inspect;
 
 /// Acquires `target`, and then retries until another client has the lock or `outages` is over.

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::config::{Config, InvalidRequest, KeepAlive};
-use crate::protocol::acquire::Wait;
-use crate::protocol::lease::Terms;
+use crate::protocol::lease::Params;
 use crate::protocol::quorum::Quorum;
+use crate::protocol::wait_strategy::Wait;
 
 /// The options of one request. `None` means the client's setting.
 #[derive(Clone, Copy, Debug)]
@@ -39,12 +39,12 @@ impl Options {
 
     /// Turns renewal on, ignoring the client's `max_hold`.
     pub(super) fn keep_forever(&mut self) {
-        self.keeping = KeepAlive { alive: true, longest: None };
+        self.keeping = KeepAlive { alive: true, max_hold: None };
     }
 
     /// Turns renewal on, with this `max_hold`.
-    pub(super) fn keep_at_most(&mut self, longest: Duration) {
-        self.keeping = KeepAlive { alive: true, longest: Some(longest) };
+    pub(super) fn keep_at_most(&mut self, max_hold: Duration) {
+        self.keeping = KeepAlive { alive: true, max_hold: Some(max_hold) };
     }
 
     /// Turns renewal off. `max_hold` stays set, because `with` and `run` turn renewal on again.
@@ -52,14 +52,14 @@ impl Options {
         self.keeping.alive = false;
     }
 
-    /// Validates the options, and returns the lease's terms and renewal policy.
-    pub(super) fn terms(
+    /// Validates the options, and returns the lease's parameters and renewal policy.
+    pub(super) fn params(
         &self,
         config: &Config,
         quorum: Quorum,
-    ) -> Result<(Terms, KeepAlive), InvalidRequest> {
+    ) -> Result<(Params, KeepAlive), InvalidRequest> {
         let keeping = self.keeping.in_force();
-        let terms = config.terms(quorum, self.ttl.unwrap_or(config.ttl), keeping)?;
-        Ok((terms, keeping))
+        let params = config.params(quorum, self.ttl.unwrap_or(config.ttl), keeping)?;
+        Ok((params, keeping))
     }
 }

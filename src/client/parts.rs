@@ -87,7 +87,7 @@ impl LockParts {
     pub(crate) fn of(lease: &Lease, shared: &Shared) -> Option<Self> {
         let now = shared.clock.now();
         let validity = lease.validity().filter(|validity| validity.holds_at(now))?;
-        shared.hand_on(validity.until());
+        shared.note_transfer(validity.until());
         let until = shared.clock.to_machine(validity.until());
         let until = |clock| Until { clock, nanos: until.as_nanos() };
         Some(Self {
@@ -95,7 +95,7 @@ impl LockParts {
             prefix: shared.config.prefix.clone(),
             owner: String::from_utf8_lossy(&lease.owner().to_hex()).into_owned(),
             remaining: validity.remaining(now),
-            longest: lease.longest().duration(),
+            longest: lease.longest_ttl().duration(),
             settled: lease.is_portable(),
             queued: lease.was_queued() && !lease.is_portable(),
             token: lease.fencing_token().map(FencingToken::as_u64),
@@ -136,11 +136,16 @@ impl LockParts {
             _ if self.settled => Instant::FAR_FUTURE,
             _ => return None,
         };
-        Some(Resumed { longest: self.longest(), before, owed: !self.settled, was_queued: self.queued })
+        Some(Resumed {
+            longest_ttl: self.longest_ttl(),
+            before,
+            owed: !self.settled,
+            was_queued: self.queued,
+        })
     }
 
     /// The longest TTL ever requested for the key.
-    pub(crate) fn longest(&self) -> Ttl {
+    pub(crate) fn longest_ttl(&self) -> Ttl {
         Ttl::unchecked(self.longest)
     }
 

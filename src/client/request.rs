@@ -12,7 +12,7 @@ use crate::client::guards::Guard;
 use crate::client::job_retries;
 use crate::client::options::Options;
 use crate::client::target::{Acquired, Kind, Target};
-use crate::protocol::acquire::Wait;
+use crate::protocol::wait_strategy::Wait;
 
 impl Redlock {
     /// Acquires the lock `key` with the client's settings, waiting for up to 30 s by default.
@@ -207,8 +207,8 @@ impl<G> LockRequest<G> {
     /// the successful attempt. Then the lock is released, and the guard reports
     /// [`Lost::MaxHoldReached`](crate::Lost::MaxHoldReached). The limit must exceed the client's
     /// [`min_validity`](crate::RedlockBuilder::min_validity).
-    pub fn max_hold(mut self, longest: Duration) -> Self {
-        self.target.options.keep_at_most(longest);
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.target.options.keep_at_most(max_hold);
         self
     }
 

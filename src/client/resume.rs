@@ -49,7 +49,7 @@ impl LockGuard {
         }
         driver.prepare_transfer().await;
         let parts = LockParts::of(driver.lease(), &shared).ok_or(Lost::Expired)?;
-        driver.hand_on();
+        driver.transfer();
         Ok(parts)
     }
 }
@@ -127,8 +127,8 @@ impl ResumeRequest {
     }
 
     /// Renews the lock in the background for at most this long, counted from the resumption.
-    pub fn max_hold(mut self, longest: Duration) -> Self {
-        self.options.keep_at_most(longest);
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.options.keep_at_most(max_hold);
         self
     }
 
@@ -147,10 +147,10 @@ impl ResumeRequest {
 
     async fn resume(self) -> Result<LockGuard, ResumeError> {
         let Self { redlock, parts, options, keeps_metadata } = self;
-        let (epoch, terms, keeping, name, resumed) = loop {
+        let (epoch, params, keeping, name, resumed) = loop {
             let epoch = redlock.epochs.present();
             let shared = &epoch.shared;
-            let (terms, keeping) = options.terms(&shared.config, shared.quorum)?;
+            let (params, keeping) = options.params(&shared.config, shared.quorum)?;
             let (key, owner) = parts.read(&shared.config)?;
             let retention = shared.config.retention();
             let token = parts.fencing_token().map(FencingToken::as_u64);
@@ -160,12 +160,12 @@ impl ResumeRequest {
             }
             let carry = parts.fencing_token().map(|token| Carry { token, retention });
             let (name, resumed) = (key.clone(), parts.resumed(shared));
-            let request = resume::Request { key, owner, terms, keeping, carry, resumed };
+            let request = resume::Request { key, owner, params, keeping, carry, resumed };
             let resumed = resume::resume(shared, request).await;
             // The epoch was replaced before anything was sent, so try again in the new one.
             let moves_on = matches!(resumed, Err(NotResumed::Closed)) && redlock.epochs.is_after(&epoch);
             if !moves_on {
-                break (epoch, terms, keeping, name, resumed);
+                break (epoch, params, keeping, name, resumed);
             }
         };
         let mut driver = resumed.map_err(|why| match why {
@@ -184,7 +184,7 @@ impl ResumeRequest {
         if keeps_metadata {
             driver.adopt_record().await;
         }
-        Ok(LockGuard::new(&epoch, driver, keeping.alive.then_some(terms.ttl)))
+        Ok(LockGuard::new(&epoch, driver, keeping.alive.then_some(params.ttl)))
     }
 }
 

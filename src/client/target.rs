@@ -65,24 +65,25 @@ impl Target {
         loop {
             let epoch = epochs.present();
             let shared = &epoch.shared;
-            let (acquiring, terms, first, keeping) = {
+            let (acquiring, params, first, keeping) = {
                 let (spec, keeping) = self.check(shared).inspect_err(|_| metered.dismiss())?;
-                let (terms, span) = (spec.terms, tracing::debug_span!("acquire", key = %spec.target.key(0)));
+                let (params, span) =
+                    (spec.params, tracing::debug_span!("acquire", key = %spec.target.key(0)));
                 let first = spec.target.first_guarded();
                 let acquiring = span.in_scope(|| {
                     acquire(shared, spec, self.metadata.as_deref(), self.options.metrics_kind, started)
                 });
-                (Box::pin(acquiring.instrument(span)), terms, first, keeping)
+                (Box::pin(acquiring.instrument(span)), params, first, keeping)
             };
             let acquired = match acquiring.await {
                 // The nodes were changed during the wait, so the request starts again on the new ones.
                 Err(NotAcquired::Closed) if epochs.is_after(&epoch) => continue,
-                acquired => acquired.map_err(|why| AcquireError::of(why, &terms, shared)),
+                acquired => acquired.map_err(|why| AcquireError::of(why, &params, shared)),
             };
             let lease = acquired.as_ref().map(|leases| leases[first].lease()).map_err(AcquireError::label);
             metered.end(lease, || epochs.clock().now());
             return match acquired {
-                Ok(leases) => Ok(self.guards(leases, terms.ttl, keeping, &epoch, epochs)),
+                Ok(leases) => Ok(self.guards(leases, params.ttl, keeping, &epoch, epochs)),
                 Err(mut error) => {
                     if let Kind::Slots(_) = self.kind {
                         error.mark_as_semaphore();
@@ -134,13 +135,13 @@ impl Target {
             _ => &self.name,
         };
         let key = config.key(name)?;
-        let (terms, keeping) = options.terms(config, shared.quorum)?;
+        let (params, keeping) = options.params(config, shared.quorum)?;
         if let Some(length) = self.metadata.as_deref().map(str::len).filter(|length| *length > MAX_METADATA) {
             return Err(InvalidRequest::MetadataTooLong { length, maximum: MAX_METADATA });
         }
         if !options.min_hold.is_zero() {
-            let validity = terms.ttl.duration().saturating_sub(terms.drift.allowance(terms.ttl));
-            let maximum = validity.min(keeping.longest.unwrap_or(Duration::MAX));
+            let validity = params.ttl.duration().saturating_sub(params.drift.allowance(params.ttl));
+            let maximum = validity.min(keeping.max_hold.unwrap_or(Duration::MAX));
             if options.min_hold > maximum {
                 return Err(InvalidRequest::MinHoldTooLong { min_hold: options.min_hold, maximum });
             }
@@ -163,12 +164,12 @@ impl Target {
         };
         let spec = Spec {
             target,
-            terms,
+            params,
             wait: options.wait.unwrap_or_else(|| config.wait()),
             queues: config.in_queue,
             backoff: Backoff::new(config.retry.0, config.retry.1),
             fenced: options.fenced,
-            max_hold: keeping.longest,
+            max_hold: keeping.max_hold,
             contended: matches!(self.kind, Kind::Campaign),
         };
         Ok((spec, keeping))

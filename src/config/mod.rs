@@ -8,16 +8,16 @@ mod tls;
 
 use std::time::Duration;
 
-use crate::protocol::acquire::Wait;
 use crate::protocol::fencing::Retention;
 use crate::protocol::group::predecessor_wait;
-use crate::protocol::lease::Terms;
+use crate::protocol::lease::Params;
 use crate::protocol::message::{Key, RESERVED_SUFFIXES};
 use crate::protocol::quorum::Quorum;
 use crate::protocol::renewal;
 use crate::protocol::restart::RestartDelay;
 use crate::protocol::timeout::Timeouts;
 use crate::protocol::validity::{Drift, Ttl};
+use crate::protocol::wait_strategy::Wait;
 
 pub(crate) use connection::ConnectionOptions;
 pub use credentials::Credentials;
@@ -87,7 +87,7 @@ pub(crate) struct Config {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeepAlive {
     pub(crate) alive: bool,
-    pub(crate) longest: Option<Duration>,
+    pub(crate) max_hold: Option<Duration>,
 }
 
 impl KeepAlive {
@@ -205,36 +205,37 @@ impl Config {
         if retention < least || retention > most {
             return Err(InvalidRequest::FencingRetention { retention, least, most });
         }
-        self.terms(quorum, self.ttl, self.keeping).map(|_| ())
+        self.params(quorum, self.ttl, self.keeping).map(|_| ())
     }
 
-    /// Validates a TTL against the settings and the renewal policy, and returns the lease's terms.
-    pub(crate) fn terms(
+    /// Validates a TTL against the settings and the renewal policy, and returns the lease's parameters.
+    pub(crate) fn params(
         &self,
         quorum: Quorum,
         ttl: Duration,
         keeping: KeepAlive,
-    ) -> Result<Terms, InvalidRequest> {
-        let terms = self.plain_terms(quorum, ttl)?;
+    ) -> Result<Params, InvalidRequest> {
+        let params = self.plain_params(quorum, ttl)?;
         if !keeping.alive {
-            return Ok(terms);
+            return Ok(params);
         }
-        let min_validity = terms.min_validity;
-        if let Some(max_hold) = keeping.longest.filter(|longest| *longest <= min_validity) {
+        let min_validity = params.min_validity;
+        if let Some(max_hold) = keeping.max_hold.filter(|max_hold| *max_hold <= min_validity) {
             return Err(InvalidRequest::MaxHoldTooShort { max_hold, min_validity });
         }
         // A renewal that times out must leave time for a second one.
-        let left =
-            ttl.saturating_sub(self.drift.allowance(terms.ttl)).saturating_sub(renewal::interval(terms.ttl));
+        let left = ttl
+            .saturating_sub(self.drift.allowance(params.ttl))
+            .saturating_sub(renewal::interval(params.ttl));
         let most = left / 2;
-        let reply_timeout = self.reply_timeout.unwrap_or(terms.timeouts.reply.min(most));
+        let reply_timeout = self.reply_timeout.unwrap_or(params.timeouts.reply.min(most));
         if reply_timeout > most || most.is_zero() {
             return Err(InvalidRequest::NoRoomToExtend { reply_timeout, ttl, most });
         }
-        Ok(Terms { timeouts: Timeouts { reply: reply_timeout, ..terms.timeouts }, ..terms })
+        Ok(Params { timeouts: Timeouts { reply: reply_timeout, ..params.timeouts }, ..params })
     }
 
-    fn plain_terms(&self, quorum: Quorum, ttl: Duration) -> Result<Terms, InvalidRequest> {
+    fn plain_params(&self, quorum: Quorum, ttl: Duration) -> Result<Params, InvalidRequest> {
         let checked = self.ttl(ttl)?;
         let allowance = self.drift.allowance(checked);
         let most = ttl.saturating_sub(allowance);
@@ -255,7 +256,7 @@ impl Config {
                 left,
             });
         }
-        Ok(Terms {
+        Ok(Params {
             quorum,
             ttl: checked,
             drift: self.drift,
@@ -306,11 +307,11 @@ mod tests {
     #[test]
     fn defaults_are_what_the_documents_say() {
         let config = Config::default();
-        let terms = config.terms(three(), config.ttl, KeepAlive::default()).unwrap();
+        let params = config.params(three(), config.ttl, KeepAlive::default()).unwrap();
 
         assert_eq!(config.check(three()), Ok(()));
-        assert_eq!((terms.ttl.duration(), config.max_ttl()), (ms(10_000), ms(10_000)));
-        assert_eq!((terms.timeouts.reply, terms.min_validity), (ms(200), ms(1_000)));
+        assert_eq!((params.ttl.duration(), config.max_ttl()), (ms(10_000), ms(10_000)));
+        assert_eq!((params.timeouts.reply, params.min_validity), (ms(200), ms(1_000)));
         assert_eq!(config.wait(), Wait::AfterDelay { limit: ms(30_000), for_delays: ms(26_268) });
         assert_eq!(config.connect_timeout(), ms(1_000));
         assert_eq!(config.timeouts(ms(100)).reply, ms(10));
@@ -354,15 +355,15 @@ mod tests {
     fn short_ttls_shorten_the_reply_timeout() {
         let config = Config::default();
         for millis in 4..200 {
-            let terms = config.terms(three(), ms(millis), KeepAlive::default()).unwrap();
-            assert!(terms.timeouts.reply > Duration::ZERO && terms.timeouts.reply <= ms(millis));
+            let params = config.params(three(), ms(millis), KeepAlive::default()).unwrap();
+            assert!(params.timeouts.reply > Duration::ZERO && params.timeouts.reply <= ms(millis));
         }
         assert!(matches!(
-            config.terms(three(), ms(2), KeepAlive::default()),
+            config.params(three(), ms(2), KeepAlive::default()),
             Err(InvalidRequest::TtlWithinDrift { .. })
         ));
         assert!(matches!(
-            config.terms(three(), ms(10_001), KeepAlive::default()),
+            config.params(three(), ms(10_001), KeepAlive::default()),
             Err(InvalidRequest::TtlTooLong { .. })
         ));
     }

@@ -6,13 +6,13 @@
 //!
 //! The module is public only because the simulation is another crate. It is not part of the stable interface.
 
-pub mod acquire;
 pub mod answer;
 pub mod backoff;
 pub mod fencing;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub mod group;
+pub mod holder_view;
 pub mod in_doubt;
 pub mod lease;
 pub mod lists_in_use;
@@ -26,8 +26,8 @@ pub mod renewal;
 pub mod request;
 pub mod restart;
 pub mod round;
-pub mod term;
 pub mod time;
 pub mod timeout;
 pub mod validity;
 pub mod wait_queue;
+pub mod wait_strategy;

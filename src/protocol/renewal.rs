@@ -42,7 +42,7 @@ const MIN_FAILURE_DURATION: Duration = Duration::from_millis(50);
 /// # Contract
 ///
 /// Wait as [`Renewal::due`] says, and pass each event of the lease to [`Renewal::handle_event`]. Abandon a lease that
-/// [outlives its term](crate::protocol::term::Term::is_outlived_by) instead of extending it.
+/// [outlives a reported loss](crate::protocol::holder_view::HolderView::is_outlived_by) instead of extending it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Renewal {
     schedule: Schedule,
@@ -75,7 +75,7 @@ pub enum Due {
 impl Renewal {
     /// The renewal to `ttl` of a lease that was just acquired, possibly with a shorter TTL. `random` is uniform.
     pub fn new(lease: &Lease, ttl: Ttl, random: u32) -> Self {
-        let first = Schedule::new(lease.longest().min(ttl), lease.round().started(), random);
+        let first = Schedule::new(lease.longest_ttl().min(ttl), lease.round().started(), random);
         Self { schedule: Schedule { ttl, ..first }, explicit: None, renews: true, check_from: None }
     }
 

@@ -19,7 +19,7 @@ async fn who_waits_for_its_turn_is_noticed() {
     let enter = |number: u8| {
         let owner = Owner::from_bytes([number; 16]);
         let listening = wakeups.listen(owner, key.clone(), Mailbox::new());
-        (wakeups.change(|groups| groups.enter(owner, node, Instant::default())), listening)
+        (wakeups.change(|cohorts| cohorts.enter(owner, node, Instant::default())), listening)
     };
     let mut listening = Vec::new();
     for number in 1.. {

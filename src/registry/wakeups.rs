@@ -1,4 +1,4 @@
-//! A client's waiter [`Groups`] behind a mutex, and the delivery of their signals to mailboxes.
+//! A client's waiter [`Cohorts`] behind a mutex, and the delivery of their signals to mailboxes.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use crate::metrics;
 use crate::protocol::message::{ClientId, Key, Owner};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::group::Groups;
+use crate::protocol::wait_queue::cohort::Cohorts;
 use crate::protocol::wait_queue::signal::Signal;
 use crate::sync::{AtomicBool, Mutex, MutexGuard, Notify};
 
@@ -23,7 +23,7 @@ pub(crate) struct Wakeups {
     clock: Clock,
     cleanups: Arc<CleanupChannel>,
     waiters: Mutex<Waiters>,
-    /// Notified when the groups' next timeout moves earlier.
+    /// Notified when the cohorts' next timeout moves earlier.
     due: Notify,
     /// Whether the warning about dropped wake-ups has been logged.
     told_dropped: AtomicBool,
@@ -31,7 +31,7 @@ pub(crate) struct Wakeups {
 
 #[derive(Debug)]
 struct Waiters {
-    groups: Groups,
+    cohorts: Cohorts,
     mailboxes: HashMap<Owner, Arc<Mailbox>>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Listening {
 
 impl Wakeups {
     pub(crate) fn new(client: ClientId, clock: Clock, cleanups: Arc<CleanupChannel>) -> Arc<Self> {
-        let waiters = Waiters { groups: Groups::new(client), mailboxes: HashMap::new() };
+        let waiters = Waiters { cohorts: Cohorts::new(client), mailboxes: HashMap::new() };
         Arc::new(Self {
             client,
             clock,
@@ -63,16 +63,16 @@ impl Wakeups {
     pub(crate) fn listen(self: &Arc<Self>, owner: Owner, key: Key, mailbox: Arc<Mailbox>) -> Listening {
         let mut waiters = self.lock();
         waiters.mailboxes.insert(owner, mailbox);
-        waiters.groups.listen(owner, key);
+        waiters.cohorts.listen(owner, key);
         Listening { wakeups: self.clone(), owner }
     }
 
-    /// Calls [`Groups::handle_wake_up`]. Works from any thread, and never waits.
+    /// Calls [`Cohorts::handle_wake_up`]. Works from any thread, and never waits.
     pub(crate) fn heard(&self, node: NodeId, owner: Owner, key: Key) {
         let now = self.clock.now();
-        let (owed, dropped) = self.change(|groups| {
-            let before = groups.dropped();
-            (groups.handle_wake_up(node, owner, key, now), groups.dropped() - before)
+        let (owed, dropped) = self.change(|cohorts| {
+            let before = cohorts.dropped();
+            (cohorts.handle_wake_up(node, owner, key, now), cohorts.dropped() - before)
         });
         if dropped > 0 {
             metrics::wake_ups_dropped(dropped);
@@ -91,7 +91,7 @@ impl Wakeups {
 
     /// When to call [`Wakeups::handle_timeout`], unless [`Wakeups::notified`] resolves first.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.lock().groups.poll_timeout()
+        self.lock().cohorts.poll_timeout()
     }
 
     /// Resolves when [`Wakeups::poll_timeout`] may have moved earlier.
@@ -101,23 +101,23 @@ impl Wakeups {
 
     pub(crate) fn handle_timeout(&self) {
         let now = self.clock.now();
-        self.change(|groups| groups.handle_timeout(now));
+        self.change(|cohorts| cohorts.handle_timeout(now));
     }
 
     pub(crate) fn usable(&self, node: NodeId) {
-        self.change(|groups| groups.handle_usable(node));
+        self.change(|cohorts| cohorts.handle_usable(node));
     }
 
-    /// Changes the groups and delivers the resulting signals. Delivery happens after unlocking, because a woken waiter
+    /// Changes the cohorts and delivers the resulting signals. Delivery happens after unlocking, because a woken waiter
     /// may call back immediately.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Groups) -> T) -> T {
-        let due = |groups: &Groups| groups.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
+        let due = |cohorts: &Cohorts| cohorts.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
         let mut waiters = self.lock();
-        let was_due = due(&waiters.groups);
-        let changed = change(&mut waiters.groups);
-        let is_due_earlier = due(&waiters.groups) < was_due;
+        let was_due = due(&waiters.cohorts);
+        let changed = change(&mut waiters.cohorts);
+        let is_due_earlier = due(&waiters.cohorts) < was_due;
         let mut told = SmallVec::<[(Arc<Mailbox>, Signal); 4]>::new();
-        while let Some((owner, signal)) = waiters.groups.poll_signal() {
+        while let Some((owner, signal)) = waiters.cohorts.poll_signal() {
             told.extend(waiters.mailboxes.get(&owner).map(|mailbox| (mailbox.clone(), signal)));
         }
         drop(waiters);
@@ -144,6 +144,6 @@ impl Drop for Listening {
         let now = self.wakeups.clock.now();
         let mut waiters = self.wakeups.lock();
         waiters.mailboxes.remove(&self.owner);
-        waiters.groups.forget(self.owner, now);
+        waiters.cohorts.forget(self.owner, now);
     }
 }

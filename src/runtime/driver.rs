@@ -166,7 +166,7 @@ impl Driver {
         self.mutate(|lease, clock| end(lease, clock.now()));
         let (Shared { contended_keys, wakeups, clock, .. }, lease) = (&*self.shared, &self.lease);
         if was_held && lease.end() == Some(End::Released) && contended_keys.contains(lease.key()) {
-            wakeups.change(|groups| groups.handle_release(lease.owner(), lease.key(), clock.now()));
+            wakeups.change(|cohorts| cohorts.handle_release(lease.owner(), lease.key(), clock.now()));
         }
     }
 
@@ -290,7 +290,7 @@ impl Drop for Driver {
         self.abandon();
         if self.listening.is_some() {
             let now = self.shared.clock.now();
-            self.shared.wakeups.change(|groups| groups.forget_lease(&self.lease, now));
+            self.shared.wakeups.change(|cohorts| cohorts.forget_lease(&self.lease, now));
         }
         self.unregister();
         lapse.inspect(|why| self.report_lapse(*why));

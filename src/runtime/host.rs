@@ -16,7 +16,6 @@ use super::shared::{Counted, Shared};
 use super::timer::Timer;
 use crate::metrics;
 use crate::node::{Node, Outgoing, State};
-use crate::protocol::acquire::End;
 use crate::protocol::fencing::Fence;
 use crate::protocol::lease::{Event, Lease, Options};
 use crate::protocol::message::{Auxiliary, ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
@@ -27,9 +26,10 @@ use crate::protocol::request::{Host, NodeStates, Observation, Request, Spec};
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::RoundTrip;
-use crate::protocol::wait_queue::group::Groups;
+use crate::protocol::wait_queue::cohort::Cohorts;
 use crate::protocol::wait_queue::rank::Ranks;
 use crate::protocol::wait_queue::waiter::ToSend;
+use crate::protocol::wait_strategy::End;
 use crate::registry::{Attempt, Listening, Mailbox};
 
 /// A request logs a message after waiting this long for a lock that its own client holds, because the waiting task may
@@ -339,7 +339,7 @@ impl Host for RequestHost<'_> {
         node.send(Outgoing { operation, cleanup, mailbox: waiting.mailbox.clone(), call })
     }
 
-    fn groups<T>(&mut self, change: impl FnOnce(&mut Groups) -> T) -> T {
+    fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
         self.shared.wakeups.change(change)
     }
 

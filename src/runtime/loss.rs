@@ -1,4 +1,4 @@
-//! A lease's [`Term`], shared between its driver, its guard and the futures that watch it.
+//! A lease's [`HolderView`], shared between its driver, its guard and the futures that watch it.
 //!
 //! The driver publishes every change before it hands anything to a node. So watchers learn of a loss before the first
 //! byte of the release is sent (rule 8).
@@ -8,9 +8,9 @@ use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
 use crate::clock::Clock;
+use crate::protocol::holder_view::HolderView;
+pub use crate::protocol::holder_view::Lost;
 use crate::protocol::lease::Lease;
-pub use crate::protocol::term::Lost;
-use crate::protocol::term::Term;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Validity;
 use crate::sync::{Mutex, MutexGuard, watch};
@@ -19,43 +19,43 @@ use crate::sync::{Mutex, MutexGuard, watch};
 /// a lead time of 2 ms, 1 % of them woke too late.
 pub(crate) const LOSS_LEAD_TIME: Duration = Duration::from_millis(4);
 
-/// The published term of one lease. The channel is created for the first watcher, since most leases have none.
+/// The holder's view of one lease. The channel is created for the first watcher, since most leases have none.
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
-    term: Mutex<Term>,
-    watchers: OnceLock<watch::Sender<Term>>,
+    view: Mutex<HolderView>,
+    watchers: OnceLock<watch::Sender<HolderView>>,
 }
 
 impl Watched {
-    pub(crate) fn term(&self) -> Term {
+    pub(crate) fn view(&self) -> HolderView {
         *self.lock()
     }
 
     /// Publishes the lease's current state.
     pub(crate) fn tell(&self, lease: &Lease) {
         if lease.validity().is_some() || lease.end().is_some() {
-            self.change(|term| term.follow(lease));
+            self.change(|view| view.follow(lease));
         }
     }
 
     /// Ends the validity now, for this reason.
     pub(crate) fn over(&self, lost: Lost) {
-        self.change(|term| term.end(lost));
+        self.change(|view| view.end(lost));
     }
 
     /// Whether the lock has been lost by `now`, as opposed to released or transferred. If the validity has run out,
     /// this call makes the loss final, so that a late extension cannot undo it.
     pub(crate) fn has_ended(&self, now: Instant) -> bool {
-        self.change(|term| term.expire_by(now)).is_some_and(|lost| lost != Lost::Released)
+        self.change(|view| view.expire_by(now)).is_some_and(|lost| lost != Lost::Released)
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Term) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut HolderView) -> T) -> T {
         let result = change(&mut self.lock());
         // Notify without holding the mutex, because a woken watcher may use the guard immediately. Send the latest
         // state rather than this call's, in case another thread has changed it since.
         if let Some(watchers) = self.watchers.get() {
             watchers.send_if_modified(|seen| {
-                let latest = self.term();
+                let latest = self.view();
                 std::mem::replace(seen, latest) != latest
             });
         }
@@ -64,12 +64,12 @@ impl Watched {
 
     /// The current validity; `None` once the lease is over.
     pub(crate) fn validity(&self) -> Option<Validity> {
-        self.term().validity()
+        self.view().validity()
     }
 
     /// Why the lock is lost at `now`, or `None` if it is valid.
     pub(crate) fn lost_by(&self, now: Instant) -> Option<Lost> {
-        self.term().lost_by(now)
+        self.view().lost_by(now)
     }
 
     /// Resolves when the holder must stop working, and makes that loss final.
@@ -83,22 +83,22 @@ impl Watched {
             let current = self.lock();
             self.watchers.get_or_init(|| watch::Sender::new(*current))
         };
-        let mut term = watchers.subscribe();
+        let mut view = watchers.subscribe();
         async move {
             loop {
-                let deadline = match *term.borrow_and_update() {
-                    Term::NotHeld => return Lost::Released,
-                    Term::Over(lost) => return lost,
-                    Term::Until(validity, _) => validity.until(),
+                let deadline = match *view.borrow_and_update() {
+                    HolderView::NotHeld => return Lost::Released,
+                    HolderView::Over(lost) => return lost,
+                    HolderView::Until(validity, _) => validity.until(),
                 };
                 tokio::select! {
                     biased;
-                    changed = term.changed() => if changed.is_err() {
+                    changed = view.changed() => if changed.is_err() {
                         return Lost::Released;
                     },
                     () = clock.wake_at(deadline.before(LOSS_LEAD_TIME)) => {
                         let Some(watched) = watched.upgrade() else { return Lost::Released };
-                        if let Some(lost) = watched.change(|term| term.expire_by(deadline)) {
+                        if let Some(lost) = watched.change(|view| view.expire_by(deadline)) {
                             return lost;
                         }
                     }
@@ -107,8 +107,8 @@ impl Watched {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Term> {
-        // The term is replaced as a whole, so poisoning can be ignored.
-        self.term.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, HolderView> {
+        // The view is replaced as a whole, so poisoning can be ignored.
+        self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

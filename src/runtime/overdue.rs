@@ -1,5 +1,5 @@
-//! One task per client that runs the timers of its waiter groups, so that the waiters need no such timers themselves.
-//! The task replaces a group's leader that has stopped polling, and paces waiters into the queue. It sleeps while no
+//! One task per client that runs the timers of its waiter cohorts, so that the waiters need no such timers themselves.
+//! The task replaces a cohort's leader that has stopped polling, and paces waiters into the queue. It sleeps while no
 //! leader can be replaced and no paced request is pending.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::clock::Clock;
 use crate::registry::Wakeups;
 
-/// The longest time between two checks of the groups while a timeout is pending.
+/// The longest time between two checks of the cohorts while a timeout is pending.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs until the client shuts down. `_alive` is dropped with this task, which tells the waiters that the task has

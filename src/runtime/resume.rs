@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::driver::Driver;
 use crate::config::KeepAlive;
 use crate::protocol::fencing::{Carry, Fence};
-use crate::protocol::lease::{Event, Failure, Lease, Options, Resumed, Terms};
+use crate::protocol::lease::{Event, Failure, Lease, Options, Params, Resumed};
 use crate::protocol::message::{Key, Owner};
 use crate::protocol::round::Round;
 use crate::runtime::shared::{Counted, Shared};
@@ -14,7 +14,7 @@ use crate::runtime::shared::{Counted, Shared};
 pub(crate) struct Request {
     pub(crate) key: Key,
     pub(crate) owner: Owner,
-    pub(crate) terms: Terms,
+    pub(crate) params: Params,
     pub(crate) keeping: KeepAlive,
     pub(crate) carry: Option<Carry>,
     /// The transferred state; `None` if the `LockParts` are from another machine and not portable.
@@ -48,7 +48,7 @@ pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<Dri
     if shared.has_ended() {
         return Err(NotResumed::RuntimeEnded);
     }
-    let Request { key, owner, terms, keeping, carry, resumed } = request;
+    let Request { key, owner, params, keeping, carry, resumed } = request;
     let resumed = resumed.ok_or(NotResumed::Unknowable)?;
     let queues = shared.ranks(&key).map(|ranks| shared.queues(&ranks));
     let now = shared.clock.now();
@@ -56,13 +56,13 @@ pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<Dri
         return Err(NotResumed::Expired);
     }
     let (fence, contended) = (carry.map(Fence::Carry), shared.contended_keys.contains(&key));
-    let options = Options { longest: keeping.longest, queues, contended, fence, ..Options::default() };
-    let lease = Lease::resume(terms.adapted(shared.slowest()), key, owner, resumed, options, now);
+    let options = Options { max_hold: keeping.max_hold, queues, contended, fence, ..Options::default() };
+    let lease = Lease::resume(params.adapted(shared.slowest()), key, owner, resumed, options, now);
     let mut driver = Driver::start(lease, shared.clone(), counted, None);
     match driver.event().await {
         Event::Failed(Failure::Unavailable) => {
             let round = driver.round();
-            driver.hand_on();
+            driver.transfer();
             Err(NotResumed::Unconfirmed(round))
         }
         // Dropping the driver releases the remaining keys.

@@ -13,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::node::{Node, State};
-use crate::protocol::acquire::Availability;
 use crate::protocol::fencing;
 use crate::protocol::in_doubt::CleanupCounts;
 use crate::protocol::message::{Holder, HolderValue, Key, Owner};
@@ -23,6 +22,7 @@ use crate::protocol::restart::RestartDelay;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
+use crate::protocol::wait_strategy::Availability;
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::loss::Watched;
 
@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     pub(crate) held: Held,
     /// The latest deadline, in nanoseconds, of any lock that has outlived its guard because it was transferred or is in
     /// a minimum hold.
-    pub(crate) handed_on: AtomicU64,
+    pub(crate) transferred_until: AtomicU64,
     pub(crate) cleanups: Arc<CleanupChannel>,
     pub(crate) balance: watch::Receiver<CleanupCounts>,
     pub(crate) wakeups: Arc<Wakeups>,
@@ -150,13 +150,13 @@ impl Shared {
     }
 
     /// Records that a lock outlives its guard until this time.
-    pub(crate) fn hand_on(&self, until: Instant) {
-        self.handed_on.fetch_max(until.as_nanos(), Ordering::SeqCst);
+    pub(crate) fn note_transfer(&self, until: Instant) {
+        self.transferred_until.fetch_max(until.as_nanos(), Ordering::SeqCst);
     }
 
     /// The latest deadline of a lock that has outlived its guard.
-    pub(crate) fn handed_on_until(&self) -> Instant {
-        Instant::from_nanos(self.handed_on.load(Ordering::SeqCst))
+    pub(crate) fn transferred_until(&self) -> Instant {
+        Instant::from_nanos(self.transferred_until.load(Ordering::SeqCst))
     }
 
     /// Whether any lock of this epoch is being acquired, is held, or has outlived its guard. A lost lock does not
@@ -173,7 +173,7 @@ impl Shared {
         };
         // Call `has_ended` only after unlocking, because it wakes watchers.
         let ended = over.iter().filter(|watched| watched.has_ended(now)).count();
-        leases > ended || now < self.handed_on_until()
+        leases > ended || now < self.transferred_until()
     }
 
     fn id(&self) -> usize {

@@ -144,7 +144,7 @@ pub(crate) fn start(
         shutdown,
         leases: AtomicUsize::new(0),
         held,
-        handed_on: AtomicU64::new(0),
+        transferred_until: AtomicU64::new(0),
         cleanups,
         balance: balance_seen,
         wakeups,

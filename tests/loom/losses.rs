@@ -7,7 +7,7 @@ use loom::thread;
 
 use crate::clock::Clock;
 use crate::protocol::answer::Answer;
-use crate::protocol::lease::{Asking, Lease, Options, Terms};
+use crate::protocol::lease::{Asking, Lease, Options, Params};
 use crate::protocol::message::{ConnectionId, Key, Owner, Reply};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::restart::Eligibility;
@@ -22,7 +22,7 @@ fn at(seconds: u64) -> Instant {
 /// A lease of one node, held since this moment.
 fn held_since(now: Instant) -> Lease {
     let ttl = Ttl::unchecked(std::time::Duration::from_secs(10));
-    let terms = Terms {
+    let params = Params {
         quorum: Quorum::of(1).expect("a node"),
         ttl,
         drift: Drift::default(),
@@ -30,7 +30,7 @@ fn held_since(now: Instant) -> Lease {
         timeouts: crate::protocol::timeout::Timeouts::fixed(std::time::Duration::from_secs(1)),
     };
     let owner = Owner::from_bytes([1; 16]);
-    let mut lease = Lease::acquire(terms, Key::new(*b"k"), owner, Asking::Set, Options::default(), now);
+    let mut lease = Lease::acquire(params, Key::new(*b"k"), owner, Asking::Set, Options::default(), now);
     let send = lease.poll_send().expect("a set");
     lease.handle_sent(send.node, send.call, Ok(ConnectionId(1)), now);
     let answer = Answer {

@@ -161,9 +161,9 @@ fn the_enqueue_pacer_is_notified_of_a_new_waiter() {
         let wakeups = Wakeups::new(ClientId::default(), Clock, CleanupChannel::channel().0);
         let (shared, owner) = (wakeups.clone(), Owner::from_bytes([1; 16]));
         let waiter = thread::spawn(move || {
-            shared.change(|groups| {
-                groups.listen(owner, Key::new(*b"k"));
-                while groups.enter(owner, NodeId::new(1), Clock.now()) {}
+            shared.change(|cohorts| {
+                cohorts.listen(owner, Key::new(*b"k"));
+                while cohorts.enter(owner, NodeId::new(1), Clock.now()) {}
             });
         });
 

@@ -9,10 +9,10 @@ use crate::client::format::rounded;
 use crate::client::primitives::history::JobRun;
 use crate::client::report::Report;
 use crate::config::InvalidRequest;
-use crate::protocol::acquire::{End, Failed};
-use crate::protocol::lease::{Failure, Terms};
+use crate::protocol::lease::{Failure, Params};
 use crate::protocol::message::{HolderValue, Key, READERS};
 use crate::protocol::time::Instant;
+use crate::protocol::wait_strategy::{End, Failed};
 use crate::runtime::host::NotAcquired;
 use crate::runtime::shared::Shared;
 
@@ -294,14 +294,14 @@ impl AcquireError {
 
 impl AcquireError {
     /// The error of a request that ended without the lock.
-    pub(crate) fn of(why: NotAcquired, terms: &Terms, shared: &Shared) -> Self {
+    pub(crate) fn of(why: NotAcquired, params: &Params, shared: &Shared) -> Self {
         let (key, End { last, waited, holder }) = match why {
             NotAcquired::Closed => return Self::Closed,
             NotAcquired::RuntimeEnded => return Self::RuntimeEnded,
             NotAcquired::NoRandomness(why) => return Self::NoRandomness(why),
             NotAcquired::Failed(key, end) => (key, end),
         };
-        let last = match (Self::of_failure(&last, key, terms, shared), holder, waited) {
+        let last = match (Self::of_failure(&last, key, params, shared), holder, waited) {
             (Self::Held { key, report }, Some((node, holder)), Some(waited)) => {
                 let is_own = shared.holds(&holder.value);
                 Self::Held { key, report: report.with_holder(node, holder, waited).of_own_lock(is_own) }
@@ -323,9 +323,9 @@ impl AcquireError {
         }
     }
 
-    fn of_failure(failed: &Failed, key: Key, terms: &Terms, shared: &Shared) -> Self {
+    fn of_failure(failed: &Failed, key: Key, params: &Params, shared: &Shared) -> Self {
         let report = Report::new(&failed.round, &shared.nodes);
-        let report = report.with_hint(super::hint::of(failed, terms, shared));
+        let report = report.with_hint(super::hint::of(failed, params, shared));
         match failed.failure {
             Failure::Contended => {
                 let is_own = failed.round.majority_holder().is_some_and(|holder| shared.holds(holder));
@@ -338,7 +338,7 @@ impl AcquireError {
                 Self::NodesTooYoung { key, remaining, report }
             }
             Failure::Exhausted { remaining } => {
-                Self::TooSlow { key, remaining, needed: terms.min_validity, report }
+                Self::TooSlow { key, remaining, needed: params.min_validity, report }
             }
         }
     }

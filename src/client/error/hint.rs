@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use crate::protocol::acquire::Failed;
 use crate::protocol::group::CONFIRMATION_VALIDITY;
-use crate::protocol::lease::{Failure, Terms};
+use crate::protocol::lease::{Failure, Params};
 use crate::protocol::obstacle::{Kind, Obstacle};
 use crate::protocol::restart::{Eligibility, Evidence};
+use crate::protocol::wait_strategy::Failed;
 use crate::runtime::cause;
 use crate::runtime::shared::Shared;
 
 /// A clause for the error's message, without addresses.
-pub(super) fn of(failed: &Failed, terms: &Terms, shared: &Shared) -> Option<String> {
+pub(super) fn of(failed: &Failed, params: &Params, shared: &Shared) -> Option<String> {
     match failed.failure {
         Failure::TooYoung { .. } => new_term(failed, shared).or_else(|| restart_delay(failed, shared)),
         Failure::Unavailable if failed.round.timed_out().is_empty() => refusal(failed, shared),
-        Failure::Unavailable => refusal(failed, shared).or_else(|| distance(failed, terms, shared)),
-        Failure::Exhausted { .. } => distance(failed, terms, shared),
+        Failure::Unavailable => refusal(failed, shared).or_else(|| distance(failed, params, shared)),
+        Failure::Exhausted { .. } => distance(failed, params, shared),
         Failure::Contended => None,
     }
 }
@@ -47,14 +47,14 @@ fn new_term(failed: &Failed, shared: &Shared) -> Option<String> {
     ))
 }
 
-fn distance(failed: &Failed, terms: &Terms, shared: &Shared) -> Option<String> {
+fn distance(failed: &Failed, params: &Params, shared: &Shared) -> Option<String> {
     let trips = shared.quorum.all().filter_map(|node| shared.node_table.round_trip(node).smoothed());
     let (trip, waited) = (trips.max()?, failed.at.since(failed.round.started()));
     let times =
         |factor: u32| Duration::from_millis(((trip * factor).as_millis() as u64 + 1).next_multiple_of(10));
-    Some(if terms.timeouts.limit.is_none() && terms.timeouts.reply < times(3) {
+    Some(if params.timeouts.limit.is_none() && params.timeouts.reply < times(3) {
         format!("a round trip takes {trip:.1?}: set a reply timeout of at least {:?}, or none", times(3))
-    } else if terms.ttl.duration() < times(10) {
+    } else if params.ttl.duration() < times(10) {
         format!("a round trip takes {trip:.1?}: use a TTL of at least {:?}", times(10))
     } else {
         format!(

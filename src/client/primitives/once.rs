@@ -10,11 +10,11 @@ use crate::client::error::{AcquireError, Error, InvalidRequest, NodeTroubles, Wi
 use crate::client::guards::impl_guard;
 use crate::client::with_lock::{finish, watched};
 use crate::client::{LockGuard, LockRequest, job_retries};
-use crate::protocol::acquire::Wait;
 use crate::protocol::fencing::{FencingToken, Retention};
 use crate::protocol::message::{Auxiliary, Key};
-use crate::protocol::primitives::once::{End, Job, MAX_PERIOD, Step, Terms, record_key, success};
+use crate::protocol::primitives::once::{End, Job, MAX_PERIOD, Params, Step, record_key, success};
 use crate::protocol::validity::Ttl;
+use crate::protocol::wait_strategy::Wait;
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::job::{context, exchange, first_connections};
 use crate::runtime::shared::Shared;
@@ -192,8 +192,8 @@ impl OnceRequest {
     }
 
     /// Limits how long the lock is renewed. See [`LockRequest::max_hold`].
-    pub fn max_hold(mut self, longest: Duration) -> Self {
-        self.lock = self.lock.max_hold(longest);
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.lock = self.lock.max_hold(max_hold);
         self
     }
 
@@ -259,7 +259,7 @@ impl OnceRequest {
     pub async fn begin(self) -> Result<OnceStart, AcquireError> {
         let (mut client, mut lock) = (self.lock.redlock.shared(), None::<LockGuard>);
         let key = client.config.key(&self.lock.target.name)?;
-        let mut job = Job::new(&key, &client.config.prefix, self.terms()?);
+        let mut job = Job::new(&key, &client.config.prefix, self.params()?);
         let mut step = Step::Connect;
         loop {
             let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
@@ -308,13 +308,13 @@ impl OnceRequest {
     /// Dropping the future changes nothing.
     pub async fn success(&self) -> Option<JobRun> {
         let shared = self.lock.redlock.shared();
-        let (key, terms) = (shared.config.key(&self.lock.target.name).ok()?, self.terms().ok()?);
-        let record = record_key(&key, &shared.config.prefix, &terms.period);
+        let (key, params) = (shared.config.key(&self.lock.target.name).ok()?, self.params().ok()?);
+        let record = record_key(&key, &shared.config.prefix, &params.period);
         let read = Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadRecord);
         success(&read.until(|replies| success(replies).is_some()).await).map(JobRun::of)
     }
 
-    fn terms(&self) -> Result<Terms, InvalidRequest> {
+    fn params(&self) -> Result<Params, InvalidRequest> {
         let Self { retention, max_attempts, again, .. } = *self;
         if !(1..=MAX_PERIOD).contains(&self.period.len()) {
             return Err(InvalidRequest::PeriodLength { length: self.period.len(), maximum: MAX_PERIOD });
@@ -326,7 +326,7 @@ impl OnceRequest {
             return Err(InvalidRequest::ZeroAttempts);
         }
         let runner = self.lock.target.metadata.as_deref().map_or_else(this_process, str::to_owned);
-        Ok(Terms {
+        Ok(Params {
             period: self.period.clone(),
             retention: Ttl::unchecked(retention),
             max_attempts,

@@ -46,9 +46,11 @@ impl Cleanup {
         let allowance = drift.allowance(ttl);
         let ends = doubt.expires_by.after(allowance).after(TRANSIT_MARGIN);
         // A departing waiter may also have an unanswered claim, whose TTL is longer than a reservation's.
-        let longest = Ttl::unchecked(ttl.duration().max(doubt.longest()));
-        let key_lifetime =
-            longest.duration().saturating_add(drift.allowance(longest)).saturating_add(TRANSIT_MARGIN);
+        let longest_ttl = Ttl::unchecked(ttl.duration().max(doubt.longest_ttl()));
+        let key_lifetime = longest_ttl
+            .duration()
+            .saturating_add(drift.allowance(longest_ttl))
+            .saturating_add(TRANSIT_MARGIN);
         let late_until = Instant::default();
         Self {
             node,

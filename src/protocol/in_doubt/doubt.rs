@@ -17,7 +17,7 @@ pub struct Doubt {
     /// Unanswered sets on earlier connections.
     unanswered_earlier: u8,
     /// Whether the process that transferred the lock may have a write in flight.
-    handed_on: bool,
+    is_transferred: bool,
     /// Whether a write succeeded or may have, so that the key may exist.
     granted: bool,
     /// Whether any write was handed to the node.
@@ -40,7 +40,7 @@ impl Doubt {
 
     /// The state for an owner that was transferred from another process, which may still have a write in flight.
     pub fn transferred(now: Instant, ttl: Ttl) -> Self {
-        Self { granted: false, handed_on: true, ..Self::known(now, ttl) }
+        Self { granted: false, is_transferred: true, ..Self::known(now, ttl) }
     }
 
     /// The same state for an owner whose key may also have been written by a hand-over.
@@ -74,7 +74,7 @@ impl Doubt {
         self.longest_millis = self.longest_millis.max(ttl.as_millis());
     }
 
-    pub(super) fn longest(&self) -> Duration {
+    pub(super) fn longest_ttl(&self) -> Duration {
         Duration::from_millis(self.longest_millis)
     }
 
@@ -103,7 +103,7 @@ impl Doubt {
                 | Reply::Queued(_)
         ) {
             self.granted = true;
-            self.expires_by = self.expires_by.max(now.after(self.longest()));
+            self.expires_by = self.expires_by.max(now.after(self.longest_ttl()));
         }
     }
 
@@ -143,11 +143,11 @@ impl Doubt {
 
     /// Forgets the unanswered writes. Call it after a deletion has proved that none of them can recreate the key.
     pub(super) fn handle_deleted(&mut self) {
-        (self.unanswered_here, self.unanswered_earlier, self.handed_on) = (0, 0, false);
+        (self.unanswered_here, self.unanswered_earlier, self.is_transferred) = (0, 0, false);
     }
 
     fn unanswered_elsewhere(&self) -> u8 {
-        self.unanswered_earlier.saturating_add(self.handed_on.into())
+        self.unanswered_earlier.saturating_add(self.is_transferred.into())
     }
 
     /// Whether every set and claim was answered.

@@ -359,7 +359,7 @@ fn named_owner_may_be_there() {
     let doubt = Doubt::known(at(7), ttl());
 
     assert!(doubt.is_written() && doubt.is_answered() && !doubt.is_clear());
-    assert_eq!(doubt.longest(), ttl().duration());
+    assert_eq!(doubt.longest_ttl(), ttl().duration());
     assert!(doubt.is_settled_by(C1, &Reply::Absent));
     assert_eq!(cleanup(doubt, 1).ends(), at(7 + 10_000 + 102 + 1_000));
 }

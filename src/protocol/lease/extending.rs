@@ -11,8 +11,8 @@ use crate::protocol::validity::{Ttl, Validity};
 
 impl Lease {
     /// The longest TTL ever requested for the key.
-    pub fn longest(&self) -> Ttl {
-        self.longest
+    pub fn longest_ttl(&self) -> Ttl {
+        self.longest_ttl
     }
 
     /// Starts an extension on all nodes; [`Event::Extended`] or [`Event::NotExtended`] follows. An undecided earlier
@@ -25,8 +25,8 @@ impl Lease {
     pub fn extend(&mut self, ttl: Ttl, now: Instant) {
         match self.phase {
             Phase::Held(validity) if validity.holds_at(now) => {
-                let left = validity.ttl_from(now, self.terms.drift).min(self.longest);
-                self.longest = self.longest.max(ttl);
+                let left = validity.ttl_from(now, self.params.drift).min(self.longest_ttl);
+                self.longest_ttl = self.longest_ttl.max(ttl);
                 self.begin(Purpose::Extend { asked: ttl, sent: ttl.max(left) }, now);
             }
             Phase::Over(End::Lost | End::TakenOver) => self.lose(NotExtended::Lost),
@@ -47,7 +47,7 @@ impl Lease {
         if !old.holds_at(now) {
             return self.lose(NotExtended::Expired);
         }
-        let new = Validity::new(self.round.started(), asked, self.terms.drift);
+        let new = Validity::new(self.round.started(), asked, self.params.drift);
         let validity = old.max(new).until_at_most(self.limit);
         self.phase = Phase::Held(validity);
         self.event = Some(Event::Extended(validity));

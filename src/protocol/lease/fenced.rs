@@ -47,7 +47,7 @@ impl Lease {
         };
         let Some(fencing) = &mut self.fencing else { return true };
         let grant = Doubted { node: answer.node, number: *number, counts: reply.is_granted() };
-        let (believed, confirmed) = fencing.accepts_counter(grant, self.terms.quorum);
+        let (believed, confirmed) = fencing.accepts_counter(grant, self.params.quorum);
         if let Some(Doubted { node, number, counts }) = confirmed {
             fencing.seen(number);
             if counts {
@@ -92,7 +92,7 @@ impl Lease {
 
     /// Whether the acquire can skip the raise round: it is unfenced, or Q nodes already have the highest counter.
     pub(super) fn is_agreed(&self) -> bool {
-        self.fencing.as_ref().is_none_or(|fencing| fencing.is_agreed(self.terms.quorum))
+        self.fencing.as_ref().is_none_or(|fencing| fencing.is_agreed(self.params.quorum))
     }
 
     /// Fixes the token, once Q nodes have the highest counter.

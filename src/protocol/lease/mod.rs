@@ -40,7 +40,7 @@ use crate::protocol::wait_queue::waiter::Reservation;
 
 /// The validated parameters of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Terms {
+pub struct Params {
     pub quorum: Quorum,
     /// The TTL that the acquire requests.
     pub ttl: Ttl,
@@ -51,7 +51,7 @@ pub struct Terms {
     pub timeouts: Timeouts,
 }
 
-impl Terms {
+impl Params {
     /// Adapts the timeouts to the slowest node's round trip. The adapted timeouts are capped, because a grant that
     /// leaves less than the minimum validity is not worth waiting for.
     #[must_use]
@@ -88,7 +88,7 @@ pub struct ToSend {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Options {
     /// `max_hold`: the lease ends this long after the start of its first round, however often it is extended.
-    pub longest: Option<Duration>,
+    pub max_hold: Option<Duration>,
     /// The nodes that may keep the key's queue, where a release must check for waiters.
     pub queues: Option<QueueNodes>,
     /// The key has or recently had waiters, so the release starts with a hand-over instead of checking first.
@@ -111,7 +111,7 @@ pub struct Options {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Resumed {
     /// The longest TTL ever requested for the key.
-    pub longest: Ttl,
+    pub longest_ttl: Ttl,
     /// The original deadline, before which the resume must succeed.
     ///
     /// [`Instant::FAR_FUTURE`] is allowed only if no write of the owner is in flight. In that case a node that still
@@ -205,7 +205,7 @@ pub enum End {
     /// It reached `max_hold`.
     MaxHoldReached,
     /// It ended without a release: it was transferred, or left to expire during a minimum hold.
-    HandedOn,
+    Transferred,
 }
 
 /// What the current round does.
@@ -239,7 +239,7 @@ enum Phase {
 /// The state machine for one owner of one key. The module documentation has the driver's contract.
 #[derive(Clone, Debug)]
 pub struct Lease {
-    terms: Terms,
+    params: Params,
     key: Key,
     owner: Owner,
     phase: Phase,
@@ -249,7 +249,7 @@ pub struct Lease {
     /// The nodes to which the current request has yet to be sent.
     unsent: NodeSet,
     /// The longest TTL ever sent, which bounds how long a cleanup must be retried.
-    longest: Ttl,
+    longest_ttl: Ttl,
     doubts: PerNode<Doubt>,
     /// The nodes whose grant counted and that, as far as the client knows, have had the key ever since.
     voters: NodeSet,
@@ -283,14 +283,14 @@ pub struct Lease {
 impl Lease {
     /// Starts an acquire. `now` must precede the first send (rule 1), and `owner` must never have been used (rule 2).
     pub fn acquire(
-        terms: Terms,
+        params: Params,
         key: Key,
         owner: Owner,
         asking: Asking,
         options: Options,
         now: Instant,
     ) -> Self {
-        let mut doubts = PerNode::<Doubt>::new(terms.quorum.places());
+        let mut doubts = PerNode::<Doubt>::new(params.quorum.places());
         let reservation = options
             .reservation
             .and_then(|reservation| Some((reservation, doubts.get_mut(reservation.node.index())?)));
@@ -301,19 +301,19 @@ impl Lease {
         let unanswered_polls =
             options.reservation.map(|reservation| reservation.doubt.unanswered_here()).unwrap_or_default();
         let mut lease = Self {
-            terms,
+            params,
             key,
             owner,
             phase: Phase::Acquiring,
             request: Purpose::Acquire(asking),
             call: CallId(0),
-            round: Round::new(terms.quorum, now),
-            unsent: terms.quorum.all(),
-            longest: terms.ttl,
+            round: Round::new(params.quorum, now),
+            unsent: params.quorum.all(),
+            longest_ttl: params.ttl,
             doubts,
             voters: NodeSet::EMPTY,
             event: None,
-            limit: options.longest.map_or(Instant::FAR_FUTURE, |longest| now.after(longest)),
+            limit: options.max_hold.map_or(Instant::FAR_FUTURE, |max_hold| now.after(max_hold)),
             // Others may be queued behind this waiter on its node, even if that node no longer ranks first.
             queues: options.queues.map(|queues| reserved_by.map_or(queues, |node| queues.and(node))),
             contended: options.contended || options.reservation.is_some(),
@@ -340,7 +340,7 @@ impl Lease {
     /// it before the first send.
     pub fn retry_refusals(&mut self) {
         let started = self.round.started();
-        let budget = RetryBudget::new(self.terms.quorum, started, started.after(self.terms.timeouts.reply));
+        let budget = RetryBudget::new(self.params.quorum, started, started.after(self.params.timeouts.reply));
         self.retry_budget = Some(Box::new(budget));
     }
 
@@ -353,7 +353,7 @@ impl Lease {
     pub fn poll_send(&mut self) -> Option<ToSend> {
         let node = self.next_unsent()?;
         let (key, owner) = (self.key.clone(), self.owner);
-        let (ttl, carry) = (self.terms.ttl, self.carry());
+        let (ttl, carry) = (self.params.ttl, self.carry());
         let mut operation = match self.request {
             Purpose::Acquire(asking) => match &self.fencing {
                 None if asking == Asking::Set || self.is_expected_free(node) => {
@@ -430,9 +430,9 @@ impl Lease {
         };
         let Some(doubt) = self.doubts.get_mut(node.index()) else { return };
         match self.request {
-            Purpose::Acquire(_) => doubt.wrote(connection, now, self.terms.ttl),
+            Purpose::Acquire(_) => doubt.wrote(connection, now, self.params.ttl),
             Purpose::Heal(ttl) => doubt.wrote(connection, now, ttl),
-            Purpose::Resume { .. } => doubt.lengthened(now, self.terms.ttl),
+            Purpose::Resume { .. } => doubt.lengthened(now, self.params.ttl),
             Purpose::Extend { sent, .. } => doubt.lengthened(now, sent),
             Purpose::Release | Purpose::Undo => self.releasing.insert(node),
             Purpose::Raise(_) => {}
@@ -536,7 +536,7 @@ impl Lease {
         if self.round.verdict() != Verdict::Pending {
             return None;
         }
-        let (started, timeouts) = (self.round.started(), self.terms.timeouts);
+        let (started, timeouts) = (self.round.started(), self.params.timeouts);
         Some(match self.phase {
             // An extension can succeed until the validity ends, so wait that long. But once a node has failed in this
             // round, a new round could do better, so keep half of the remaining validity for a retry.
@@ -610,7 +610,7 @@ impl Lease {
     fn begin(&mut self, request: Purpose, now: Instant) {
         self.request = request;
         self.call = CallId(self.call.0 + 1);
-        self.unsent = self.terms.quorum.all();
+        self.unsent = self.params.quorum.all();
         self.event = None;
         self.retry_budget = None;
         self.round.restart(now);
@@ -691,11 +691,11 @@ impl Lease {
     /// The validity of an acquire, counted from before its first command. Fails if too little is left at `now`.
     fn fresh_validity(&self, now: Instant) -> Result<Validity, Failure> {
         let started = self.fencing.as_ref().map_or(self.round.started(), |fencing| fencing.started());
-        let granted = Validity::new(started, self.terms.ttl, self.terms.drift);
+        let granted = Validity::new(started, self.params.ttl, self.params.drift);
         let validity = granted.until_at_most(self.limit);
         // Check the minimum validity before applying `max_hold`: a short hold does not mean that the grant was slow.
         let remaining = granted.remaining(now);
-        if remaining < self.terms.min_validity || validity.remaining(now).is_zero() {
+        if remaining < self.params.min_validity || validity.remaining(now).is_zero() {
             return Err(Failure::Exhausted { remaining });
         }
         Ok(validity)

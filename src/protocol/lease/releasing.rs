@@ -34,7 +34,7 @@ impl Lease {
     /// be called in any state. During a minimum hold the keys are left to expire.
     pub fn abandon(&mut self, now: Instant) {
         if self.release_postponed(now).is_some() {
-            self.hand_on();
+            self.transfer();
         } else if self.end().is_none() {
             self.start_release(now);
         } else if let (true, Some(node)) = (std::mem::take(&mut self.can_surrender), self.reserved_by) {
@@ -97,7 +97,7 @@ impl Lease {
         });
         self.begin(Purpose::Release, now);
         self.unsent = self.written();
-        for node in self.terms.quorum.all().filter(|node| !self.unsent.contains(*node)) {
+        for node in self.params.quorum.all().filter(|node| !self.unsent.contains(*node)) {
             self.round.record(node, Reply::NotSent(NotSent::NeverWritten), now);
         }
         if self.round.verdict() != Verdict::Pending {
@@ -107,7 +107,7 @@ impl Lease {
 
     /// The nodes that were handed a set or claim (rule 3).
     fn written(&self) -> NodeSet {
-        self.terms.quorum.all().filter(|node| self.doubts[node.index()].is_written()).collect()
+        self.params.quorum.all().filter(|node| self.doubts[node.index()].is_written()).collect()
     }
 
     pub(super) fn cleanup(&self, node: NodeId) -> Option<Cleanup> {
@@ -116,7 +116,7 @@ impl Lease {
             return None;
         }
         let mut cleanup =
-            Cleanup::new(node, self.key.clone(), self.owner, doubt, self.longest, self.terms.drift);
+            Cleanup::new(node, self.key.clone(), self.owner, doubt, self.longest_ttl, self.params.drift);
         cleanup.is_reader = self.reader.is_some();
         let queues = self.queues.filter(|queues| queues.nodes.contains(node));
         Some(match queues {
@@ -143,7 +143,7 @@ impl Lease {
     }
 
     pub(super) fn hand_over(&self) -> Ttl {
-        rank::hand_over(self.round_trip, self.terms.ttl)
+        rank::hand_over(self.round_trip, self.params.ttl)
     }
 
     pub(super) fn released(&self, verdict: Verdict) -> Released {
@@ -159,14 +159,14 @@ impl Lease {
     /// Whether too few nodes still have this owner. With two lists, losing the majority of either list is enough,
     /// because a client that knows only that list may now hold the lock.
     pub(super) fn is_denied(&self) -> bool {
-        !self.terms.quorum.is_reached_without(self.round.denied())
+        !self.params.quorum.is_reached_without(self.round.denied())
     }
 
     /// Whether this owner has lost its majority in every list. A resume uses this stricter test: a lock that was taken
     /// on one list never existed on the other, and a client with the right list can still resume it.
     pub(super) fn is_denied_by_each_list(&self) -> bool {
         let denied = self.round.denied();
-        self.terms.quorum.lists().all(|list| (list - denied).len() < majority(list))
+        self.params.quorum.lists().all(|list| (list - denied).len() < majority(list))
     }
 
     /// Whether most of the nodes that do not have this owner report another holder. Requiring a quorum of such reports

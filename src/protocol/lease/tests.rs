@@ -16,8 +16,8 @@ fn key() -> Key {
     Key::new(*b"k")
 }
 
-fn terms(nodes: usize) -> Terms {
-    Terms {
+fn params(nodes: usize) -> Params {
+    Params {
         quorum: Quorum::of(nodes).unwrap(),
         ttl: ttl(10_000),
         drift: Drift::default(),
@@ -32,7 +32,7 @@ fn lease(nodes: usize) -> Lease {
 
 /// A new lease on `nodes` nodes.
 fn lease_with(nodes: usize, options: Options) -> Lease {
-    Lease::acquire(terms(nodes), key(), OWNER, Asking::Set, options, at(0))
+    Lease::acquire(params(nodes), key(), OWNER, Asking::Set, options, at(0))
 }
 
 /// Takes all sends, each admitted on connection 1.
@@ -123,11 +123,11 @@ fn late_quorum_is_exhausted_and_undone() {
 /// A `max_hold` just above the minimum validity does not make a timely grant look too slow.
 #[test]
 fn a_short_max_hold_is_not_a_slow_grant() {
-    let longest = terms(3).min_validity + Duration::from_millis(5);
-    let mut lease = lease_with(3, Options { longest: Some(longest), ..Options::default() });
+    let max_hold = params(3).min_validity + Duration::from_millis(5);
+    let mut lease = lease_with(3, Options { max_hold: Some(max_hold), ..Options::default() });
     round_trip(&mut lease, at(0), &Reply::Granted, at(6));
     assert!(
-        matches!(lease.poll_event(), Some(Event::Held(validity)) if validity.until() == at(0).after(longest))
+        matches!(lease.poll_event(), Some(Event::Held(validity)) if validity.until() == at(0).after(max_hold))
     );
 }
 
@@ -222,7 +222,7 @@ fn nothing_asks_for_less_than_what_is_left() {
             assert!(life(send) <= ttl(60_000), "{:?} at {now:?}", life(send));
         }
         assert!(
-            lease.longest() == ttl(60_000)
+            lease.longest_ttl() == ttl(60_000)
                 && lease.validity().is_some_and(|now| now.until() >= validity.until())
         );
     }
@@ -389,8 +389,8 @@ fn late_denials_are_a_loss() {
 /// `max_hold` caps the validity whatever extensions confirm, and is reported as the reason for the end.
 #[test]
 fn maximum_hold_caps_every_validity() {
-    let longest = Some(Duration::from_secs(12));
-    let mut lease = lease_with(3, Options { longest, ..Options::default() });
+    let max_hold = Some(Duration::from_secs(12));
+    let mut lease = lease_with(3, Options { max_hold, ..Options::default() });
     assert_eq!(lease.limit(), at(12_000));
     round_trip(&mut lease, at(0), &Reply::Granted, at(1));
     assert!(matches!(lease.poll_event(), Some(Event::Held(v)) if v.until() == at(9_898)));
@@ -405,8 +405,8 @@ fn maximum_hold_caps_every_validity() {
 }
 
 fn resumed(before: Instant, now: Instant) -> (Lease, Vec<ToSend>) {
-    let resumed = Resumed { longest: ttl(20_000), before, owed: false, was_queued: false };
-    let mut lease = Lease::resume(terms(3), key(), OWNER, resumed, Options::default(), now);
+    let resumed = Resumed { longest_ttl: ttl(20_000), before, owed: false, was_queued: false };
+    let mut lease = Lease::resume(params(3), key(), OWNER, resumed, Options::default(), now);
     let sends = drain(&mut lease, now);
     assert!(
         sends.iter().all(|send| send.operation.name() == "extend"),
@@ -448,9 +448,9 @@ fn resumed_lease_is_not_revived() {
     answer(&mut lease, &sends[0], Reply::Granted, at(1));
     lease.handle_timeout(at(200));
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)));
-    lease.hand_on();
+    lease.transfer();
     lease.abandon(at(201));
-    assert!(lease.poll_send().is_none(), "handed on, it is nobody's to release here");
+    assert!(lease.poll_send().is_none(), "transferred, it is nobody's to release here");
 }
 
 /// A client with two lists cannot resume a lock that was taken on one of them, but must not end it either: a client
@@ -458,9 +458,9 @@ fn resumed_lease_is_not_revived() {
 #[test]
 fn a_lock_of_one_list_survives_a_client_with_two() {
     let lists = Quorum::joint(NodeSet::first(3), NodeSet::first(6) - NodeSet::first(3)).unwrap();
-    let terms = Terms { quorum: lists, ..terms(3) };
-    let resumed = Resumed { longest: ttl(20_000), before: at(1_000), owed: false, was_queued: false };
-    let mut lease = Lease::resume(terms, key(), OWNER, resumed, Options::default(), at(0));
+    let params = Params { quorum: lists, ..params(3) };
+    let resumed = Resumed { longest_ttl: ttl(20_000), before: at(1_000), owed: false, was_queued: false };
+    let mut lease = Lease::resume(params, key(), OWNER, resumed, Options::default(), at(0));
     for send in drain(&mut lease, at(0)) {
         answer(&mut lease, &send, if send.node.index() < 3 { Reply::Granted } else { Reply::Absent }, at(1));
     }
@@ -522,8 +522,8 @@ fn extensions_count_each_server_once() {
         assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)), "{eligibility:?}");
         assert_eq!(lease.validity().map(Validity::until), Some(at(9_898)));
 
-        let resumed = Resumed { longest: ttl(10_000), before: at(9_898), owed: false, was_queued: false };
-        let mut lease = Lease::resume(terms(3), key(), OWNER, resumed, Options::default(), at(2));
+        let resumed = Resumed { longest_ttl: ttl(10_000), before: at(9_898), owed: false, was_queued: false };
+        let mut lease = Lease::resume(params(3), key(), OWNER, resumed, Options::default(), at(2));
         let sends = drain(&mut lease, at(2));
         answer(&mut lease, &sends[0], Reply::Granted, at(3));
         weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(3));
@@ -626,8 +626,8 @@ fn failures_are_classified_by_cause() {
 #[test]
 fn the_minimum_validity_suffices() {
     for (answered, left) in [(8_898, 1_000), (8_899, 999)] {
-        let terms = Terms { timeouts: Timeouts::fixed(Duration::from_secs(9)), ..terms(1) };
-        let mut lease = Lease::acquire(terms, key(), OWNER, Asking::Set, Options::default(), at(0));
+        let params = Params { timeouts: Timeouts::fixed(Duration::from_secs(9)), ..params(1) };
+        let mut lease = Lease::acquire(params, key(), OWNER, Asking::Set, Options::default(), at(0));
         let sends = drain(&mut lease, at(0));
         answer(&mut lease, &sends[0], Reply::Granted, at(answered));
         let remaining = Duration::from_millis(left);

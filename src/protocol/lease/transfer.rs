@@ -1,6 +1,6 @@
 //! Transferring a held lease to another process, and resuming it there: rule 7.
 
-use super::{Asking, End, Event, Failure, Lease, Options, Phase, Purpose, Resumed, Terms};
+use super::{Asking, End, Event, Failure, Lease, Options, Params, Phase, Purpose, Resumed};
 use crate::protocol::in_doubt::Doubt;
 use crate::protocol::message::{Key, Owner};
 use crate::protocol::quorum::{NodeId, NodeSet};
@@ -36,8 +36,8 @@ impl Lease {
     }
 
     /// Ends the lease without releasing it, for a transfer to another process.
-    pub fn hand_on(&mut self) {
-        self.phase = Phase::Over(End::HandedOn);
+    pub fn transfer(&mut self) {
+        self.phase = Phase::Over(End::Transferred);
         self.unsent = NodeSet::EMPTY;
         self.event = None;
     }
@@ -46,31 +46,31 @@ impl Lease {
     /// confirm the owner before the original deadline. [`Event::Held`] or [`Event::Failed`] follows; a failure releases
     /// nothing.
     pub fn resume(
-        terms: Terms,
+        params: Params,
         key: Key,
         owner: Owner,
         resumed: Resumed,
         options: Options,
         now: Instant,
     ) -> Self {
-        let Resumed { longest, before, owed, was_queued } = resumed;
-        let mut lease = Self::acquire(terms, key, owner, Asking::Claim, options, now);
+        let Resumed { longest_ttl, before, owed, was_queued } = resumed;
+        let mut lease = Self::acquire(params, key, owner, Asking::Claim, options, now);
         lease.request = Purpose::Resume { before };
-        lease.longest = longest.max(terms.ttl);
+        lease.longest_ttl = longest_ttl.max(params.ttl);
         lease.doubts.fill(match owed {
-            true if was_queued => Doubt::transferred(now, lease.longest).with_reservation(),
-            true => Doubt::transferred(now, lease.longest),
-            false => Doubt::known(now, lease.longest),
+            true if was_queued => Doubt::transferred(now, lease.longest_ttl).with_reservation(),
+            true => Doubt::transferred(now, lease.longest_ttl),
+            false => Doubt::known(now, lease.longest_ttl),
         });
         // The other process does not say which nodes' grants counted, so assume that all did.
-        lease.voters = terms.quorum.all();
+        lease.voters = params.quorum.all();
         lease
     }
 
     /// Completes a resume for which Q nodes confirmed the owner.
     pub(super) fn resumed(&mut self, before: Instant, now: Instant) {
-        let ttl = self.terms.ttl;
-        let validity = Validity::new(self.round.started(), ttl, self.terms.drift).until_at_most(self.limit);
+        let ttl = self.params.ttl;
+        let validity = Validity::new(self.round.started(), ttl, self.params.drift).until_at_most(self.limit);
         if now >= before || !validity.holds_at(now) {
             self.event = Some(Event::Failed(Failure::Exhausted { remaining: validity.remaining(now) }));
             return;

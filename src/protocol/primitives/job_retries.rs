@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use super::holder::Occupancy;
-use crate::protocol::acquire::Wait;
 use crate::protocol::backoff::{Backoff, RetryReason};
 use crate::protocol::time::Instant;
+use crate::protocol::wait_strategy::Wait;
 
 /// This many split votes are retried even after the deadline.
 const SPLIT_RETRIES: u32 = 8;

@@ -4,7 +4,6 @@
 use super::queued::Queued;
 use super::spec::{Role, Spec};
 use super::{Host, Observation, Retries, Retry};
-use crate::protocol::acquire::{Acquisition, Availability, End, Failed, Rules, Step, Wait};
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Asking, Event, Failure, Lease};
 use crate::protocol::message::Reply;
@@ -14,6 +13,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::{Event as WaiterEvent, Waiter};
+use crate::protocol::wait_strategy::{Acquisition, Availability, End, Failed, Rules, Step, Wait};
 
 /// The state of acquiring one lease.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ impl Contender {
             Role::Lock(_) | Role::Gate(_) => is_busy(MAX_DIRECT_ATTEMPTS),
         };
         let rules =
-            Rules { quorum: spec.terms.quorum, wait, backoff: spec.backoff, queues: spec.queues, contended };
+            Rules { quorum: spec.params.quorum, wait, backoff: spec.backoff, queues: spec.queues, contended };
         let mut contender = Self {
             index,
             acquisition: Acquisition::new(rules, started),
@@ -201,7 +201,7 @@ impl Contender {
         else {
             return;
         };
-        let candidates = semaphore.candidates(spec.terms.quorum, replies, host.random() as u32);
+        let candidates = semaphore.candidates(spec.params.quorum, replies, host.random() as u32);
         if candidates.is_empty() {
             self.acquisition.handle_failure(Failed::clone(failed), host.random(), host.now());
         } else {
@@ -238,7 +238,7 @@ impl Contender {
                 }
                 Step::Sleep(_) => return host.drop_lease(self.index),
                 Step::CheckAvailability => {
-                    let (quorum, now) = (spec.terms.quorum, host.now());
+                    let (quorum, now) = (spec.params.quorum, host.now());
                     let connected = quorum.all().filter_map(|node| Some((node, host.eligibility(node)?)));
                     let availability = Availability::of(quorum, connected, now);
                     host.observe(Observation::Availability(availability));
@@ -268,9 +268,9 @@ impl Contender {
             self.activity = Activity::Stopped;
             return;
         };
-        let (terms, options) = (spec.terms(role, host), spec.options(role, host));
+        let (params, options) = (spec.params(role, host), spec.options(role, host));
         // The clock is read last, so that the preparation does not shorten the validity.
-        let mut lease = Lease::acquire(terms, key, owner, asking, options, host.now());
+        let mut lease = Lease::acquire(params, key, owner, asking, options, host.now());
         if let Role::Reader { gate, .. } = role {
             lease.share(Some(gate.clone()));
         }
@@ -282,7 +282,7 @@ impl Contender {
     /// failure to the acquisition.
     fn handle_failed_attempt(&mut self, failed: Failed, spec: &Spec, host: &mut impl Host) {
         let now = host.now();
-        match self.retries.after(&failed.round, spec.terms.quorum, spec.terms.timeouts, host, now) {
+        match self.retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now) {
             Retry::Now => return,
             Retry::CheckAt(check_at) => {
                 self.activity = Activity::AwaitingNodes { failed: Box::new(failed), check_at };
@@ -340,7 +340,7 @@ impl Contender {
                 None => self.activity = Activity::Stopped,
             },
             (Some(WaiterEvent::Queued { place, dropped }), _) => {
-                queued.join_group(&place, dropped, host);
+                queued.join_cohort(&place, dropped, host);
                 self.acquisition.handle_queued(queued.waiter.node(), place.holder);
             }
             (Some(WaiterEvent::Unable(Reply::SlotQueuesInUse)), Role::Permit(semaphore)) => {

@@ -1,6 +1,5 @@
 //! What a request needs from the client that runs it.
 
-use crate::protocol::acquire::Availability;
 use crate::protocol::lease::{Lease, Options};
 use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
@@ -8,9 +7,10 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::RoundTrip;
-use crate::protocol::wait_queue::group::Groups;
+use crate::protocol::wait_queue::cohort::Cohorts;
 use crate::protocol::wait_queue::rank::Ranks;
 use crate::protocol::wait_queue::waiter::{ToSend, Waiter};
+use crate::protocol::wait_strategy::Availability;
 
 /// What a client knows about its nodes.
 pub trait NodeStates {
@@ -87,8 +87,8 @@ pub trait Host: NodeStates {
     /// Hands a waiter's command to its node.
     fn send(&mut self, send: ToSend) -> Result<ConnectionId, NotSent>;
 
-    /// Changes the client's groups of waiters, and delivers the signals that result.
-    fn groups<T>(&mut self, change: impl FnOnce(&mut Groups) -> T) -> T;
+    /// Changes the client's cohorts of waiters, and delivers the signals that result.
+    fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T;
 
     /// Asks all nodes which of these keys exist. [`Request::handle_probe`](super::Request::handle_probe) follows.
     fn probe(&mut self, keys: Vec<Key>);

@@ -21,7 +21,6 @@ use self::contender::Contender;
 pub use self::host::{Host, NodeStates, Observation};
 pub use self::retries::{Retries, Retry};
 pub use self::spec::{MAX_KEYS, Spec, Target};
-use crate::protocol::acquire::{End, Failed, Wait};
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Event, Failure, Lease};
 use crate::protocol::message::Reply;
@@ -30,6 +29,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::Validity;
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::Waiter;
+use crate::protocol::wait_strategy::{End, Failed, Wait};
 
 /// Before a request for several keys succeeds, it extends each key whose validity ends more than TTL /
 /// `MAX_LAG_DIVISOR` earlier than the last key's. The caller thus gets nearly a whole TTL on every key.
@@ -252,7 +252,7 @@ impl Request {
                 }
                 let random = host.random() as u32;
                 if let Some(lease) = host.lease(index) {
-                    let renewal = Renewal::new(lease, lease.longest(), random);
+                    let renewal = Renewal::new(lease, lease.longest_ttl(), random);
                     *part = Part::Held { renewal, extending: false };
                 }
             }
@@ -375,7 +375,7 @@ impl Request {
         let latest = valid_until(self.held - 1, host);
         for index in self.guarded() {
             let lags =
-                latest.since(valid_until(index, host)) > self.spec.terms.ttl.duration() / MAX_LAG_DIVISOR;
+                latest.since(valid_until(index, host)) > self.spec.params.ttl.duration() / MAX_LAG_DIVISOR;
             if lags && matches!(self.parts[index], Part::Held { extending: false, .. }) {
                 self.extend(index, host);
             }
@@ -390,7 +390,7 @@ impl Request {
         // Require the minimum validity of every key, but no more than the last key has left: the last key's lease has
         // already checked the minimum.
         let now = host.now();
-        let needed = now.after(self.spec.terms.min_validity).min(valid_until(self.held - 1, host));
+        let needed = now.after(self.spec.params.min_validity).min(valid_until(self.held - 1, host));
         match self
             .guarded()
             .find(|index| valid_until(*index, host) < needed || valid_until(*index, host) <= now)
@@ -427,7 +427,7 @@ impl Request {
                 head.leave_queue(host);
             }
         }
-        let until = now.after(self.spec.terms.timeouts.adapted(host.slowest()).reply);
+        let until = now.after(self.spec.params.timeouts.adapted(host.slowest()).reply);
         self.phase = Phase::Undoing { until, outcome: Box::new(Outcome::Failed { index, end }) };
     }
 }

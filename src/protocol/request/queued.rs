@@ -1,4 +1,4 @@
-//! A request's stay in a wait queue: connects its [`Waiter`] with the client's groups, owners and nodes.
+//! A request's stay in a wait queue: connects its [`Waiter`] with the client's cohorts, owners and nodes.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::protocol::message::{Key, Operation, Place};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::group::PollResult;
+use crate::protocol::wait_queue::cohort::PollResult;
 use crate::protocol::wait_queue::rank::{self, Ranks};
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::{Event, Reservation, Waiter, WaiterSettings};
@@ -67,14 +67,15 @@ impl Queued {
     pub(super) fn flush(&mut self, role: Role<'_>, host: &mut impl Host) -> bool {
         self.send(host);
         if let Some((node, waited)) = self.waiter.poll_missed() {
-            host.groups(|groups| groups.took(node, waited));
+            host.cohorts(|cohorts| cohorts.took(node, waited));
         }
         while self.waiter.wants_owner() {
             let Some(owner) = host.new_owner(role.waiter_kind()) else { return false };
             let (earlier, node, now) = (self.waiter.owner(), self.waiter.node(), host.now());
-            host.groups(|groups| groups.move_on(earlier, node, now));
+            host.cohorts(|cohorts| cohorts.move_on(earlier, node, now));
             host.listen(owner, self.waiter.key(), node);
-            let at_once = !self.waiter.wants_turn() || host.groups(|groups| groups.enter(owner, node, now));
+            let at_once =
+                !self.waiter.wants_turn() || host.cohorts(|cohorts| cohorts.enter(owner, node, now));
             self.waiter.supply(owner, !host.hears_wake_ups(node), at_once, now);
             self.send(host);
         }
@@ -88,7 +89,7 @@ impl Queued {
         while let Some(send) = self.waiter.poll_send() {
             let (call, leaves, now) = (send.call, send.leaves, host.now());
             if let Operation::Queue { .. } = send.operation {
-                host.groups(|groups| groups.handle_send(&send.operation, now));
+                host.cohorts(|cohorts| cohorts.handle_send(&send.operation, now));
             }
             let admitted = host.send(send);
             if leaves {
@@ -111,7 +112,7 @@ impl Queued {
         if let Some(ranks) = ranks {
             self.waiter.rank_anew(ranks);
         }
-        self.waiter.set_reply_timeout(spec.terms.timeouts.adapted(host.slowest()).reply);
+        self.waiter.set_reply_timeout(spec.params.timeouts.adapted(host.slowest()).reply);
         self.waiter.set_polls(!host.hears_wake_ups(self.waiter.node()));
     }
 
@@ -120,7 +121,7 @@ impl Queued {
         self.refresh(spec, role, host);
         if let Some(took) = self.waiter.handle_reply(answer.call, answer.connection, answer.reply, host.now())
         {
-            host.groups(|groups| groups.handle_round_trip(answer.node, took));
+            host.cohorts(|cohorts| cohorts.handle_round_trip(answer.node, took));
         }
     }
 
@@ -140,13 +141,13 @@ impl Queued {
         self.waiter.handle_timeout(host.now());
     }
 
-    /// Reports a poll's result to the client's `Groups`, which adds the waiter to its group and decides whether the
+    /// Reports a poll's result to the client's `Cohorts`, which adds the waiter to its cohort and decides whether the
     /// waiter leads.
-    pub(super) fn join_group(&mut self, place: &Place, dropped: bool, host: &mut impl Host) {
+    pub(super) fn join_cohort(&mut self, place: &Place, dropped: bool, host: &mut impl Host) {
         host.observe(Observation::Queued { waiter: &self.waiter, place, dropped });
         let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();
         let (result, now) = (PollResult::of(place, dropped, usable), host.now());
-        host.groups(|groups| groups.handle_poll(&mut self.waiter, result, now));
+        host.cohorts(|cohorts| cohorts.handle_poll(&mut self.waiter, result, now));
     }
 
     /// The lease with which the waiter claims its key.
@@ -158,17 +159,17 @@ impl Queued {
         host: &mut impl Host,
     ) -> Option<Lease> {
         let (owner, now) = (self.waiter.owner(), host.now());
-        host.groups(|groups| groups.leave(owner, now));
-        let (terms, mut options) = (spec.terms(role, host), spec.options(role, host));
+        host.cohorts(|cohorts| cohorts.leave(owner, now));
+        let (params, mut options) = (spec.params(role, host), spec.options(role, host));
         if !self.waiter.waits_for_turns() {
             options.reservation = Some(reservation);
             let key = self.waiter.key().clone();
-            return Some(Lease::acquire(terms, key, owner, Asking::Claim, options, host.now()));
+            return Some(Lease::acquire(params, key, owner, Asking::Claim, options, host.now()));
         }
         // Readers and permit waiters have no reservation on the key that they lock, so they claim it with a new owner.
         let owner = host.new_owner(OwnerKind::Plain)?;
         let key = if let Role::Reader { key, .. } = role { key.clone() } else { self.waiter.offered_key() };
-        let mut lease = Lease::acquire(terms, key, owner, Asking::Claim, options, host.now());
+        let mut lease = Lease::acquire(params, key, owner, Asking::Claim, options, host.now());
         if let Role::Reader { .. } = role {
             // The queue has given this reader its turn, so it skips the check for a waiting writer.
             lease.share(None);
@@ -200,7 +201,7 @@ impl Queued {
         self.waiter.give_up();
         self.is_releasing |= self.send(host) && had_reservation;
         let (owner, now) = (self.waiter.owner(), host.now());
-        host.groups(|groups| groups.leave(owner, now));
+        host.cohorts(|cohorts| cohorts.leave(owner, now));
         self.is_releasing
     }
 
@@ -222,12 +223,13 @@ fn waiter(
     host: &mut impl Host,
 ) -> Waiter {
     let slowest = host.slowest();
-    let round_trip = host.groups(|groups| groups.slowest_poll()).max(slowest.smoothed().unwrap_or_default());
+    let round_trip =
+        host.cohorts(|cohorts| cohorts.slowest_poll()).max(slowest.smoothed().unwrap_or_default());
     let settings = WaiterSettings {
         client: host.client(),
-        hand_over: rank::hand_over(round_trip, spec.terms(role, host).ttl),
-        reply_timeout: spec.terms.timeouts.adapted(slowest).reply,
-        drift: spec.terms.drift,
+        hand_over: rank::hand_over(round_trip, spec.params(role, host).ttl),
+        reply_timeout: spec.params.timeouts.adapted(slowest).reply,
+        drift: spec.params.drift,
     };
     Waiter::new(key.clone(), ranks, settings, host.random()).with_score(score)
 }

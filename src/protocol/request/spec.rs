@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Host;
-use crate::protocol::acquire::Wait;
 use crate::protocol::backoff::Backoff;
-use crate::protocol::lease::{Options, Terms};
+use crate::protocol::lease::{Options, Params};
 use crate::protocol::message::Key;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{QueueNodes, Ranks, SILENT_AFTER};
+use crate::protocol::wait_strategy::Wait;
 
 /// The most keys of one request. The commands for that many keys fill an eighth of a node's backlog limit.
 pub const MAX_KEYS: usize = 256;
@@ -23,8 +23,8 @@ const GATE_ROUND_TRIPS: u32 = 6;
 #[derive(Clone, Debug)]
 pub struct Spec {
     pub target: Target,
-    /// The terms of each lease.
-    pub terms: Terms,
+    /// The parameters of each lease.
+    pub params: Params,
     /// How long the request may wait.
     pub wait: Wait,
     /// Whether the request may wait in a queue.
@@ -139,19 +139,19 @@ impl Spec {
         self.contended || host.is_contended(role.queue())
     }
 
-    /// The terms of a lease that starts now.
-    pub(super) fn terms(&self, role: Role<'_>, host: &impl Host) -> Terms {
-        let (mut terms, slowest) = (self.terms, host.slowest());
+    /// The parameters of a lease that starts now.
+    pub(super) fn params(&self, role: Role<'_>, host: &impl Host) -> Params {
+        let (mut params, slowest) = (self.params, host.slowest());
         if let Role::Gate(_) = role {
             // Shorten the gate's TTL, so that a writer that dies while waiting blocks others no longer than a waiter
             // that has stopped polling does.
             let ttl = SILENT_AFTER.max(slowest.timeout().saturating_mul(GATE_ROUND_TRIPS));
-            if ttl < terms.ttl.duration() {
-                terms.ttl = Ttl::unchecked(ttl);
-                terms.min_validity = terms.min_validity.min(ttl / 10);
+            if ttl < params.ttl.duration() {
+                params.ttl = Ttl::unchecked(ttl);
+                params.min_validity = params.min_validity.min(ttl / 10);
             }
         }
-        terms.adapted(slowest)
+        params.adapted(slowest)
     }
 
     /// The options of a lease that starts now.
@@ -160,12 +160,12 @@ impl Spec {
             Role::Reader { key, .. } => host.ranks(key),
             _ => role.ranks(host),
         };
-        let queues = queues.map(|ranks| ranks.queues(host.client(), self.terms.quorum));
+        let queues = queues.map(|ranks| ranks.queues(host.client(), self.params.quorum));
         let (queues, contended) = match role {
             // Always release with the hand-over script, and on all nodes. Only that script checks both the semaphore's
             // queue and the slot's own queue, which may be on any node.
             Role::Permit(_) => {
-                (queues.map(|queues| QueueNodes { nodes: self.terms.quorum.all(), ..queues }), true)
+                (queues.map(|queues| QueueNodes { nodes: self.params.quorum.all(), ..queues }), true)
             }
             Role::Reader { key, .. } => (queues, host.is_contended(key)),
             // Always release with a hand-over, because readers may have queued without the writer knowing. Checking for
@@ -175,6 +175,6 @@ impl Spec {
         };
         let is_gate = matches!(role, Role::Gate(_));
         let fencing = if self.fenced && !is_gate { host.fencing() } else { Options::default() };
-        Options { longest: self.max_hold.filter(|_| !is_gate), queues, contended, ..fencing }
+        Options { max_hold: self.max_hold.filter(|_| !is_gate), queues, contended, ..fencing }
     }
 }

@@ -32,7 +32,7 @@ const MAX_INTERVAL: Duration = Duration::from_millis(10);
 pub enum QueueRequest {
     /// To enter for the first time.
     Enter,
-    /// To follow its group, which moves here from another node.
+    /// To follow its cohort, which moves here from another node.
     Follow,
     /// To poll, because its entry may have been dropped.
     Poll,

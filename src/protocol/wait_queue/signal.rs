@@ -1,4 +1,4 @@
-//! Messages to a waiter from its client: wake-ups, and coordination within its group.
+//! Messages to a waiter from its client: wake-ups, and coordination within its cohort.
 
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
@@ -10,9 +10,9 @@ pub enum Signal {
     Woken,
     /// A semaphore's queue has offered this slot to the owner.
     Offered(u8),
-    /// Poll now: the node may have dropped the waiter's entry, or the group's leader was replaced.
+    /// Poll now: the node may have dropped the waiter's entry, or the cohort's leader was replaced.
     Nudged,
-    /// `Some`: the waiter now leads its group, and polls at this time. `None`: it no longer leads.
+    /// `Some`: the waiter now leads its cohort, and polls at this time. `None`: it no longer leads.
     Leads(Option<Instant>),
     /// This node accepts calls again.
     Usable(NodeId),

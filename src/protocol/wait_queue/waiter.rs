@@ -32,7 +32,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::rank::{QUEUE_TTL, Ranks};
 
-/// The poll interval of a group's leader. Up to 40 ms of jitter is subtracted. The polls also serve as the client's
+/// The poll interval of a cohort's leader. Up to 40 ms of jitter is subtracted. The polls also serve as the client's
 /// heartbeat.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(1_050);
 
@@ -187,7 +187,7 @@ pub struct Waiter {
     blocked_by_no_ttl: bool,
     /// Whether the client gets no wake-ups from this node, so that the waiter relies on polling.
     polls: bool,
-    /// Whether it leads its group, and so polls for all its client's waiters.
+    /// Whether it leads its cohort, and so polls for all its client's waiters.
     leads: bool,
     state: State,
     /// When it last polled.
@@ -318,7 +318,7 @@ impl Waiter {
     /// stays on its node for now, and moves to a better one later, as it does after a failover.
     ///
     /// Call it before [`Waiter::handle_signals`], [`Waiter::handle_timeout`] and [`Waiter::claim_failure`]. Updating
-    /// the ranking only on polls is not enough, because only a group's leader polls.
+    /// the ranking only on polls is not enough, because only a cohort's leader polls.
     pub fn rank_anew(&mut self, ranks: Ranks) {
         let node = self.current_node();
         let ranks = ranks.and(node);
@@ -401,7 +401,7 @@ impl Waiter {
         self.missed.take()
     }
 
-    /// Sets whether this waiter leads its group. A leader sends its next poll no later than `poll`; the other members
+    /// Sets whether this waiter leads its cohort. A leader sends its next poll no later than `poll`; the other members
     /// have no poll timer.
     pub fn set_leads(&mut self, leads: bool, poll: Instant) {
         self.leads = leads;
@@ -609,7 +609,7 @@ impl Waiter {
         if place.unfinished {
             pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));
         }
-        // Set the timer as if this waiter led its group. `Groups` removes the timer if another waiter leads.
+        // Set the timer as if this waiter led its cohort. `Cohorts` removes the timer if another waiter leads.
         self.state = State::Queued { poll: now.after(pause) };
         self.event = Some(Event::Queued { place, dropped });
     }

@@ -34,7 +34,7 @@ impl Driver {
     /// Overwrites the published record with a placeholder that matches no owner.
     pub(crate) fn withdraw_description(&mut self) {
         if let Some((key, _)) = self.extras.as_mut().and_then(|extras| extras.record.take()) {
-            let write = Auxiliary::WriteRecord { value: (*b"-").into(), ttl: self.lease.longest() };
+            let write = Auxiliary::WriteRecord { value: (*b"-").into(), ttl: self.lease.longest_ttl() };
             Broadcast::send(&self.shared, self.shared.quorum.all(), &key, write);
         }
     }
@@ -67,7 +67,7 @@ impl Driver {
 
     pub(super) fn publish(&self) {
         if let Some((key, value)) = self.extras.as_ref().and_then(|extras| extras.record.as_ref()) {
-            let write = Auxiliary::WriteRecord { value: value.clone(), ttl: self.lease.longest() };
+            let write = Auxiliary::WriteRecord { value: value.clone(), ttl: self.lease.longest_ttl() };
             Broadcast::send(&self.shared, self.shared.quorum.all(), key, write);
         }
     }
@@ -79,7 +79,7 @@ impl Driver {
         self.extras.get_or_insert_default().runtime = Some(runtime.clone());
         if let Some(until) = self.release_postponed() {
             // `change_nodes` must wait for the minimum hold, even after the guard is dropped.
-            self.shared.hand_on(until);
+            self.shared.note_transfer(until);
         }
     }
 
@@ -94,7 +94,7 @@ impl Driver {
         let Some(until) = self.release_postponed() else { return };
         let Some(runtime) = self.extras.take().and_then(|extras| extras.runtime) else { return };
         let lease = self.lease.clone();
-        self.mutate(|lease, _| lease.hand_on());
+        self.mutate(|lease, _| lease.transfer());
         let mailbox = self.mailbox.take();
         let hold = std::mem::take(&mut self.hold);
         let (shared, clock, shutdown) =

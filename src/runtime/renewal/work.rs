@@ -90,7 +90,7 @@ impl Wake for ReplyWaker {
 
 /// Releases a lease that is still valid although its holder was told that it had expired. Returns whether it did so.
 fn give_up(driver: &mut Driver, now: Instant) -> bool {
-    let gives_up = driver.watched().term().is_outlived_by(driver.lease(), now);
+    let gives_up = driver.watched().view().is_outlived_by(driver.lease(), now);
     if gives_up {
         tracing::warn!(key = %driver.lease().key(), "a kept lock was extended too late: its holder had been told of the loss, so it is released");
         driver.abandon();
@@ -166,7 +166,7 @@ impl Work {
         let id = slot.id;
         if !slot.is_renewed {
             // If the guard is using the driver, it repeats the order afterwards.
-            let Some(ttl) = slot.lock().as_ref().map(|driver| driver.lease().longest()) else { return };
+            let Some(ttl) = slot.lock().as_ref().map(|driver| driver.lease().longest_ttl()) else { return };
             let schedule = Renewal::checks_only(ttl);
             self.leases.entry(id).or_insert(Renewing { slot, schedule, waits_for: Due::Nothing });
         }
@@ -219,7 +219,7 @@ impl Work {
         for id in &batch {
             if let Some(entry) = self.leases.get_mut(id)
                 && let Some(driver) = entry.slot.lock().as_mut()
-                && !driver.watched().term().is_outlived_by(driver.lease(), now)
+                && !driver.watched().view().is_outlived_by(driver.lease(), now)
             {
                 driver.mutate(|lease, _| entry.schedule.extend(lease, now));
             }

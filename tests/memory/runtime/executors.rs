@@ -250,12 +250,12 @@ fn block_on_during_runtime_shutdown_returns_an_error() {
 fn a_stalled_runtime_does_not_block_guard_calls() {
     let server = harness::Server::start();
     let home = Builder::new_current_thread().enable_all().build().unwrap();
-    let (redlock, [mut kept, handed_on, own]) = home.block_on(async {
+    let (redlock, [mut kept, transferred, own]) = home.block_on(async {
         let redlock = client(&server).await;
         let kept = redlock.lock(KEY).keep_alive().await.unwrap();
-        let handed_on = redlock.lock("handed on").keep_alive().await.unwrap();
+        let transferred = redlock.lock("transferred").keep_alive().await.unwrap();
         let own = redlock.acquire("own").await.unwrap();
-        (redlock, [kept, handed_on, own])
+        (redlock, [kept, transferred, own])
     });
 
     ends("the calls of guards", move || {
@@ -266,14 +266,14 @@ fn a_stalled_runtime_does_not_block_guard_calls() {
                 let released = guard.release().await;
                 assert!(matches!(released, Err(ReleaseError::Unconfirmed { .. })), "{released:?}");
             }
-            drop(handed_on.into_parts().await.unwrap());
+            drop(transferred.into_parts().await.unwrap());
         });
     });
 
     home.block_on(async {
         assert!(redlock.close(Duration::from_secs(5)).await);
     });
-    assert_eq!([KEY, "own", "handed on"].map(|key| server.exists(key)), [false, false, true]);
+    assert_eq!([KEY, "own", "transferred"].map(|key| server.exists(key)), [false, false, true]);
 }
 
 /// A runtime without timers or I/O is refused with an error that says what is missing, and nothing else happens.

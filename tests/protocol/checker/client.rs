@@ -34,7 +34,7 @@ pub enum Stimulus {
     /// The current round times out.
     TimeOut,
     /// The client turns its lock into parts, to transfer it to another process.
-    HandOn,
+    Transfer,
     /// The client's process exits.
     Die,
     /// A wake-up arrives: the node has reserved the key for this owner.
@@ -148,7 +148,7 @@ pub struct Summary {
     pub can_try: bool,
     pub can_resume: bool,
     pub can_extend: bool,
-    pub can_hand_on: bool,
+    pub can_transfer: bool,
     /// Whether a round is waiting for replies.
     pub waits: bool,
     /// Whether it waits in the queue.
@@ -209,9 +209,9 @@ impl Client {
             can_resume: idle && program.resumes,
             can_extend: held && self.extensions > 0,
             // A transfer to another machine requires that no write is in flight.
-            can_hand_on: held
+            can_transfer: held
                 && program
-                    .hands_on
+                    .transfers
                     .is_some_and(|there| there == Clocks::Same || lease.is_some_and(Lease::is_portable)),
             waits: lease.is_some_and(|lease| lease.poll_timeout().is_some()),
             queues: waiter.is_some(),
@@ -261,7 +261,7 @@ impl Client {
             Stimulus::Wake { node, owner } => {
                 self.wake(scope, NodeId::new(usize::from(node)), owner, now, effects);
             }
-            Stimulus::HandOn => self.hand_on(scope, effects),
+            Stimulus::Transfer => self.transfer(scope, effects),
             Stimulus::Forget => self.parcel = None,
             Stimulus::Resume(parcel) => self.resume(scope, parcel, now, effects),
             Stimulus::Answer { node, .. } => {
@@ -316,10 +316,10 @@ impl Client {
     }
 
     /// Turns the lock into parts, as `LockGuard::into_parts` does.
-    fn hand_on(&mut self, scope: &Scope, effects: &mut Effects) {
+    fn transfer(&mut self, scope: &Scope, effects: &mut Effects) {
         effects.tell(|| format!("{} takes its lock apart, for another process", self.name()));
         let Some(lease) = &mut self.lease else { return };
-        let there = scope.clients[usize::from(self.number)].hands_on;
+        let there = scope.clients[usize::from(self.number)].transfers;
         let before =
             lease.validity().map(|validity| validity.until()).filter(|_| there == Some(Clocks::Same));
         self.parcel = Some(Parcel {
@@ -329,8 +329,8 @@ impl Client {
             was_queued: lease.was_queued(),
             token: lease.fencing_token(),
         });
-        lease.hand_on();
-        effects.sights.add(Seen::HandedOn);
+        lease.transfer();
+        effects.sights.add(Seen::Transferred);
     }
 
     fn resume(&mut self, scope: &Scope, parcel: Parcel, now: Instant, effects: &mut Effects) {
@@ -341,9 +341,9 @@ impl Client {
         self.resumed = Some(parcel);
         let before = parcel.before.unwrap_or(Instant::FAR_FUTURE);
         let resumed =
-            Resumed { longest: scope.ttl(), before, owed: parcel.owed, was_queued: parcel.was_queued };
+            Resumed { longest_ttl: scope.ttl(), before, owed: parcel.owed, was_queued: parcel.was_queued };
         self.lease =
-            Some(Lease::resume(scope.terms(self.number), scope.key(), parcel.owner, resumed, options, now));
+            Some(Lease::resume(scope.params(self.number), scope.key(), parcel.owner, resumed, options, now));
     }
 
     fn hear(

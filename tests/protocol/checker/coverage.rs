@@ -46,7 +46,7 @@ counters! {
     /// A key was set again where it was missing.
     Healed,
     /// A lock was transferred to another process.
-    HandedOn,
+    Transferred,
     /// Another process resumed a lock.
     Resumed,
     /// A woken waiter got the lock.

@@ -5,11 +5,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use redquorum::protocol::acquire::Wait;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::backoff::Backoff;
 use redquorum::protocol::fencing::{Fence, Retention};
-use redquorum::protocol::lease::{Event, Lease, Options, Terms};
+use redquorum::protocol::lease::{Event, Lease, Options, Params};
 use redquorum::protocol::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::quorum::NodeId;
@@ -17,10 +16,11 @@ use redquorum::protocol::request::{Host, NodeStates, Observation, Request, Spec,
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::{RoundTrip, Timeouts};
-use redquorum::protocol::wait_queue::group::Groups;
+use redquorum::protocol::wait_queue::cohort::Cohorts;
 use redquorum::protocol::wait_queue::rank::{self, NodeName, Ranks};
 use redquorum::protocol::wait_queue::signal::Signals;
 use redquorum::protocol::wait_queue::waiter::{ToSend, Waiter};
+use redquorum::protocol::wait_strategy::Wait;
 
 use super::client::{Client, Effects};
 use super::coverage::Seen;
@@ -41,7 +41,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 pub struct Requester {
     /// `None` once it has the lock or has given up.
     pub request: Option<Request>,
-    groups: OwnGroups,
+    cohorts: OwnCohorts,
     /// How many owners it has created.
     owners: u8,
     /// The owner that it listens for, unless a lease has taken that over.
@@ -55,16 +55,16 @@ pub struct Requester {
     found: bool,
 }
 
-/// A client's `Groups`, created on first use.
+/// A client's `Cohorts`, created on first use.
 #[derive(Clone, Debug)]
-struct OwnGroups {
+struct OwnCohorts {
     client: ClientId,
-    groups: Option<Unordered<Groups>>,
+    cohorts: Option<Unordered<Cohorts>>,
 }
 
-impl OwnGroups {
-    fn get(&mut self) -> &mut Groups {
-        &mut self.groups.get_or_insert_with(|| Unordered(Groups::new(self.client))).0
+impl OwnCohorts {
+    fn get(&mut self) -> &mut Cohorts {
+        &mut self.cohorts.get_or_insert_with(|| Unordered(Cohorts::new(self.client))).0
     }
 }
 
@@ -86,8 +86,8 @@ impl Scope {
 
 impl Requester {
     pub fn new(client: u8) -> Self {
-        let groups = OwnGroups { client: Scope::client_id(client), groups: None };
-        Self { request: None, groups, owners: 0, listens: None, event: None, answered: None, found: false }
+        let cohorts = OwnCohorts { client: Scope::client_id(client), cohorts: None };
+        Self { request: None, cohorts, owners: 0, listens: None, event: None, answered: None, found: false }
     }
 
     pub fn waiter(&self) -> Option<&Waiter> {
@@ -197,12 +197,12 @@ impl Host for Actor<'_> {
     fn listen(&mut self, owner: Owner, key: &Key, _: NodeId) {
         self.stop_listening();
         self.client.requester.listens = Some(owner);
-        self.client.requester.groups.get().listen(owner, key.clone());
+        self.client.requester.cohorts.get().listen(owner, key.clone());
     }
 
     fn stop_listening(&mut self) {
         if let Some(owner) = self.client.requester.listens.take() {
-            self.client.requester.groups.get().forget(owner, self.now);
+            self.client.requester.cohorts.get().forget(owner, self.now);
         }
     }
 
@@ -233,8 +233,8 @@ impl Host for Actor<'_> {
         )
     }
 
-    fn groups<T>(&mut self, change: impl FnOnce(&mut Groups) -> T) -> T {
-        change(self.client.requester.groups.get())
+    fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
+        change(self.client.requester.cohorts.get())
     }
 
     fn probe(&mut self, _: Vec<Key>) {}
@@ -257,12 +257,12 @@ impl Client {
             return self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
         }
         // A poll never times out here. A round times out when the search chooses.
-        let (terms, key) = (scope.terms(self.number), scope.key());
-        let timeouts = if queues { Timeouts::fixed(QUEUE_TIMEOUT) } else { terms.timeouts };
+        let (params, key) = (scope.params(self.number), scope.key());
+        let timeouts = if queues { Timeouts::fixed(QUEUE_TIMEOUT) } else { params.timeouts };
         let reads = scope.clients[usize::from(self.number)].reads;
         let spec = Spec {
             target: if reads { Target::Read { key, gate: Key::new(*b"gate") } } else { Target::Lock(key) },
-            terms: Terms { timeouts, ..terms },
+            params: Params { timeouts, ..params },
             wait: if queues || self.tries > 0 { Wait::Unlimited } else { Wait::No },
             queues,
             backoff: Backoff::new(Duration::ZERO, Duration::ZERO),
@@ -306,7 +306,7 @@ impl Client {
         }
         let mut signals = Signals::default();
         while let Some((owner, signal)) =
-            self.requester.groups.groups.as_mut().and_then(|groups| groups.0.poll_signal())
+            self.requester.cohorts.cohorts.as_mut().and_then(|cohorts| cohorts.0.poll_signal())
         {
             if self.requester.listens == Some(owner) {
                 signals.add(signal);
@@ -323,7 +323,7 @@ impl Client {
     /// Forgets a lease that is over. Its cleanups handle the replies to its release.
     pub(super) fn forget_ended_lease(&mut self, now: Instant) {
         if let Some(lease) = self.lease.take_if(|lease| lease.end().is_some()) {
-            self.requester.groups.get().forget_lease(&lease, now);
+            self.requester.cohorts.get().forget_lease(&lease, now);
         }
         if self.lease.is_none() {
             self.resumed = None;
@@ -353,7 +353,7 @@ impl Client {
         effects: &mut Effects,
     ) {
         effects.tell(|| format!("{} hears of {node}: you have my vote", self.name()));
-        let owed = self.requester.groups.get().handle_wake_up(node, owner, scope.key(), now);
+        let owed = self.requester.cohorts.get().handle_wake_up(node, owner, scope.key(), now);
         let owed = owed.filter(|_| !scope.has(Bug::StaleWakeUpIgnored));
         let released = self.witness.released & (1 << number_of(owner)) != 0;
         effects.demand(
@@ -373,7 +373,7 @@ impl Client {
     /// Time has advanced, so the waiter polls again if that is due.
     pub(super) fn poll_again(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         if self.queues(scope) && !scope.has(Bug::NeverWokenNorPolling) {
-            self.requester.groups.get().handle_timeout(now);
+            self.requester.cohorts.get().handle_timeout(now);
             self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
         }
     }

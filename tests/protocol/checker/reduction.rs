@@ -96,7 +96,7 @@ impl World {
             }
             if let Some(call) = request
                 && !has_strays
-                && !self.scope().hands_on()
+                && !self.scope().transfers()
                 && self.finds_nothing(next, there, call)
             {
                 self.execute(next, node, call, false)?;

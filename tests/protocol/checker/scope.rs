@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lease::Terms;
+use redquorum::protocol::lease::Params;
 use redquorum::protocol::message::{Key, Owner};
 use redquorum::protocol::quorum::{NodeId, Quorum};
 use redquorum::protocol::time::Instant;
@@ -32,7 +32,7 @@ pub struct Program {
     pub tries: u8,
     pub extensions: u8,
     /// Whether it may transfer its lock to another process, and whether that has the same clock.
-    pub hands_on: Option<Clocks>,
+    pub transfers: Option<Clocks>,
     /// Whether it resumes a transferred lock instead of acquiring one.
     pub resumes: bool,
     /// Whether it waits in the queue.
@@ -49,7 +49,7 @@ impl Program {
         Self {
             tries,
             extensions: 0,
-            hands_on: None,
+            transfers: None,
             resumes: false,
             waits: false,
             reads: false,
@@ -121,8 +121,8 @@ impl Scope {
     }
 
     /// The reply timeout is zero, so that the search may time out a round at any point.
-    pub fn terms(&self, client: u8) -> Terms {
-        Terms {
+    pub fn params(&self, client: u8) -> Params {
+        Params {
             quorum: self.quorum(),
             ttl: if self.clients[usize::from(client)].is_brief { self.short_ttl() } else { self.ttl() },
             drift: Drift::default(),
@@ -174,7 +174,7 @@ impl Scope {
     }
 
     /// Whether a lock may be transferred between clients.
-    pub fn hands_on(&self) -> bool {
+    pub fn transfers(&self) -> bool {
         self.clients.iter().any(|client| client.resumes)
     }
 

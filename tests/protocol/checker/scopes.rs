@@ -37,7 +37,7 @@ const TWICE: Program = Program::tries(2);
 const RESUMES: Program = Program { resumes: true, ..ONCE };
 
 const WAITS: Program = Program { waits: true, ..ONCE };
-const WAITS_AND_HANDS_ON: Program = Program { waits: true, ..HANDS_ON };
+const WAITS_AND_HANDS_ON: Program = Program { waits: true, ..TRANSFERS };
 
 const READS: Program = Program { reads: true, ..ONCE };
 const READS_BRIEFLY: Program = Program { is_brief: true, ..READS };
@@ -50,9 +50,9 @@ const SHARED_AND_EXTENDED: Scope = Scope { clients: &[READS_AND_EXTENDS, READS_B
 
 const EXTENDS: Program = Program { extensions: 1, ..ONCE };
 const EXTENDS_TWICE: Program = Program { extensions: 2, ..ONCE };
-const EXTENDS_AND_HANDS_ON: Program = Program { extensions: 1, ..HANDS_ON };
-const HANDS_ON: Program = Program { hands_on: Some(Clocks::Same), ..ONCE };
-const SENDS_AWAY: Program = Program { hands_on: Some(Clocks::Different), ..ONCE };
+const EXTENDS_AND_HANDS_ON: Program = Program { extensions: 1, ..TRANSFERS };
+const TRANSFERS: Program = Program { transfers: Some(Clocks::Same), ..ONCE };
+const SENDS_AWAY: Program = Program { transfers: Some(Clocks::Different), ..ONCE };
 
 /// All scopes, each with the events that must occur in it.
 pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
@@ -117,23 +117,23 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
         ),
         (
             Scope {
-                name: "handed on, same clock",
-                clients: &[HANDS_ON, ONCE, RESUMES],
+                name: "transferred, same clock",
+                clients: &[TRANSFERS, ONCE, RESUMES],
                 steps: either(0, 1),
                 life: 2,
                 ..CALM
             },
-            vec![Held, HandedOn, Resumed, Healed, CleanupSettled],
+            vec![Held, Transferred, Resumed, Healed, CleanupSettled],
         ),
         (
             Scope {
-                name: "handed on, another machine",
+                name: "transferred, another machine",
                 clients: &[SENDS_AWAY, ONCE, RESUMES],
                 steps: either(1, 3),
                 life: 2,
                 ..CALM
             },
-            vec![Held, HandedOn, Resumed, Healed],
+            vec![Held, Transferred, Resumed, Healed],
         ),
         (
             Scope {
@@ -182,13 +182,13 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
         ),
         (
             Scope {
-                name: "handed on at the end",
+                name: "transferred at the end",
                 clients: &[EXTENDS_AND_HANDS_ON, RESUMES],
                 steps: 2,
                 life: 2,
                 ..CALM
             },
-            vec![HandedOn, Resumed, Exhausted],
+            vec![Transferred, Resumed, Exhausted],
         ),
         (Scope { name: "in the queue", ..queue }, vec![HandedOver, VoteFound, DeadPassedOver]),
         (
@@ -197,13 +197,13 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
         ),
         (
             Scope {
-                name: "queued, then handed on",
+                name: "queued, then transferred",
                 clients: &[ONCE, WAITS_AND_HANDS_ON, RESUMES],
                 life: 2,
                 queue: true,
                 ..CALM
             },
-            vec![HandedOver, VoteFound, HandedOn, Resumed],
+            vec![HandedOver, VoteFound, Transferred, Resumed],
         ),
         (
             Scope { name: "a reader and a writer", clients: &[READS, ONCE], cuts: &[(0, 0)], ..CALM },

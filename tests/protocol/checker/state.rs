@@ -59,7 +59,7 @@ pub enum Event {
     Extend(u8),
     Drop(u8),
     TimeOut(u8),
-    HandOn(u8),
+    Transfer(u8),
     /// The first client resumes the lock that the second one transferred.
     Resume(u8, u8),
     /// A client's process ends.

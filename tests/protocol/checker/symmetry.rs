@@ -161,7 +161,7 @@ impl Images {
             | Stimulus::Extend
             | Stimulus::Drop
             | Stimulus::TimeOut
-            | Stimulus::HandOn
+            | Stimulus::Transfer
             | Stimulus::Die
             | Stimulus::Forget
             | Stimulus::Settle => stimulus,

@@ -149,7 +149,7 @@ impl Client {
                         invariants::expired_is_not_extended(now, before),
                     );
                 }
-                let millis = scope.terms(self.number).ttl.as_millis();
+                let millis = scope.params(self.number).ttl.as_millis();
                 effects.demand(
                     Invariant::MinimumValidity,
                     invariants::minimum_validity(now, validity.until(), millis),
@@ -191,7 +191,7 @@ impl Client {
             // released.
             match failure {
                 Failure::Unavailable => {
-                    lease.hand_on();
+                    lease.transfer();
                     self.parcel = self.resumed.take();
                 }
                 _ => lease.abandon(now),

@@ -48,7 +48,7 @@ impl World {
             first.words[NODES + client] = self.works.new_client(client as u8);
         }
         let Scope { restarts, wipes, cuts, .. } = *self.scope();
-        let may_die = if self.scope().queue && !self.scope().hands_on() { MAY_DIE } else { 0 };
+        let may_die = if self.scope().queue && !self.scope().transfers() { MAY_DIE } else { 0 };
         let cuts = ((1 << cuts.len()) - 1) | may_die;
         first.set_rest(Rest { step: 0, cuts, crashes: restarts | wipes << 4, token: 0 });
         if self.scope().queue { self.queue_up(first) } else { first }
@@ -110,7 +110,7 @@ impl World {
             Event::Extend(c) => Event::Extend(client(c)),
             Event::Drop(c) => Event::Drop(client(c)),
             Event::TimeOut(c) => Event::TimeOut(client(c)),
-            Event::HandOn(c) => Event::HandOn(client(c)),
+            Event::Transfer(c) => Event::Transfer(client(c)),
             Event::Resume(c, from) => Event::Resume(client(c), client(from)),
             Event::Execute(c, n) => Event::Execute(client(c), node(n)),
             Event::Deliver(c, n) => Event::Deliver(client(c), node(n)),
@@ -142,7 +142,7 @@ impl World {
                 (summary.can_extend, Event::Extend(name)),
                 (summary.owner.is_some() && (is_fine || summary.valid_until.is_some()), Event::Drop(name)),
                 (summary.waits && is_fine, Event::TimeOut(name)),
-                (summary.can_hand_on, Event::HandOn(name)),
+                (summary.can_transfer, Event::Transfer(name)),
                 (rest.cuts & MAY_DIE != 0 && !summary.dead, Event::Die(name)),
             ];
             events.extend(can.iter().filter(|(can, _)| *can).map(|(_, event)| *event));
@@ -213,7 +213,7 @@ impl World {
             Event::Extend(client) => self.stimulate(&mut next, client, Stimulus::Extend)?,
             Event::Drop(client) => self.stimulate(&mut next, client, Stimulus::Drop)?,
             Event::TimeOut(client) => self.stimulate(&mut next, client, Stimulus::TimeOut)?,
-            Event::HandOn(client) => self.stimulate(&mut next, client, Stimulus::HandOn)?,
+            Event::Transfer(client) => self.stimulate(&mut next, client, Stimulus::Transfer)?,
             Event::Resume(client, from) => {
                 if let Some(parcel) = self.summary(&next, from.into()).parcel {
                     self.stimulate(&mut next, from, Stimulus::Forget)?;

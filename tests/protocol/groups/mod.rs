@@ -11,7 +11,7 @@ mod world;
 use std::time::Duration;
 
 use redquorum::protocol::answer::Answer;
-use redquorum::protocol::lease::{Lease, Options, Resumed, Terms};
+use redquorum::protocol::lease::{Lease, Options, Params, Resumed};
 use redquorum::protocol::message::{ConnectionId, Key, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, Quorum};
 use redquorum::protocol::restart::Eligibility;
@@ -232,7 +232,7 @@ fn a_successor_in_a_quorum_extends_nothing_until_it_may_grant() {
 #[test]
 fn a_successor_resumes_a_lock_early_only_before_a_known_deadline() {
     let (now, ttl, quorum) = (Instant::default(), Ttl::unchecked(TTL), Quorum::of(1).expect("one node"));
-    let terms = Terms {
+    let params = Params {
         quorum,
         ttl,
         drift: Drift::default(),
@@ -241,8 +241,8 @@ fn a_successor_resumes_a_lock_early_only_before_a_known_deadline() {
     };
     let counts = |before| {
         let (key, resumed) =
-            (Key::new(&b"lock"[..]), Resumed { longest: ttl, before, owed: false, was_queued: false });
-        let lease = Lease::resume(terms, key, Owner::from_bytes([1; 16]), resumed, Options::default(), now);
+            (Key::new(&b"lock"[..]), Resumed { longest_ttl: ttl, before, owed: false, was_queued: false });
+        let lease = Lease::resume(params, key, Owner::from_bytes([1; 16]), resumed, Options::default(), now);
         let answer = Answer {
             node: NodeId::new(0),
             call: lease.call(),

@@ -6,7 +6,7 @@ use redquorum::protocol::answer::Answer;
 use redquorum::protocol::group::{
     Confirmation, Confirmer, MAX_STEPS, Outcome, Reading, Request, Step, Term, Verified, predecessor_wait,
 };
-use redquorum::protocol::lease::{Asking, Lease, Options, Terms, ToSend};
+use redquorum::protocol::lease::{Asking, Lease, Options, Params, ToSend};
 use redquorum::protocol::message::{ConnectionId, Holder, Key, Operation, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, Quorum};
 use redquorum::protocol::restart::{Eligibility, RestartDelay};
@@ -364,10 +364,11 @@ impl World {
 
     fn acquire(&mut self, client: usize) {
         let (ttl, timeouts) = (Ttl::unchecked(TTL), Timeouts::fixed(TTL));
-        let terms = Terms { quorum: self.quorum, ttl, drift: DRIFT, min_validity: Duration::ZERO, timeouts };
+        let params =
+            Params { quorum: self.quorum, ttl, drift: DRIFT, min_validity: Duration::ZERO, timeouts };
         let (key, owner) = (Key::new(&b"lock"[..]), Owner::from_bytes(self.next_serial()));
         self.clients[client].lease =
-            Some(Lease::acquire(terms, key, owner, Asking::Set, Options::default(), self.now));
+            Some(Lease::acquire(params, key, owner, Asking::Set, Options::default(), self.now));
         self.drive(client, |_, _| {});
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::message::{Auxiliary, Data, Key, Operation, Reply};
-use redquorum::protocol::primitives::once::{Acks, Call, Context, End, Followers, Job, Step, Terms};
+use redquorum::protocol::primitives::once::{Acks, Call, Context, End, Followers, Job, Params, Step};
 use redquorum::protocol::quorum::{NodeSet, Quorum};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
@@ -133,7 +133,7 @@ impl World {
     }
 
     fn add_client(&mut self, start: u64, name: u8, max_attempts: Option<u32>) {
-        let terms = Terms {
+        let params = Params {
             period: b"today".into(),
             retention: Ttl::unchecked(Duration::from_millis(RETENTION)),
             max_attempts,
@@ -143,7 +143,7 @@ impl World {
         };
         self.after(start, Event::Step(self.clients.len(), Step::Connect));
         self.clients.push(Client {
-            job: Job::new(&Key::new([name]), b"", terms),
+            job: Job::new(&Key::new([name]), b"", params),
             name,
             locked_at: 0,
             valid_until: 0,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use redquorum::node::store::Store;
 use redquorum::protocol::message::{Auxiliary, Data, Key, Operation, Reply, Unknown};
 use redquorum::protocol::primitives::once::{
-    Batch, Call, Context, End, Job, Step, Terms, Until, is_recorded,
+    Batch, Call, Context, End, Job, Params, Step, Until, is_recorded,
 };
 use redquorum::protocol::quorum::{NodeSet, Quorum};
 use redquorum::protocol::time::Instant;
@@ -117,7 +117,7 @@ impl World {
 
     fn add_client(&mut self, start: u64, period: u8, max_attempts: Option<u32>) {
         let runner = self.clients.len().to_string();
-        let terms = Terms {
+        let params = Params {
             period: vec![period],
             retention: self.retention,
             max_attempts,
@@ -131,7 +131,7 @@ impl World {
         }
         self.after(start, Event::Step(self.clients.len(), Step::Connect));
         self.clients.push(Client {
-            job: Job::new(&Key::new(*b"job"), b"", terms),
+            job: Job::new(&Key::new(*b"job"), b"", params),
             period,
             connected,
             locked_at: 0,

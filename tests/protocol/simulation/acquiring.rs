@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use redquorum::protocol::acquire::{Availability, End, Wait};
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::backoff::Backoff;
 use redquorum::protocol::lease::{Event as LeaseEvent, Failure};
@@ -13,6 +12,7 @@ use redquorum::protocol::request::{Outcome, Request, Spec, Target};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
+use redquorum::protocol::wait_strategy::{Availability, End, Wait};
 
 use super::bugs::Bug;
 use super::client::Tenure;
@@ -100,7 +100,7 @@ impl World {
         let least = Duration::from_nanos(4 * self.plan.latency.max(MILLI));
         let spec = Spec {
             target: target.clone(),
-            terms: self.plan.terms(client, ttl),
+            params: self.plan.params(client, ttl),
             wait: if waits && self.broken == Some(Bug::WaitsOn) { Wait::Unlimited } else { wait },
             queues,
             backoff: Backoff::new(least, self.plan.backoff),

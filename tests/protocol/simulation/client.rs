@@ -4,15 +4,15 @@
 //! cleanups are in `cleanups.rs`.
 
 use redquorum::protocol::answer::Answer;
+use redquorum::protocol::holder_view::HolderView;
 use redquorum::protocol::in_doubt::{Cleanup, CleanupQueue};
 use redquorum::protocol::lease::{End, Event as LeaseEvent, Lease, ToSend};
 use redquorum::protocol::message::{ClientId, Key, NotSent, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::restart::ClientClock;
-use redquorum::protocol::term::Term;
 use redquorum::protocol::time::Instant;
+use redquorum::protocol::wait_queue::cohort::Cohorts;
 use redquorum::protocol::wait_queue::contended_keys::ContendedKeys;
-use redquorum::protocol::wait_queue::group::Groups;
 
 use super::bugs::Bug;
 use super::clock::{Clock, TrueTime};
@@ -51,12 +51,12 @@ pub struct Client {
     /// Its id in the queues.
     pub id: ClientId,
     /// Its waiters, and their keys.
-    pub groups: Groups,
+    pub cohorts: Cohorts,
     pub contended_keys: ContendedKeys,
     pub cleanup_queue: CleanupQueue,
     /// The time for which the cleanup queue's timer is set.
     pub cleanup_timer: TrueTime,
-    pub groups_timer: TrueTime,
+    pub cohorts_timer: TrueTime,
     /// Every cleanup that it ever queued, by its ID in the cleanup queue.
     pub cleanups: Vec<CleanupWitness>,
     /// The cleanups that have neither been settled nor expired.
@@ -66,9 +66,9 @@ pub struct Client {
 impl Client {
     pub fn new(clock: Clock, number: usize, in_queue: bool, deaf: bool, quorum: Quorum) -> Self {
         let id = client_id(number);
-        let mut groups = Groups::new(id);
+        let mut cohorts = Cohorts::new(id);
         // A simulated client has few waiters, so lower the burst to exercise the pacer.
-        groups.set_burst(number as u32 % 3);
+        cohorts.set_burst(number as u32 % 3);
         Self {
             clock,
             wall_shift: 0,
@@ -81,11 +81,11 @@ impl Client {
             ranked: Instant::default(),
             dead: false,
             id,
-            groups,
+            cohorts,
             contended_keys: ContendedKeys::default(),
             cleanup_queue: CleanupQueue::default(),
             cleanup_timer: TrueTime::MAX,
-            groups_timer: TrueTime::MAX,
+            cohorts_timer: TrueTime::MAX,
             cleanups: Vec::new(),
             pending_cleanups: Vec::new(),
         }
@@ -105,7 +105,7 @@ pub struct Tenure {
     /// The queue that it bypasses, if it is an attempt.
     pub bypasses: Option<Key>,
     /// What its holder has been told, and whether that includes a loss.
-    pub term: Term,
+    pub view: HolderView,
     pub loss_reported: bool,
     /// The end of its minimum hold, during which it excludes others even if it is abandoned.
     pub min_hold: Option<Instant>,
@@ -148,7 +148,7 @@ impl Tenure {
             owner,
             waiter: None,
             bypasses: None,
-            term: Term::default(),
+            view: HolderView::default(),
             loss_reported: false,
             min_hold: None,
             announced: false,
@@ -239,7 +239,7 @@ impl World {
         let Tenure { client, ref lease, ref mut announced, .. } = self.tenures[tenure];
         if lease.end() == Some(End::Released) && !std::mem::replace(announced, true) {
             let (owner, key, now) = (lease.owner(), lease.key().clone(), self.client_now(client));
-            self.clients[client].groups.handle_release(owner, &key, now);
+            self.clients[client].cohorts.handle_release(owner, &key, now);
             if self.deliver_signals(client, false) {
                 self.counters.add(Seen::HandedOverWithinClient);
             }
@@ -260,7 +260,7 @@ impl World {
         let Tenure { waiter, client, ref lease, .. } = self.tenures[tenure];
         if waiter.is_some() && lease.end().is_some() {
             let now = self.client_now(client);
-            self.clients[client].groups.forget_lease(lease, now);
+            self.clients[client].cohorts.forget_lease(lease, now);
         }
     }
 
@@ -460,11 +460,11 @@ impl World {
         if self.broken == Some(Bug::LossIsTakenBack)
             && holder.lease.validity().map(|validity| validity.until()) > holder.valid_until
         {
-            holder.term = Term::default();
+            holder.view = HolderView::default();
         }
-        holder.term.follow(&holder.lease);
+        holder.view.follow(&holder.lease);
         let finding =
-            request_invariants::loss_is_final(holder.loss_reported, holder.term.validity().is_some());
+            request_invariants::loss_is_final(holder.loss_reported, holder.view.validity().is_some());
         self.demand(Invariant::LossIsFinal, finding);
         let holder = &self.tenures[tenure];
         if holder.min_hold.is_some() {

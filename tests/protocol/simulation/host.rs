@@ -10,8 +10,8 @@ use redquorum::protocol::request::{Host, NodeStates, Observation};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::RoundTrip;
+use redquorum::protocol::wait_queue::cohort::Cohorts;
 use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
-use redquorum::protocol::wait_queue::group::Groups;
 use redquorum::protocol::wait_queue::rank::{self, NodeName, QueueNodes, Ranks};
 use redquorum::protocol::wait_queue::signal::Signals;
 use redquorum::protocol::wait_queue::waiter::{ToSend, Waiter};
@@ -102,7 +102,7 @@ impl World {
 
     pub fn listen_no_more(&mut self, client: usize, owner: usize) {
         let now = self.client_now(client);
-        self.clients[client].groups.forget(self.owners[owner].owner, now);
+        self.clients[client].cohorts.forget(self.owners[owner].owner, now);
     }
 
     /// The number of a client's undecided direct attempts for this queue's key.
@@ -257,7 +257,7 @@ impl Host for Actor<'_> {
         note!(world, "c{} task {task} asks for {} as o{owner}, from {waiter:?}", self.client, lease.key());
         world.see_attempt(task, index, queue);
         (world.owners[owner].key, world.owners[owner].is_reader) = (key, world.tasks[task].reads);
-        let (tenure, ttl) = (world.tenures.len(), lease.longest().as_millis());
+        let (tenure, ttl) = (world.tenures.len(), lease.longest_ttl().as_millis());
         let mut holder = Tenure::new(lease, self.client, task, owner, ttl, world.now);
         holder.round.expected = world.tasks[task].acquiring.expected.take().unwrap_or(u64::MAX);
         holder.bypasses = queue.cloned();
@@ -311,7 +311,7 @@ impl Host for Actor<'_> {
         note!(world, "w{number} (task {}) is o{owner} at {node}", self.task);
         (world.owners[owner].key, world.owners[owner].waiter) = (world.waiters[number].key, Some(number));
         world.tasks[self.task].acquiring.listens = Some(owner);
-        world.clients[client].groups.listen(subject, key.clone());
+        world.clients[client].cohorts.listen(subject, key.clone());
         world.clients[client].contended_keys.note(key, node);
         let waiter = &mut world.waiters[number];
         if waiter.node != node.index() {
@@ -362,8 +362,8 @@ impl Host for Actor<'_> {
         admitted
     }
 
-    fn groups<T>(&mut self, change: impl FnOnce(&mut Groups) -> T) -> T {
-        let result = change(&mut self.world.clients[self.client].groups);
+    fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
+        let result = change(&mut self.world.clients[self.client].cohorts);
         // A new leader takes over the old one's reason to poll. The first two waiters have one when the holder's key
         // expires.
         let waiter = self.waiter().map(|waiter| &self.world.waiters[waiter]);

@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// Overrides the role that the groups are about to give to a waiter.
+    /// Overrides the role that the cohorts are about to give to a waiter.
     pub fn falsify_lead(&mut self, number: usize, poll: Option<Instant>) {
         let leads = match self.broken {
             Some(Bug::EverybodyPolls) => Some(poll.unwrap_or(Instant::FAR_FUTURE)),

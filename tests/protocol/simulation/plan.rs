@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lease::Terms;
+use redquorum::protocol::lease::Params;
 use redquorum::protocol::message::Key;
 use redquorum::protocol::quorum::Quorum;
 use redquorum::protocol::restart::{Memory, RestartDelay};
@@ -144,9 +144,9 @@ impl Plan {
         self.quorums.iter().any(|quorum| quorum.is_joint() || quorum.all().len() < self.nodes)
     }
 
-    /// The terms of one attempt.
-    pub fn terms(&self, client: usize, ttl: Ttl) -> Terms {
-        Terms {
+    /// The parameters of one attempt.
+    pub fn params(&self, client: usize, ttl: Ttl) -> Params {
+        Params {
             quorum: self.quorums[client],
             ttl,
             drift: Drift::default(),

@@ -144,7 +144,7 @@ impl World {
         let extensions = if extends { self.draw.between(1, if renews { 8 } else { 2 }) } else { 0 };
         let (random, lease) = (self.draw.next() as u32, &self.tenures[tenure].lease);
         let actor = &mut self.tasks[task];
-        actor.renewal = renews.then(|| Renewal::new(lease, lease.longest(), random));
+        actor.renewal = renews.then(|| Renewal::new(lease, lease.longest_ttl(), random));
         (actor.state, actor.others, actor.extensions_left) = (State::Holding(tenure), leases, extensions);
         let hold = self.hold_time(task, tenure);
         self.wake_after(task, hold);
@@ -153,10 +153,10 @@ impl World {
     /// After the verdict on an extension of a renewed lock: plans the next one, unless the holder is about to release.
     fn keep_on(&mut self, task: usize, tenure: usize, event: LeaseEvent) {
         let (random, now) = (self.draw.next() as u32, self.client_now(self.tasks[task].client));
-        let Tenure { lease, term, .. } = &self.tenures[tenure];
+        let Tenure { lease, view, .. } = &self.tenures[tenure];
         let Some(renewal) = &mut self.tasks[task].renewal else { return };
         renewal.handle_event(event, lease, random, now);
-        if term.is_outlived_by(lease, now) {
+        if view.is_outlived_by(lease, now) {
             self.counters.add(Seen::ExtendedAfterLoss);
             self.abandon(tenure);
         } else if self.tasks[task].extensions_left > 0 {
@@ -170,7 +170,7 @@ impl World {
         let soon = std::time::Duration::from_nanos(2 * self.plan.latency);
         let deadline = self.client_now(self.tenures[tenure].client).after(soon);
         let holder = &mut self.tenures[tenure];
-        holder.loss_reported |= holder.term.expire_by(deadline).is_some();
+        holder.loss_reported |= holder.view.expire_by(deadline).is_some();
     }
 
     /// The time until the holder does something again. It is mostly short, and at times up to the end of validity or
@@ -241,7 +241,7 @@ impl World {
 
     fn extend(&mut self, task: usize, tenure: usize) {
         let ttl = self.draw.pick(&self.plan.ttls);
-        let ttl = self.tasks[task].renewal.map_or(ttl, |_| self.tenures[tenure].lease.longest());
+        let ttl = self.tasks[task].renewal.map_or(ttl, |_| self.tenures[tenure].lease.longest_ttl());
         note!(self, "task {task} extends o{} by {} ms", self.tenures[tenure].owner, ttl.as_millis());
         if self.tenures[tenure].round.kind == RoundKind::Extend && !self.tenures[tenure].round.decided {
             self.counters.add(Seen::ExtensionReplaced);

@@ -1,4 +1,4 @@
-//! Wake-ups: the delivery of a node's `PUBLISH` to its clients, and of the real `Groups`' signals to their waiters.
+//! Wake-ups: the delivery of a node's `PUBLISH` to its clients, and of the real `Cohorts`' signals to their waiters.
 
 use std::time::Duration;
 
@@ -136,8 +136,8 @@ impl World {
             return;
         }
         let (now, subject) = (self.client_now(client), self.owners[owner].owner);
-        let groups = &mut self.clients[client].groups;
-        let owed = groups.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
+        let cohorts = &mut self.clients[client].cohorts;
+        let owed = cohorts.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
         let owed = owed.filter(|_| self.broken != Some(Bug::StaleWakeUpIgnored));
         self.deliver_signals(client, false);
         // If a wake-up arrives twice within a short time, only the first is passed on: that release is in flight or
@@ -174,11 +174,11 @@ impl World {
     /// waiter are lost. `urged` means that the last leader had a reason to poll early, which the new leader inherits.
     pub fn deliver_signals(&mut self, client: usize, urged: bool) -> bool {
         let mut any = false;
-        while let Some((owner, signal)) = self.clients[client].groups.poll_signal() {
+        while let Some((owner, signal)) = self.clients[client].cohorts.poll_signal() {
             self.deliver_signal(owner, signal, urged);
             any = true;
         }
-        self.set_groups_timer(client);
+        self.set_cohorts_timer(client);
         any
     }
 
@@ -210,32 +210,32 @@ impl World {
         }
     }
 
-    /// Sets the timer of a client's groups.
-    pub fn set_groups_timer(&mut self, client: usize) {
-        let Some(due) = self.clients[client].groups.poll_timeout() else { return };
+    /// Sets the timer of a client's cohorts.
+    pub fn set_cohorts_timer(&mut self, client: usize) {
+        let Some(due) = self.clients[client].cohorts.poll_timeout() else { return };
         let at = self.client_when(client, due).max(self.now + 1);
         let actor = &mut self.clients[client];
-        if at < actor.groups_timer || actor.groups_timer <= self.now {
-            actor.groups_timer = at;
-            self.schedule(at, Event::Groups(client));
+        if at < actor.cohorts_timer || actor.cohorts_timer <= self.now {
+            actor.cohorts_timer = at;
+            self.schedule(at, Event::Cohorts(client));
         }
     }
 
-    /// The timer of a client's groups fires: a leader is overdue, or a paced request is due.
-    pub fn groups_timer(&mut self, client: usize) {
+    /// The timer of a client's cohorts fires: a leader is overdue, or a paced request is due.
+    pub fn cohorts_timer(&mut self, client: usize) {
         let now = self.client_now(client);
-        self.clients[client].groups.handle_timeout(now);
-        while let Some((owner, signal)) = self.clients[client].groups.poll_signal() {
+        self.clients[client].cohorts.handle_timeout(now);
+        while let Some((owner, signal)) = self.clients[client].cohorts.poll_signal() {
             if !self.keeps_leader(signal) {
                 self.deliver_signal(owner, signal, true);
             }
         }
-        self.set_groups_timer(client);
+        self.set_cohorts_timer(client);
     }
 
     /// A node accepts calls again.
     pub fn tell_usable(&mut self, client: usize, node: usize) {
-        self.clients[client].groups.handle_usable(NodeId::new(node));
+        self.clients[client].cohorts.handle_usable(NodeId::new(node));
         self.deliver_signals(client, false);
     }
 }

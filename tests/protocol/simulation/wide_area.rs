@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::answer::Answer;
-use redquorum::protocol::lease::{Asking, Event, Failure, Lease, NotExtended, Options, Terms};
+use redquorum::protocol::lease::{Asking, Event, Failure, Lease, NotExtended, Options, Params};
 use redquorum::protocol::message::{ConnectionId, Key, NotSent, Operation, Owner};
 use redquorum::protocol::quorum::Quorum;
 use redquorum::protocol::renewal::{Due, Renewal};
@@ -37,7 +37,7 @@ struct Node {
 
 struct Network {
     draw: Draw,
-    terms: Terms,
+    params: Params,
     nodes: Vec<Node>,
     now: Instant,
     /// By arrival, and in the order of sending.
@@ -49,7 +49,7 @@ impl Network {
     fn new(seed: u64, timeouts: fn(Duration) -> Timeouts) -> Self {
         let mut draw = Draw::new(seed);
         let (nodes, ttl) = (draw.pick(&[3, 5, 7]), Duration::from_millis(draw.spread(50, 45_000)));
-        let terms = Terms {
+        let params = Params {
             quorum: Quorum::of(nodes).unwrap(),
             ttl: Ttl::unchecked(ttl),
             drift: Drift::default(),
@@ -63,12 +63,12 @@ impl Network {
             estimate: RoundTrip::default(),
             last_reply: now,
         };
-        Self { draw, terms, nodes: (0..nodes).map(node).collect(), now, replies: BTreeMap::new(), sent: 0 }
+        Self { draw, params, nodes: (0..nodes).map(node).collect(), now, replies: BTreeMap::new(), sent: 0 }
     }
 
     /// Draws new round trips. The first nodes, a majority, get up to a tenth of the TTL; the others have no such bound.
     fn reroute(&mut self) {
-        let (tenth, majority) = (self.terms.ttl.duration().as_nanos() as u64 / 10, self.nodes.len() / 2 + 1);
+        let (tenth, majority) = (self.params.ttl.duration().as_nanos() as u64 / 10, self.nodes.len() / 2 + 1);
         for (index, node) in self.nodes.iter_mut().enumerate() {
             let (near, far) = (self.draw.spread(100_000, tenth), self.draw.spread(100_000, 20 * tenth));
             let links = [Link::Up(near), Link::Up(tenth), Link::Up(far), Link::Hung, Link::Down];
@@ -87,15 +87,15 @@ impl Network {
 
     fn occupy(&mut self, node: usize) {
         let set =
-            Operation::Set { key: Key::new(*b"k"), owner: Owner::from_bytes([2; 16]), ttl: self.terms.ttl };
+            Operation::Set { key: Key::new(*b"k"), owner: Owner::from_bytes([2; 16]), ttl: self.params.ttl };
         self.nodes[node].store.execute(&set, self.now);
     }
 
     fn acquire(&mut self) -> (Event, Lease) {
         let slowest = self.nodes.iter().map(|node| node.estimate).max_by_key(|trip| trip.timeout()).unwrap();
-        let (terms, owner) = (self.terms.adapted(slowest), Owner::from_bytes([1; 16]));
+        let (params, owner) = (self.params.adapted(slowest), Owner::from_bytes([1; 16]));
         let mut lease =
-            Lease::acquire(terms, Key::new(*b"k"), owner, Asking::Set, Options::default(), self.now);
+            Lease::acquire(params, Key::new(*b"k"), owner, Asking::Set, Options::default(), self.now);
         (self.run(&mut lease), lease)
     }
 
@@ -156,7 +156,7 @@ fn hold_a_lock(seed: u64, timeouts: fn(Duration) -> Timeouts) -> Result<(), &'st
         network.occupy(network.nodes.len() - 1)
     }
     let (Event::Held(_), mut lease) = network.acquire() else { return Err("refused") };
-    let mut renewal = Renewal::new(&lease, network.terms.ttl, 0);
+    let mut renewal = Renewal::new(&lease, network.params.ttl, 0);
     for _ in 0..40 {
         if network.draw.chance(200) {
             network.reroute();
@@ -200,6 +200,6 @@ fn a_hung_minority_costs_one_reply_timeout() {
         network.occupy(0);
 
         assert_eq!(network.acquire().0, Event::Failed(Failure::Contended));
-        assert_eq!(network.now.since(began), network.terms.timeouts.reply, "seed {seed}");
+        assert_eq!(network.now.since(began), network.params.timeouts.reply, "seed {seed}");
     }
 }

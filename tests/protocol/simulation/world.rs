@@ -80,7 +80,7 @@ pub enum Event {
     /// A wake-up reaches its client.
     WakeUp(usize),
     /// A leader is overdue, or a paced request is due.
-    Groups(usize),
+    Cohorts(usize),
     /// A waiter reads its mailbox.
     Signal(usize),
     RequestTimer(usize),
@@ -345,7 +345,7 @@ impl World {
             Event::CleanupTimer(client) => self.drive_cleanup_queue(client),
             Event::Drain(tenure) => self.drain(tenure),
             Event::WakeUp(publication) => self.hear(publication),
-            Event::Groups(client) => self.groups_timer(client),
+            Event::Cohorts(client) => self.cohorts_timer(client),
             Event::Signal(waiter) => self.drive(self.waiters[waiter].task, |_, _| {}),
             Event::RequestTimer(task) => self.request_timer(task),
             Event::SlotsProbed(task) => self.slots_probed(task),
@@ -375,7 +375,7 @@ impl World {
             Event::LeaseTimer(tenure) | Event::Drain(tenure) | Event::LossAlarm(tenure) => {
                 Some(self.tenures[tenure].client)
             }
-            Event::CleanupTimer(client) | Event::Groups(client) => Some(client),
+            Event::CleanupTimer(client) | Event::Cohorts(client) => Some(client),
             Event::WakeUp(number) => Some(self.connections[self.publications[number].connection].client),
             Event::Signal(waiter) => Some(self.waiters[waiter].client),
             Event::Task { task, .. } | Event::RequestTimer(task) | Event::SlotsProbed(task) => {

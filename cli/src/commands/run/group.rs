@@ -58,7 +58,7 @@ pub enum Change {
 }
 
 /// The command and all of its descendants.
-pub struct Group {
+pub struct ProcessGroup {
     leader: Pid,
     /// The leader's start time. `None` once the leader has been reaped: any process with its PID is then
     /// unrelated.
@@ -84,7 +84,7 @@ fn become_subreaper() -> bool {
     return false;
 }
 
-impl Group {
+impl ProcessGroup {
     /// Spawns the launcher in a new process group. The command itself starts with [`Launch::begin`].
     pub fn start(
         command: &[OsString],
@@ -407,7 +407,7 @@ mod tests {
         let command_start = leader_start;
         let is_empty = Cell::new(false);
         let ended = Some(Ended::Code(0));
-        let group = Group {
+        let group = ProcessGroup {
             leader,
             leader_start,
             command_start,

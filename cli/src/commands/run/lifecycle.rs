@@ -11,7 +11,7 @@ use redquorum::{AcquireError, LockGuard, Lost, Redlock};
 
 use super::args::Args;
 use super::deadlines::Deadlines;
-use super::group::Group;
+use super::group::ProcessGroup;
 use super::job::Job;
 use super::lock::Lock;
 use super::metrics::write_metrics;
@@ -205,7 +205,8 @@ impl Job<'_> {
         stderr::flush(FLUSH_TIMEOUT);
         let mut terminal = Terminal::open();
         let pid = watchdog.as_ref().map(Watchdog::pid);
-        let (mut group, mut launch) = match Group::start(&self.args.command, &environment, &mark, pid) {
+        let (mut group, mut launch) = match ProcessGroup::start(&self.args.command, &environment, &mark, pid)
+        {
             Ok(started) => started,
             Err(failure) => {
                 return Err(not_run(guard, failure).await);
@@ -260,7 +261,7 @@ impl Job<'_> {
         &self,
         guard: Lock,
         ended: u8,
-        group: &Group,
+        group: &ProcessGroup,
         signals: &mut Signals,
     ) -> Result<u8, Failure> {
         if group.has_survivors() {

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use redquorum::Lost;
 
 use super::deadlines::{Moment, now};
-use super::group::{Change, Ended, Group};
+use super::group::{Change, Ended, ProcessGroup};
 use super::job::Job;
 use super::launch::Launch;
 use super::lock::Lock;
@@ -57,7 +57,7 @@ pub struct Supervisor<'a> {
     lock: &'a Lock,
     /// Kept so that it can be sent to a replacement watchdog.
     target: Target,
-    group: &'a mut Group,
+    group: &'a mut ProcessGroup,
     watchdog: &'a mut Option<Watchdog>,
     terminal: &'a mut Option<Terminal>,
     /// The lock is valid at least until this time.
@@ -104,7 +104,7 @@ impl<'a> Supervisor<'a> {
         job: &'a Job<'a>,
         lock: &'a Lock,
         target: Target,
-        group: &'a mut Group,
+        group: &'a mut ProcessGroup,
         watchdog: &'a mut Option<Watchdog>,
         terminal: &'a mut Option<Terminal>,
     ) -> Self {

@@ -168,7 +168,7 @@ fn lock_parts_are_usable_or_refused() {
         let Ok((key, _)) = parts.read(&crate::config::Config::default()) else { return };
         assert!(!key.as_bytes().is_empty() && parts.key() == key.as_bytes());
         assert!(parts.fencing_token().is_none_or(|token| token.as_u64() < END));
-        let _ = (parts.longest().as_millis(), parts.remaining(), format!("{parts:?}"));
+        let _ = (parts.longest_ttl().as_millis(), parts.remaining(), format!("{parts:?}"));
         *usable.borrow_mut() += 1;
     });
     assert!(usable.take() > 100);

@@ -67,7 +67,7 @@ fn plain_commands_serve_for_the_first_attempt() {
         [(true, Asking::Set, "fenced set"), (true, Asking::Claim, "claim"), (false, Asking::Set, "claim")]
     {
         let mut lease =
-            Lease::acquire(terms(1), key(), OWNER, asking, Options { near, ..advancing() }, at(0));
+            Lease::acquire(params(1), key(), OWNER, asking, Options { near, ..advancing() }, at(0));
         assert_eq!(names(&drain(&mut lease, at(0))), [(0, name)], "{asking:?}, near: {near}");
     }
 }
@@ -198,9 +198,9 @@ fn extension_and_healing_carry_the_token() {
 /// A lock from another process keeps its token.
 #[test]
 fn resumed_lease_keeps_its_token() {
-    let resumed = Resumed { longest: ttl(10_000), before: at(5_000), owed: false, was_queued: false };
+    let resumed = Resumed { longest_ttl: ttl(10_000), before: at(5_000), owed: false, was_queued: false };
     let options = Options { fence: Some(Fence::Carry(carry(120))), ..Options::default() };
-    let mut lease = Lease::resume(terms(3), key(), OWNER, resumed, options, at(0));
+    let mut lease = Lease::resume(params(3), key(), OWNER, resumed, options, at(0));
     let sends = drain(&mut lease, at(0));
     assert!(sends.iter().all(|send| matches!(send.operation, Operation::Extend { carry: Some(_), .. })));
     answer_all(&mut lease, &sends, &Reply::Granted, at(1));
@@ -244,7 +244,7 @@ fn uncounted_grants_raise_the_token() {
 /// Rule 1: the validity of a fenced lock counts from the start of the acquire, whatever the clock's origin.
 #[test]
 fn validity_counts_from_the_start_of_the_clock() {
-    let mut lease = Lease::acquire(terms(3), key(), OWNER, Asking::Set, advancing(), at(1_000));
+    let mut lease = Lease::acquire(params(3), key(), OWNER, Asking::Set, advancing(), at(1_000));
     round_trip(&mut lease, at(1_000), &number(100), at(1_010));
     assert!(matches!(lease.poll_event(), Some(Event::Held(validity)) if validity.until() == at(10_898)));
 }

@@ -10,8 +10,8 @@ fn changing() -> Quorum {
 }
 
 fn acquire(options: Options) -> (Lease, Vec<ToSend>) {
-    let terms = Terms { quorum: changing(), ..terms(3) };
-    let mut lease = Lease::acquire(terms, key(), OWNER, Asking::Set, options, at(0));
+    let params = Params { quorum: changing(), ..params(3) };
+    let mut lease = Lease::acquire(params, key(), OWNER, Asking::Set, options, at(0));
     let sends = drain(&mut lease, at(0));
     (lease, sends)
 }

@@ -44,7 +44,7 @@ fn claim(retries_refusals: bool) -> Lease {
 /// A claim on five nodes, with known queue nodes.
 fn claim_with(reservation: Option<Reservation>) -> Lease {
     let options = Options { queues: Some(lines()), reservation, ..Options::default() };
-    Lease::acquire(terms(5), key(), OWNER, Asking::Claim, options, at(0))
+    Lease::acquire(params(5), key(), OWNER, Asking::Claim, options, at(0))
 }
 
 /// A wake-up can overtake the reply to a poll. A reply to the claim on the same connection proves that the poll was
@@ -192,7 +192,7 @@ fn a_hand_over_allows_for_the_slowest_grant() {
 /// Each node's release operation, and whether it checks for waiters, for a lease that these nodes granted.
 fn released(options: Options, asking: Asking, granted: &[usize]) -> Vec<(usize, &'static str, bool)> {
     let options = Options { queues: Some(lines()), ..options };
-    let mut lease = Lease::acquire(terms(5), key(), OWNER, asking, options, at(0));
+    let mut lease = Lease::acquire(params(5), key(), OWNER, asking, options, at(0));
     for send in drain(&mut lease, at(0)).iter().filter(|send| granted.contains(&send.node.index())) {
         answer(&mut lease, send, Reply::Granted, at(1));
     }
@@ -263,7 +263,7 @@ fn a_release_asks_where_waiters_may_be() {
 fn a_release_hands_over_in_old_and_new_queues() {
     let reservation = Reservation { node: NodeId::new(VOTER), doubt: doubt(), retries_refusals: false };
     let options = Options { queues: Some(one(3)), reservation: Some(reservation), ..Options::default() };
-    let mut lease = Lease::acquire(terms(5), key(), OWNER, Asking::Claim, options, at(0));
+    let mut lease = Lease::acquire(params(5), key(), OWNER, Asking::Claim, options, at(0));
     round_trip(&mut lease, at(0), &Reply::Granted, at(1));
     lease.note_queues(one(4));
     lease.release(at(2));

@@ -39,7 +39,7 @@ const MAX_RELOCKS: u32 = 2;
 
 /// The settings for running one period of a job.
 #[derive(Clone, Debug)]
-pub struct Terms {
+pub struct Params {
     pub period: Vec<u8>,
     /// How long its records are kept.
     pub retention: Ttl,
@@ -137,7 +137,7 @@ pub enum End {
 /// step.
 #[derive(Clone, Debug)]
 pub struct Job {
-    terms: Terms,
+    params: Params,
     keys: Keys,
     state: State,
     /// The lock's value on the nodes.
@@ -183,16 +183,16 @@ enum Value {
 
 impl Job {
     /// A job that runs under the lock `key`. `prefix` is the client's key prefix.
-    pub fn new(key: &Key, prefix: &[u8], terms: Terms) -> Self {
+    pub fn new(key: &Key, prefix: &[u8], params: Params) -> Self {
         Self {
-            keys: Keys::new(key, prefix, &terms.period),
+            keys: Keys::new(key, prefix, &params.period),
             run: Run {
-                period: terms.period.clone(),
-                runner: terms.runner.clone(),
-                utc_offset: terms.utc_offset,
+                period: params.period.clone(),
+                runner: params.runner.clone(),
+                utc_offset: params.utc_offset,
                 ..Run::default()
             },
-            terms,
+            params,
             state: State::Before(Step::Connect),
             owner: Vec::new(),
             relocks: 0,
@@ -281,7 +281,7 @@ impl Job {
     }
 
     fn peek(&mut self, otherwise: Step, context: Context) -> Step {
-        match self.terms.again {
+        match self.params.again {
             true => otherwise,
             false => self.read(State::Peeking(otherwise), Duration::ZERO, Until::Replied, context),
         }
@@ -295,15 +295,15 @@ impl Job {
     fn skip_if_done(&mut self, reading: &Reading<'_>, context: Context) -> Option<Step> {
         let Period::Done { missing } = Period::of(context.quorum, reading.done) else { return None };
         let repair = reading.repair_success(&self.keys, missing).into_iter().collect();
-        (!self.terms.again).then(|| self.send_before(Step::End(End::AlreadyDone), repair, Until::Replied))
+        (!self.params.again).then(|| self.send_before(Step::End(End::AlreadyDone), repair, Until::Replied))
     }
 
     /// Ends the job if a read without the lock shows that the period's attempts are used up. The last attempt must have
     /// failed or been followed by a later run; otherwise it may still be running, and succeed.
     fn skip_if_exhausted(&self, reading: &Reading<'_>, context: Context) -> Option<Step> {
-        let (limit, attempts, history) = (self.terms.max_attempts?, reading.attempts(), reading.history());
+        let (limit, attempts, history) = (self.params.max_attempts?, reading.attempts(), reading.history());
         let (position, last) =
-            history.runs().iter().enumerate().find(|(_, run)| run.period == self.terms.period)?;
+            history.runs().iter().enumerate().find(|(_, run)| run.period == self.params.period)?;
         let has_failed = last.ended.as_ref().map_or(position > 0, |(_, result)| result.is_err());
         (attempts >= limit && last.attempt == attempts && has_failed && is_read(context.quorum, reading.done))
             .then(|| Step::End(End::Exhausted { attempts, last: Some(last.clone()) }))
@@ -313,7 +313,7 @@ impl Job {
         if let Some(step) = self.skip_if_done(reading, context) {
             return step;
         }
-        let limit = self.terms.max_attempts;
+        let limit = self.params.max_attempts;
         let unread = match is_read(context.quorum, reading.done) {
             true => (limit.is_some() && !reading.is_counted(context.quorum)).then_some(reading.counts),
             false => Some(reading.done),
@@ -333,8 +333,8 @@ impl Job {
         let attempts = reading.attempts();
         self.history = reading.history();
         self.expiries = reading.expiries(&self.keys, context.now);
-        if !self.terms.again && limit.is_some_and(|limit| attempts >= limit) {
-            let last = self.history.runs().iter().find(|run| run.period == self.terms.period).cloned();
+        if !self.params.again && limit.is_some_and(|limit| attempts >= limit) {
+            let last = self.history.runs().iter().find(|run| run.period == self.params.period).cloned();
             let repair = reading.repair_count(&self.keys).into_iter().collect();
             return self.send_before(Step::End(End::Exhausted { attempts, last }), repair, Until::Replied);
         }
@@ -427,7 +427,7 @@ impl Job {
     /// Starts the work without waiting for any write. With an attempt limit, a quorum has already confirmed the count.
     /// Without a limit, the count only serves the history and is sent here.
     fn start(&mut self, context: Context) -> Step {
-        let count = self.terms.max_attempts.is_none().then(|| self.count(context));
+        let count = self.params.max_attempts.is_none().then(|| self.count(context));
         let calls = self.under_lock(count.into_iter().chain([self.log(context)]), context);
         self.send_before(Step::Start, calls, Until::Sent)
     }
@@ -464,9 +464,9 @@ impl Job {
     /// script is used that only raises it. Jobs without a limit use a plain write, so that they work on servers without
     /// scripts.
     fn count(&self, context: Context) -> Call {
-        let (count, ttl) = (self.run.attempt, self.terms.retention);
+        let (count, ttl) = (self.run.attempt, self.params.retention);
         let plain = self.write(&self.keys.attempts, &count.to_string(), context);
-        match self.terms.max_attempts {
+        match self.params.max_attempts {
             Some(_) => Call { request: Auxiliary::RaiseCount { count, ttl }, ..plain },
             None => plain,
         }
@@ -482,7 +482,7 @@ impl Job {
         let expiries =
             self.expiries.iter().filter(|(record, _)| [key, &self.keys.attempts].contains(&record));
         let left = expiries.map(|(_, at)| at.since(context.now)).max().unwrap_or_default();
-        let ttl = Ttl::unchecked(left.max(self.terms.retention.duration()));
+        let ttl = Ttl::unchecked(left.max(self.params.retention.duration()));
         let request = Auxiliary::WriteRecord { value: value.as_bytes().into(), ttl };
         Call { nodes: context.quorum.all(), key: key.clone(), request }
     }

@@ -18,7 +18,7 @@ impl Waiter {
             self.claim(true);
         }
         match signals.leads {
-            // If the group's poll is overdue, send it now instead of skipping it. The poll is the client's heartbeat,
+            // If the cohort's poll is overdue, send it now instead of skipping it. The poll is the client's heartbeat,
             // and with quick hand-overs no leader would stay long enough to send the next one.
             Some(Some(poll)) => self.set_leads(true, poll.max(now)),
             Some(None) => self.set_leads(false, now),
@@ -49,7 +49,7 @@ impl Waiter {
         matches!(self.state, State::Queued { .. } | State::Polling { renaming: None, .. })
     }
 
-    /// Polls now, because the node may have dropped this waiter's entry or the group's leader was replaced.
+    /// Polls now, because the node may have dropped this waiter's entry or the cohort's leader was replaced.
     pub(super) fn handle_nudge(&mut self, now: Instant) {
         if let State::Queued { .. } = self.state {
             self.send_poll(None, now);
@@ -80,7 +80,7 @@ impl Waiter {
         }
     }
 
-    /// The pacer lets the waiter enter this node's queue, for the first time or to follow its group.
+    /// The pacer lets the waiter enter this node's queue, for the first time or to follow its cohort.
     fn handle_turn(&mut self, node: NodeId, now: Instant) {
         let Some(rank) = self.ranks.as_slice().iter().position(|ranked| *ranked == node) else { return };
         match self.state {

@@ -58,7 +58,7 @@ impl std::error::Error for Lost {}
 
 /// The holder's view of one lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Term {
+pub enum HolderView {
     /// The lease is still being acquired.
     #[default]
     NotHeld,
@@ -68,8 +68,8 @@ pub enum Term {
     Over(Lost),
 }
 
-impl Term {
-    /// Updates the term from the lease's state. Call it after each change of the lease, before its commands are sent.
+impl HolderView {
+    /// Updates the view from the lease's state. Call it after each change of the lease, before its commands are sent.
     pub fn follow(&mut self, lease: &Lease) {
         match (lease.validity(), lease.end()) {
             _ if matches!(self, Self::Over(_)) => {}
@@ -78,7 +78,7 @@ impl Term {
                 *self = Self::Until(validity, if is_last { Lost::MaxHoldReached } else { Lost::Expired });
             }
             (None, Some(end)) => self.end(match end {
-                End::Released | End::NotAcquired | End::HandedOn => Lost::Released,
+                End::Released | End::NotAcquired | End::Transferred => Lost::Released,
                 End::Expired => Lost::Expired,
                 End::Lost => Lost::Forgotten,
                 End::TakenOver => Lost::TakenOver,
@@ -88,14 +88,14 @@ impl Term {
         }
     }
 
-    /// Ends the term for this reason, unless it is over already.
+    /// Records a loss for this reason, unless one is recorded already.
     pub fn end(&mut self, lost: Lost) {
         if !matches!(self, Self::Over(_)) {
             *self = Self::Over(lost);
         }
     }
 
-    /// Ends the term if its validity does not reach beyond `deadline`, which may be slightly in the future. Returns the
+    /// Records a loss if the validity does not reach beyond `deadline`, which may be slightly in the future. Returns the
     /// loss that is to be reported.
     pub fn expire_by(&mut self, deadline: Instant) -> Option<Lost> {
         if let Self::Until(validity, lost) = *self
@@ -106,7 +106,7 @@ impl Term {
         if let Self::Over(lost) = *self { Some(lost) } else { None }
     }
 
-    /// The validity, unless the term is over.
+    /// The validity, unless the lock is lost.
     pub fn validity(self) -> Option<Validity> {
         if let Self::Until(validity, _) = self { Some(validity) } else { None }
     }

@@ -1,7 +1,7 @@
 //! Coordinates the waiters of one client: which of them polls, and which a wake-up is for.
 //!
-//! A client's waiters for one key on one node form a *group*. The member nearest the front of the queue is the
-//! *leader*. The leader polls once a second for the whole group, so the other members need no timer. Its polls are also
+//! A client's waiters for one key on one node form a *cohort*. The member nearest the front of the queue is the
+//! *leader*. The leader polls once a second for the whole cohort, so the other members need no timer. Its polls are also
 //! the client's heartbeat. A leader that misses a poll is replaced, since the application may have stopped driving its
 //! future.
 //!
@@ -77,18 +77,18 @@ impl PollResult {
     }
 }
 
-/// The waiters of one client, in groups.
+/// The waiters of one client, divided into cohorts by key and node.
 ///
 /// # Contract
 ///
 /// A waiter is identified by its current owner; signals for an earlier one are discarded. After each call, deliver the
-/// signals of [`Groups::poll_signal`] until there is none. Call [`Groups::handle_timeout`] at [`Groups::poll_timeout`].
+/// signals of [`Cohorts::poll_signal`] until there is none. Call [`Cohorts::handle_timeout`] at [`Cohorts::poll_timeout`].
 #[derive(Clone, Debug)]
-pub struct Groups {
+pub struct Cohorts {
     client: ClientId,
     owners: HashMap<Owner, OwnerState>,
-    /// The non-empty groups, ordered so that the same events produce the same signals.
-    groups: BTreeMap<GroupName, Group>,
+    /// The non-empty cohorts, ordered so that the same events produce the same signals.
+    cohorts: BTreeMap<CohortName, Cohort>,
     /// A pacer for each node on which this client has had a waiter.
     pacers: BTreeMap<NodeId, EnqueuePacer>,
     burst: u32,
@@ -103,7 +103,7 @@ pub struct Groups {
     slowest_poll: Duration,
 }
 
-type GroupName = (NodeId, Key);
+type CohortName = (NodeId, Key);
 
 #[derive(Clone, Debug, Default)]
 struct OwnerState {
@@ -111,8 +111,8 @@ struct OwnerState {
     listens: Option<Key>,
     /// When it was last woken.
     woken: Option<Instant>,
-    /// Its group and score. A replaced leader keeps them, although it is no longer a member.
-    group: Option<(GroupName, u64)>,
+    /// Its cohort and score. A replaced leader keeps them, although it is no longer a member.
+    cohort: Option<(CohortName, u64)>,
     /// Whether the node may have dropped the owner's entry, so that it has to poll.
     unconfirmed: bool,
     /// See [`PollResult::predecessor`].
@@ -188,7 +188,7 @@ struct NodeClock {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Group {
+struct Cohort {
     /// Ordered by score.
     members: BTreeSet<(u64, Owner)>,
     /// When the leader polls next.
@@ -206,7 +206,7 @@ struct Group {
     unconfirmed_hand_overs: u8,
 }
 
-impl Group {
+impl Cohort {
     fn leader(&self) -> Option<Owner> {
         self.members.first().map(|(_, owner)| *owner)
     }
@@ -218,13 +218,13 @@ impl Group {
     }
 }
 
-impl Groups {
+impl Cohorts {
     pub fn new(client: ClientId) -> Self {
-        let (owners, groups, signals) = Default::default();
+        let (owners, cohorts, signals) = Default::default();
         Self {
             client,
             owners,
-            groups,
+            cohorts,
             pacers: BTreeMap::new(),
             burst: MAX_BURST,
             clocks: BTreeMap::new(),
@@ -258,7 +258,7 @@ impl Groups {
             if let Some(key) = state.listens.take() {
                 self.retired.insert(owner, key, state.woken_early, now);
             }
-            if state.group.is_none() {
+            if state.cohort.is_none() {
                 self.owners.remove(&owner);
             }
         }
@@ -269,7 +269,7 @@ impl Groups {
     pub fn forget_lease(&mut self, lease: &Lease, now: Instant) {
         self.forget(lease.owner(), now);
         if let Some(former) = self.retired.owners.get_mut(&lease.owner()) {
-            former.keeps_key = lease.end() == Some(End::HandedOn);
+            former.keeps_key = lease.end() == Some(End::Transferred);
         }
     }
 
@@ -278,7 +278,7 @@ impl Groups {
     ///
     /// Anyone who may publish on the node can forge a wake-up. So a wake-up is accepted only if it names a current or
     /// recent owner of this client, and the key that this owner waits for. Wake-ups are also rate-limited per owner and
-    /// per node. Rejected ones are dropped and [counted](Groups::dropped).
+    /// per node. Rejected ones are dropped and [counted](Cohorts::dropped).
     #[must_use = "this cleanup passes the reservation on"]
     pub fn handle_wake_up(&mut self, node: NodeId, owner: Owner, key: Key, now: Instant) -> Option<Cleanup> {
         let (since, count) = self.wake_up_windows.entry(node).or_insert((now, 0));
@@ -286,8 +286,8 @@ impl Groups {
             (*since, *count) = (now, 0);
         }
         let is_over_limit = *count >= MAX_WAKE_UPS_PER_SECOND;
-        if let Some(group) = self.groups.get_mut(&(node, key.clone())) {
-            group.unconfirmed_hand_overs = 0;
+        if let Some(cohort) = self.cohorts.get_mut(&(node, key.clone())) {
+            cohort.unconfirmed_hand_overs = 0;
         }
         if !self.expects_wake_up(owner) && is_over_limit {
             self.dropped += 1;
@@ -331,20 +331,20 @@ impl Groups {
                 .is_some_and(|former| std::mem::take(&mut former.woken_early));
         };
         let leads =
-            |(name, _): &(GroupName, u64)| self.groups.get(name).and_then(Group::leader) == Some(owner);
+            |(name, _): &(CohortName, u64)| self.cohorts.get(name).and_then(Cohort::leader) == Some(owner);
         let is_one_of_many =
             matches!(OwnerKind::of(owner), OwnerKind::QueuedReader | OwnerKind::QueuedForPermit { .. });
         state.woken.is_none()
-            && (is_one_of_many || state.woken_early || state.group.as_ref().is_some_and(leads))
+            && (is_one_of_many || state.woken_early || state.cohort.as_ref().is_some_and(leads))
     }
 
-    /// Signals a waiter. If the waiter leads its group, it must claim within [`LEADER_GRACE`] or is replaced.
+    /// Signals a waiter. If the waiter leads its cohort, it must claim within [`LEADER_GRACE`] or is replaced.
     fn wake(&mut self, owner: Owner, signal: Signal, now: Instant) {
-        if let Some((name, _)) = self.owners.get(&owner).and_then(|state| state.group.clone())
-            && let Some(group) = self.groups.get_mut(&name)
-            && group.leader() == Some(owner)
+        if let Some((name, _)) = self.owners.get(&owner).and_then(|state| state.cohort.clone())
+            && let Some(cohort) = self.cohorts.get_mut(&name)
+            && cohort.leader() == Some(owner)
         {
-            group.woken.get_or_insert(now);
+            cohort.woken.get_or_insert(now);
             self.update_overdue(&name);
         }
         self.signals.push_back((owner, signal));
@@ -355,12 +355,12 @@ impl Groups {
     /// releases on the same connections.
     pub fn handle_release(&mut self, released: Owner, key: &Key, now: Instant) {
         let next = self.pacers.keys().find_map(|node| {
-            let group = self.groups.get_mut(&(*node, key.clone()))?;
-            let leader = group.leader()?;
+            let cohort = self.cohorts.get_mut(&(*node, key.clone()))?;
+            let leader = cohort.leader()?;
             let state = self.owners.get_mut(&leader)?;
             let is_next = state.predecessor.take_if(|predecessor| *predecessor == released).is_some();
-            (is_next && group.unconfirmed_hand_overs < MAX_UNCONFIRMED_HAND_OVERS).then(|| {
-                group.unconfirmed_hand_overs += 1;
+            (is_next && cohort.unconfirmed_hand_overs < MAX_UNCONFIRMED_HAND_OVERS).then(|| {
+                cohort.unconfirmed_hand_overs += 1;
                 state.woken_early = true;
                 leader
             })
@@ -374,11 +374,11 @@ impl Groups {
         self.dropped
     }
 
-    /// Records a poll that found `waiter` in the queue: adds it to its group, and tells it whether it leads.
+    /// Records a poll that found `waiter` in the queue: adds it to its cohort, and tells it whether it leads.
     ///
     /// The poll can also make this client's waiters for the key move or poll:
     ///
-    /// - Groups on lower-ranked nodes move to this node.
+    /// - Cohorts on lower-ranked nodes move to this node.
     /// - A leader that has long been on a lower-ranked node retries the better nodes.
     /// - If the node had dropped the leader's entry, the other members poll in order until one finds its entry intact.
     ///   The entries behind that one are intact too, since a node drops entries from the front.
@@ -398,7 +398,7 @@ impl Groups {
             }
             return;
         }
-        self.gather_groups(&name, now);
+        self.gather_cohorts(&name, now);
         if leads && waiter.wants_back(now) {
             for node in better.filter(|node| result.usable.contains(*node)) {
                 self.signals.push_back((owner, Signal::Usable(node)));
@@ -413,9 +413,9 @@ impl Groups {
     }
 
     /// Sets whether the members behind `member` have to poll, because the node may have dropped their entries.
-    fn set_unconfirmed(&mut self, name: &GroupName, member: (u64, Owner), unconfirmed: bool) {
+    fn set_unconfirmed(&mut self, name: &CohortName, member: (u64, Owner), unconfirmed: bool) {
         let behind =
-            self.groups.get(name).into_iter().flat_map(|group| group.members.range(member..).skip(1));
+            self.cohorts.get(name).into_iter().flat_map(|cohort| cohort.members.range(member..).skip(1));
         for (_, owner) in behind {
             self.owners.entry(*owner).and_modify(|state| state.unconfirmed = unconfirmed);
         }
@@ -436,31 +436,31 @@ impl Groups {
 
     /// Call this when one of this client's waiters is queued on `node`. Its waiters for `key` on that node stop moving
     /// away, and those on lower-ranked nodes are told to move there.
-    fn gather_groups(&mut self, (node, key): &GroupName, now: Instant) {
-        if let Some(group) = self.groups.get_mut(&(*node, key.clone())) {
-            group.follows = None;
+    fn gather_cohorts(&mut self, (node, key): &CohortName, now: Instant) {
+        if let Some(cohort) = self.cohorts.get_mut(&(*node, key.clone())) {
+            cohort.follows = None;
         }
         self.pacer(*node);
         let others: Vec<_> = self.pacers.keys().filter(|other| *other != node).copied().collect();
         for other in others {
             let name = (other, key.clone());
-            if self.groups.get(&name).is_some_and(|group| group.better.contains(*node)) {
+            if self.cohorts.get(&name).is_some_and(|cohort| cohort.better.contains(*node)) {
                 self.follow(&name, None, *node, now);
             }
         }
     }
 
-    /// Moves the members of a group, except `but`, to the node `to`.
-    fn follow(&mut self, name: &GroupName, but: Option<Owner>, to: NodeId, now: Instant) {
-        let Some(group) = self.groups.get_mut(name) else { return };
-        if group.follows.replace(to) != Some(to) {
+    /// Moves the members of a cohort, except `but`, to the node `to`.
+    fn follow(&mut self, name: &CohortName, but: Option<Owner>, to: NodeId, now: Instant) {
+        let Some(cohort) = self.cohorts.get_mut(name) else { return };
+        if cohort.follows.replace(to) != Some(to) {
             self.send(name, but, (to, QueueRequest::Follow), now);
         }
     }
 
-    /// Queues a paced request for each member of a group, except `but`.
-    fn send(&mut self, name: &GroupName, but: Option<Owner>, request: (NodeId, QueueRequest), now: Instant) {
-        let members = self.groups.get(name).into_iter().flat_map(|group| &group.members);
+    /// Queues a paced request for each member of a cohort, except `but`.
+    fn send(&mut self, name: &CohortName, but: Option<Owner>, request: (NodeId, QueueRequest), now: Instant) {
+        let members = self.cohorts.get(name).into_iter().flat_map(|cohort| &cohort.members);
         let (burst, (node, request)) = (self.burst, request);
         let pacer = self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(burst));
         for (_, owner) in members.filter(|(_, owner)| Some(*owner) != but) {
@@ -469,7 +469,7 @@ impl Groups {
         self.run_pacers(now);
     }
 
-    /// Whether the [registered](Groups::listen) `owner` may enter this node's queue immediately. If not, it gets a
+    /// Whether the [registered](Cohorts::listen) `owner` may enter this node's queue immediately. If not, it gets a
     /// signal when it may.
     pub fn enter(&mut self, owner: Owner, node: NodeId, now: Instant) -> bool {
         let Some(key) = self.owners.get(&owner).and_then(|state| state.listens.clone()) else { return true };
@@ -482,13 +482,13 @@ impl Groups {
     }
 
     /// Call this for each queue command that a waiter sends. The poll of a waiter that gets wake-ups counts as a
-    /// heartbeat for its whole group.
+    /// heartbeat for its whole cohort.
     pub fn handle_send(&mut self, operation: &Operation, now: Instant) {
         if let Operation::Queue { owner, polls: false, .. } = operation
-            && let Some((name, _)) = self.owners.get(owner).and_then(|state| state.group.as_ref())
-            && let Some(group) = self.groups.get_mut(name)
+            && let Some((name, _)) = self.owners.get(owner).and_then(|state| state.cohort.as_ref())
+            && let Some(cohort) = self.cohorts.get_mut(name)
         {
-            group.heartbeat = Some(now);
+            cohort.heartbeat = Some(now);
         }
     }
 
@@ -514,13 +514,13 @@ impl Groups {
         for (node, pacer) in &mut self.pacers {
             while let Some((owner, request)) = pacer.pop(now) {
                 let Some(state) = self.owners.get(&owner) else { continue };
-                let group = state.group.as_ref().and_then(|(name, _)| self.groups.get(name));
+                let cohort = state.cohort.as_ref().and_then(|(name, _)| self.cohorts.get(name));
                 let (is_needed, signal) = match request {
                     QueueRequest::Enter => (state.listens.is_some(), Signal::Enter(*node)),
                     QueueRequest::Follow => {
-                        (group.is_some_and(|group| group.follows == Some(*node)), Signal::Enter(*node))
+                        (cohort.is_some_and(|cohort| cohort.follows == Some(*node)), Signal::Enter(*node))
                     }
-                    QueueRequest::Poll => (group.is_some() && state.unconfirmed, Signal::Nudged),
+                    QueueRequest::Poll => (cohort.is_some() && state.unconfirmed, Signal::Nudged),
                 };
                 if is_needed {
                     pacer.gone(now);
@@ -533,7 +533,7 @@ impl Groups {
     /// Adds or updates a member, and returns whether it leads.
     fn upsert_member(
         &mut self,
-        name: &GroupName,
+        name: &CohortName,
         member: (u64, Owner),
         poll: Instant,
         better: NodeSet,
@@ -541,99 +541,99 @@ impl Groups {
     ) -> bool {
         let (score, owner) = member;
         let state = self.owners.entry(owner).or_default();
-        let stays = state.group.as_ref().is_some_and(|(group, old)| group == name && *old == score);
-        let earlier = if stays { None } else { state.group.replace((name.clone(), score)) };
-        let group = self.groups.entry(name.clone()).or_default();
-        let before = group.members.first().copied();
-        group.members.insert(member);
-        group.better = better;
+        let stays = state.cohort.as_ref().is_some_and(|(cohort, old)| cohort == name && *old == score);
+        let earlier = if stays { None } else { state.cohort.replace((name.clone(), score)) };
+        let cohort = self.cohorts.entry(name.clone()).or_default();
+        let before = cohort.members.first().copied();
+        cohort.members.insert(member);
+        cohort.better = better;
         let leads = before.is_none_or(|first| first >= member);
         if leads {
-            (group.poll, group.woken) = (poll, None);
+            (cohort.poll, cohort.woken) = (poll, None);
         }
         if let Some((_, led)) = before.filter(|first| *first > member) {
             self.signals.push_back((led, Signal::Leads(None)));
         }
-        if let Some((group, score)) = earlier {
-            self.remove(&group, (score, owner), now);
+        if let Some((cohort, score)) = earlier {
+            self.remove(&cohort, (score, owner), now);
         }
         self.update_overdue(name);
         leads
     }
 
     /// Records that the waiter of `owner` continues with a new owner on the node `to`. If it was the leader and `to`
-    /// ranks worse, its group follows.
+    /// ranks worse, its cohort follows.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
         // A leader that was already replaced counts too: a leader that waits for a silent node always becomes overdue
         // before it moves on.
-        if let Some((name, score)) = self.owners.get(&owner).and_then(|state| state.group.clone())
+        if let Some((name, score)) = self.owners.get(&owner).and_then(|state| state.cohort.clone())
             && name.0 != to
-            && let Some(group) = self.groups.get(&name)
-            && group.members.first().is_some_and(|first| *first >= (score, owner))
-            && !group.better.contains(to)
+            && let Some(cohort) = self.cohorts.get(&name)
+            && cohort.members.first().is_some_and(|first| *first >= (score, owner))
+            && !cohort.better.contains(to)
         {
             self.follow(&name, Some(owner), to, now);
         }
         self.leave(owner, now);
     }
 
-    /// Removes `owner` from its group, because it claims or gives up. If it led, the next member takes over.
+    /// Removes `owner` from its cohort, because it claims or gives up. If it led, the next member takes over.
     pub fn leave(&mut self, owner: Owner, now: Instant) {
         let Some(state) = self.owners.get_mut(&owner) else { return };
-        let Some((name, score)) = state.group.take() else { return };
+        let Some((name, score)) = state.cohort.take() else { return };
         if state.listens.is_none() {
             self.owners.remove(&owner);
         } else if state.woken.is_none()
             && !state.woken_early
-            && let Some(group) = self.groups.get_mut(&name)
+            && let Some(cohort) = self.cohorts.get_mut(&name)
         {
             // The owner leaves without having been woken, so the node may have dropped this client's entries. Forget
             // the last heartbeat, so that the next leader does not postpone its poll.
-            group.heartbeat = None;
+            cohort.heartbeat = None;
         }
         self.remove(&name, (score, owner), now);
     }
 
-    fn remove(&mut self, name: &GroupName, member: (u64, Owner), now: Instant) {
-        let Some(group) = self.groups.get_mut(name) else { return };
-        let led = group.members.first() == Some(&member);
-        group.members.remove(&member);
+    fn remove(&mut self, name: &CohortName, member: (u64, Owner), now: Instant) {
+        let Some(cohort) = self.cohorts.get_mut(name) else { return };
+        let led = cohort.members.first() == Some(&member);
+        cohort.members.remove(&member);
         // If the due poll has already been sent, the next leader waits a full interval instead of repeating it.
-        let poll = group
+        let poll = cohort
             .heartbeat
-            .filter(|sent| *sent >= group.poll)
-            .map_or(group.poll, |sent| sent.after(POLL_INTERVAL));
+            .filter(|sent| *sent >= cohort.poll)
+            .map_or(cohort.poll, |sent| sent.after(POLL_INTERVAL));
         if led {
-            group.poll = poll.max(now);
-            group.woken = None;
+            cohort.poll = poll.max(now);
+            cohort.woken = None;
         }
-        match group.members.first() {
-            None => _ = self.groups.remove(name),
+        match cohort.members.first() {
+            None => _ = self.cohorts.remove(name),
             Some((_, next)) if led => self.signals.push_back((*next, Signal::Leads(Some(poll)))),
             Some(_) => {}
         }
         self.update_overdue(name);
     }
 
-    /// Replaces overdue leaders and runs the pacers. A replaced leader is out of its group until it polls again, and
+    /// Replaces overdue leaders and runs the pacers. A replaced leader is out of its cohort until it polls again, and
     /// its successor polls at once.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.overdue_from <= now {
             self.replace_leaders(now);
-            let overdue = self.groups.values().filter_map(Group::overdue).min();
+            let overdue = self.cohorts.values().filter_map(Cohort::overdue).min();
             self.overdue_from = overdue.unwrap_or(Instant::FAR_FUTURE);
         }
         self.run_pacers(now);
     }
 
     fn replace_leaders(&mut self, now: Instant) {
-        for group in self.groups.values_mut() {
-            if group.overdue().is_none_or(|overdue| now < overdue) {
+        for cohort in self.cohorts.values_mut() {
+            if cohort.overdue().is_none_or(|overdue| now < overdue) {
                 continue;
             }
-            group.members.pop_first();
-            (group.poll, group.woken) = (now, None);
-            let next = group.leader().into_iter();
+            cohort.members.pop_first();
+            (cohort.poll, cohort.woken) = (now, None);
+            let next = cohort.leader().into_iter();
             let signals = [Signal::Leads(Some(now)), Signal::Nudged];
             self.signals.extend(next.flat_map(|owner| signals.map(|signal| (owner, signal))));
         }
@@ -645,18 +645,18 @@ impl Groups {
         turns.chain([self.overdue_from]).min().filter(|due| *due != Instant::FAR_FUTURE)
     }
 
-    /// Updates the timer after a group's deadline has changed.
-    fn update_overdue(&mut self, name: &GroupName) {
-        let overdue = self.groups.get(name).and_then(Group::overdue);
+    /// Updates the timer after a cohort's deadline has changed.
+    fn update_overdue(&mut self, name: &CohortName) {
+        let overdue = self.cohorts.get(name).and_then(Cohort::overdue);
         self.overdue_from = overdue.map_or(self.overdue_from, |overdue| overdue.min(self.overdue_from));
     }
 
     /// Handles a node that is usable again. The leaders on that node poll, since they may have missed wake-ups. The
     /// leaders on lower-ranked nodes move to it.
     pub fn handle_usable(&mut self, node: NodeId) {
-        for ((at, _), group) in &self.groups {
-            if *at == node || group.better.contains(node) {
-                self.signals.extend(group.leader().map(|owner| (owner, Signal::Usable(node))));
+        for ((at, _), cohort) in &self.cohorts {
+            if *at == node || cohort.better.contains(node) {
+                self.signals.extend(cohort.leader().map(|owner| (owner, Signal::Usable(node))));
             }
         }
     }

@@ -1,0 +1,632 @@
+//! Step-by-step tests of a client's waiter cohorts.
+
+use super::*;
+use crate::protocol::fixtures::{at, owner};
+use crate::protocol::message::{ConnectionId, Holder, Operation, Place as QueuePlace, Reply};
+use crate::protocol::quorum::Quorum;
+use crate::protocol::wait_queue::rank::{NodeName, Ranks, rank};
+use crate::protocol::wait_queue::signal::Signals;
+use crate::protocol::wait_queue::waiter::WaiterSettings;
+
+const C1: ConnectionId = ConnectionId(1);
+
+fn client() -> ClientId {
+    ClientId::from_bytes([9; 16])
+}
+
+fn key() -> Key {
+    Key::new(*b"k")
+}
+
+fn ranks() -> Ranks {
+    let names = [Some(NodeName::of(b"a")), Some(NodeName::of(b"b")), Some(NodeName::of(b"c"))];
+    rank(b"k", &names, Quorum::of(3).unwrap())
+}
+
+/// A waiter that is about to enter.
+fn waiter() -> Waiter {
+    let settings = WaiterSettings {
+        client: client(),
+        hand_over: Ttl::unchecked(Duration::from_millis(500)),
+        reply_timeout: Duration::from_millis(200),
+        drift: Drift::default(),
+    };
+    Waiter::new(key(), ranks(), settings, 7)
+}
+
+/// Answers a waiter's poll with a position behind others.
+fn answer(waiter: &mut Waiter, score: u64, now: Instant) {
+    while let Some(send) = waiter.poll_send() {
+        waiter.handle_sent(send.call, Ok(C1), now);
+        if let Operation::Queue { .. } = send.operation {
+            let place = QueuePlace {
+                before: 5,
+                ahead: None,
+                score,
+                entered: true,
+                time: 0,
+                holder: Some(Holder::UNNAMED),
+                unfinished: false,
+            };
+            waiter.handle_reply(send.call, C1, Reply::Queued(place), now);
+        }
+    }
+}
+
+/// A waiter with owner `number`, queued on the best node by a poll at `now`.
+fn queued(number: u8, score: u64, now: Instant) -> Waiter {
+    let mut waiter = waiter();
+    waiter.supply(owner(number), false, true, now);
+    answer(&mut waiter, score, now);
+    waiter
+}
+
+/// A waiter that is queued on the second node, because the best is silent.
+fn at_the_second(number: u8, score: u64, now: Instant) -> Waiter {
+    let mut waiter = waiter();
+    waiter.supply(owner(number), false, true, now);
+    while let Some(send) = waiter.poll_send() {
+        waiter.handle_sent(send.call, Ok(C1), now);
+    }
+    waiter.handle_timeout(now.after(Duration::from_millis(200)));
+    waiter.supply(owner(number), false, true, now);
+    answer(&mut waiter, score, now);
+    waiter
+}
+
+fn result(score: u64) -> PollResult {
+    PollResult { predecessor: None, score, dropped: false, time: 0, usable: NodeSet::EMPTY }
+}
+
+fn cohorts() -> Cohorts {
+    Cohorts::new(client())
+}
+
+fn signals(cohorts: &mut Cohorts) -> Vec<(Owner, Signal)> {
+    std::iter::from_fn(|| cohorts.poll_signal()).collect()
+}
+
+/// When the next leader is overdue, after an early timeout has refreshed the estimate.
+fn overdue(cohorts: &mut Cohorts) -> Option<Instant> {
+    cohorts.handle_timeout(cohorts.poll_timeout()?);
+    assert!(signals(cohorts).is_empty());
+    cohorts.poll_timeout()
+}
+
+/// Whether the waiter leads, and so has a timer.
+fn leads(waiter: &Waiter) -> bool {
+    waiter.poll_timeout().is_some()
+}
+
+/// A wake-up goes to the waiter that it names. If that one has left, a cleanup hands the key over.
+#[test]
+fn a_wake_up_belongs_to_its_owner_or_is_passed_on() {
+    let mut cohorts = cohorts();
+    for number in [1, 2] {
+        cohorts.listen(owner(number), key());
+        assert_eq!(cohorts.handle_wake_up(NodeId::new(2), owner(number), key(), at(5)), None);
+    }
+    assert_eq!(signals(&mut cohorts), [(owner(1), Signal::Woken), (owner(2), Signal::Woken)]);
+
+    cohorts.forget(owner(1), at(5));
+    let cleanup = cohorts.handle_wake_up(NodeId::new(2), owner(1), key(), at(5)).expect("passed on");
+    assert!(signals(&mut cohorts).is_empty());
+    assert_eq!(cleanup.node, NodeId::new(2));
+    let Operation::HandOver { owner: released, client: by, hand_over, .. } = cleanup.operation() else {
+        panic!("{:?}", cleanup.operation())
+    };
+    assert_eq!((released, by, hand_over.as_millis()), (owner(1), client(), 500));
+    assert!(cleanup.ends() > at(5).after(QUEUE_TTL));
+}
+
+/// Invariant: a wake-up counts only for an owner of this client, for its own key, and for a short time after its release.
+/// Otherwise a user that may publish could make a client delete other clients' keys.
+#[test]
+fn wake_ups_of_others_are_dropped() {
+    let mut cohorts = cohorts();
+    let (node, other) = (NodeId::new(0), Key::new(*b"other:session:42"));
+    cohorts.listen(owner(1), key());
+    cohorts.listen(owner(2), key());
+    cohorts.forget(owner(2), at(1_000));
+    for (number, named) in [(1, other.clone()), (2, other), (3, key())] {
+        assert_eq!(cohorts.handle_wake_up(node, owner(number), named, at(1_001)), None);
+    }
+    assert!(signals(&mut cohorts).is_empty());
+    assert_eq!(cohorts.dropped(), 3);
+
+    assert!(cohorts.handle_wake_up(node, owner(2), key(), at(1_001)).is_some());
+    let late = at(1_001).after(QUEUE_TTL);
+    assert_eq!(cohorts.handle_wake_up(node, owner(2), key(), late), None, "too late");
+    assert_eq!(cohorts.dropped(), 4);
+    assert!(cohorts.retired.owners.is_empty() && cohorts.retired.ends.is_empty());
+}
+
+/// A flood of wake-ups is limited to one per owner and node in 100 ms, and to a fixed number per node and second.
+#[test]
+fn floods_of_wake_ups_are_dropped() {
+    let mut cohorts = cohorts();
+    let node = NodeId::new(0);
+    cohorts.listen(owner(1), key());
+    cohorts.listen(owner(2), key());
+    cohorts.forget(owner(2), at(0));
+    let mut owed = 0;
+    for millis in 0..1_000 {
+        assert_eq!(cohorts.handle_wake_up(node, owner(1), key(), at(millis)), None);
+        owed += usize::from(cohorts.handle_wake_up(node, owner(2), key(), at(millis)).is_some());
+    }
+    assert_eq!((signals(&mut cohorts).len(), owed, cohorts.dropped()), (10, 10, 1_980));
+
+    let numbered = |number: u64| {
+        let mut bytes = [0xaa; 16];
+        bytes[..8].copy_from_slice(&number.to_be_bytes());
+        Owner::from_bytes(bytes)
+    };
+    (0..10_000).for_each(|number| cohorts.listen(numbered(number), key()));
+    for number in 0..10_000 {
+        assert_eq!(cohorts.handle_wake_up(node, numbered(number), key(), at(2_000)), None);
+    }
+    assert_eq!((signals(&mut cohorts).len(), cohorts.dropped()), (4_096, 1_980 + 5_904));
+    assert_eq!(cohorts.handle_wake_up(NodeId::new(1), numbered(1), key(), at(2_100)), None);
+    assert_eq!(cohorts.handle_wake_up(node, numbered(9_999), key(), at(3_000)), None);
+    assert_eq!(signals(&mut cohorts).len(), 2, "another node, another second");
+
+    (0..30_000).for_each(|number| {
+        cohorts.listen(numbered(number), key());
+        cohorts.forget(numbered(number), at(4_000));
+    });
+    assert_eq!((cohorts.retired.owners.len(), cohorts.retired.ends.len()), (16_384, 16_384));
+    let mut passed_on = |number| cohorts.handle_wake_up(node, numbered(number), key(), at(4_100)).is_some();
+    assert_eq!((20_000..30_000).filter(|number| passed_on(*number)).count(), 4_096);
+}
+
+/// An unregistered owner is no longer woken, and leaves no state behind.
+#[test]
+fn an_unregistered_owner_leaves_no_state() {
+    let mut cohorts = cohorts();
+    let mut waiter = queued(1, 10, at(0));
+    cohorts.listen(owner(1), key());
+    cohorts.handle_poll(&mut waiter, result(10), at(0));
+    cohorts.forget(owner(1), at(0));
+    assert!(cohorts.handle_wake_up(NodeId::new(0), owner(1), key(), at(1)).is_some());
+    cohorts.leave(owner(1), at(500));
+    assert!(cohorts.owners.is_empty() && cohorts.cohorts.is_empty());
+
+    cohorts.listen(owner(2), key());
+    cohorts.leave(owner(2), at(500));
+    assert!(
+        cohorts.handle_wake_up(NodeId::new(0), owner(2), key(), at(1)).is_none(),
+        "listened for as before"
+    );
+    cohorts.forget(owner(2), at(0));
+    assert!(cohorts.owners.is_empty());
+}
+
+/// The member nearest the front leads, whenever it joins. The previous leader is told, and the others have no timer.
+#[test]
+fn the_best_placed_leads() {
+    let mut cohorts = cohorts();
+    let (mut second, mut third, mut first) =
+        (queued(2, 20, at(0)), queued(3, 30, at(0)), queued(1, 10, at(0)));
+    cohorts.handle_poll(&mut second, result(20), at(0));
+    cohorts.handle_poll(&mut third, result(30), at(0));
+    assert!(leads(&second) && !leads(&third));
+    assert!(signals(&mut cohorts).is_empty());
+
+    cohorts.listen(owner(3), key());
+    assert_eq!(cohorts.handle_wake_up(NodeId::new(0), owner(3), key(), at(0)), None);
+    cohorts.handle_poll(&mut first, result(10), at(0));
+    assert!(leads(&first));
+    let told = [(owner(3), Signal::Woken), (owner(2), Signal::Leads(None))];
+    assert_eq!(signals(&mut cohorts), told, "in the order of what happened");
+
+    // The leader's next poll causes no signal.
+    cohorts.handle_poll(&mut first, result(10), at(0));
+    assert!(leads(&first) && signals(&mut cohorts).is_empty());
+}
+
+/// If the leader leaves, the next member takes over its poll schedule. If another member leaves, nobody is signalled.
+#[test]
+fn the_lead_passes_on_with_its_poll() {
+    let mut cohorts = cohorts();
+    let (mut first, mut second, mut third) =
+        (queued(1, 10, at(500)), queued(2, 20, at(0)), queued(3, 30, at(0)));
+    for (waiter, score) in [(&mut first, 10), (&mut second, 20), (&mut third, 30)] {
+        cohorts.handle_poll(waiter, result(score), at(500));
+    }
+    let poll = first.poll_timeout().expect("it leads");
+    cohorts.leave(owner(2), at(500));
+    assert!(signals(&mut cohorts).is_empty());
+    cohorts.leave(owner(1), at(500));
+    assert_eq!(signals(&mut cohorts), [(owner(3), Signal::Leads(Some(poll)))]);
+    cohorts.leave(owner(1), at(500));
+    cohorts.leave(owner(3), at(500));
+    assert!(signals(&mut cohorts).is_empty() && cohorts.cohorts.is_empty());
+}
+
+/// A leader is replaced 400 ms after a missed poll, and its successor polls immediately. It leads again once it polls.
+#[test]
+fn an_overdue_leader_loses_the_lead() {
+    let mut cohorts = cohorts();
+    let mut waiters = [1, 2, 3].map(|number| queued(number, 10 * u64::from(number), at(0)));
+    cohorts.handle_poll(&mut waiters[0], result(10), at(0));
+    assert_eq!(cohorts.poll_timeout(), None, "there is no other to lead");
+    cohorts.handle_poll(&mut waiters[1], result(20), at(0));
+    cohorts.handle_poll(&mut waiters[2], result(30), at(0));
+    let overdue = waiters[0].poll_timeout().expect("it leads").after(LEADER_GRACE);
+    assert_eq!(cohorts.poll_timeout(), Some(overdue));
+
+    cohorts.handle_timeout(overdue.before(Duration::from_nanos(1)));
+    assert!(signals(&mut cohorts).is_empty());
+    cohorts.handle_timeout(overdue);
+    let led = |number, now| [(owner(number), Signal::Leads(Some(now))), (owner(number), Signal::Nudged)];
+    assert_eq!(signals(&mut cohorts), led(2, overdue));
+    let again = overdue.after(LEADER_GRACE);
+    assert_eq!(cohorts.poll_timeout(), Some(again));
+    cohorts.handle_timeout(again);
+    assert_eq!(signals(&mut cohorts), led(3, again));
+    assert_eq!(cohorts.poll_timeout(), None, "the last one keeps the lead");
+
+    let mut first = queued(1, 10, again);
+    cohorts.handle_poll(&mut first, PollResult { time: 9_000, ..result(10) }, again);
+    assert!(leads(&first));
+    assert_eq!(signals(&mut cohorts), [(owner(3), Signal::Leads(None))]);
+}
+
+/// A woken leader that does not claim is replaced after 400 ms.
+#[test]
+fn a_woken_leader_that_does_not_claim_loses_the_lead() {
+    for claims in [true, false] {
+        let mut cohorts = cohorts();
+        let (mut first, mut second, mut third) =
+            (queued(1, 10, at(0)), queued(2, 20, at(0)), queued(3, 30, at(0)));
+        for (waiter, score) in [(&mut first, 10), (&mut second, 20), (&mut third, 30)] {
+            cohorts.listen(owner((score / 10) as u8), key());
+            cohorts.handle_poll(waiter, result(score), at(0));
+        }
+        let poll = first.poll_timeout().expect("it leads");
+        assert_eq!(cohorts.handle_wake_up(NodeId::new(0), owner(2), key(), at(50)), None);
+        assert_eq!(cohorts.poll_timeout(), Some(poll.after(LEADER_GRACE)), "it does not lead");
+        assert_eq!(cohorts.handle_wake_up(NodeId::new(0), owner(1), key(), at(100)), None);
+        assert_eq!(cohorts.poll_timeout(), Some(at(100).after(LEADER_GRACE)));
+        if claims {
+            cohorts.leave(owner(1), at(101));
+            signals(&mut cohorts);
+            assert_eq!(overdue(&mut cohorts), Some(poll.after(LEADER_GRACE)));
+        }
+        signals(&mut cohorts);
+        cohorts.handle_timeout(at(500));
+        let next = signals(&mut cohorts).first().map(|(owner, _)| *owner);
+        assert_eq!(next, (!claims).then_some(owner(2)));
+    }
+}
+
+/// A new leader's due poll is overdue counting from the hand-over.
+#[test]
+fn a_new_leader_is_overdue_by_its_own_poll() {
+    let mut cohorts = cohorts();
+    let mut waiters = [1, 2, 3].map(|number| queued(number, 10 * u64::from(number), at(0)));
+    for (waiter, score) in waiters.iter_mut().zip([10, 20, 30]) {
+        cohorts.handle_poll(waiter, result(score), at(0));
+    }
+    cohorts.leave(owner(1), at(1_200));
+    signals(&mut cohorts);
+    assert_eq!(overdue(&mut cohorts), Some(at(1_200).after(LEADER_GRACE)));
+}
+
+/// A waiter whose score changes remains a single member.
+#[test]
+fn a_new_score_replaces_the_old_one() {
+    let mut cohorts = cohorts();
+    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+    cohorts.handle_poll(&mut first, result(10), at(0));
+    cohorts.handle_poll(&mut second, result(20), at(0));
+    cohorts.handle_poll(&mut first, result(30), at(0));
+    assert!(!leads(&first));
+    let poll = cohorts.cohorts.values().next().expect("a cohort").poll;
+    assert_eq!(signals(&mut cohorts), [(owner(2), Signal::Leads(Some(poll)))]);
+    assert_eq!(cohorts.cohorts.values().next().map(|cohort| cohort.members.len()), Some(2));
+}
+
+/// If the leader's entry was dropped, all others poll in turn. If another member's was, none does.
+#[test]
+fn a_dropped_leader_makes_the_others_poll() {
+    let mut cohorts = cohorts();
+    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+    cohorts.handle_poll(&mut first, result(10), at(0));
+    cohorts.handle_poll(&mut second, PollResult { dropped: true, ..result(20) }, at(0));
+    assert!(signals(&mut cohorts).is_empty());
+    cohorts.handle_poll(&mut first, PollResult { dropped: true, ..result(10) }, at(0));
+    assert_eq!(signals(&mut cohorts), [(owner(2), Signal::Nudged)]);
+}
+
+/// Members 1 to `count`, in order, with a pacer that releases one at a time.
+fn members(cohorts: &mut Cohorts, count: u8) -> Vec<Waiter> {
+    cohorts.set_burst(0);
+    let member = |number: u8| {
+        let mut waiter = queued(number, number.into(), at(0));
+        cohorts.listen(owner(number), key());
+        cohorts.handle_poll(&mut waiter, result(number.into()), at(0));
+        waiter
+    };
+    (1..=count).map(member).collect()
+}
+
+#[test]
+fn polls_after_a_drop_end_at_the_first_intact_entry() {
+    let mut cohorts = cohorts();
+    let mut waiters = members(&mut cohorts, 6);
+    let mut polled = Vec::new();
+    cohorts.handle_poll(&mut waiters[0], PollResult { dropped: true, ..result(1) }, at(1));
+    for number in 2..=6 {
+        if signals(&mut cohorts).contains(&(owner(number), Signal::Nudged)) {
+            polled.push(number);
+            let reply = PollResult { dropped: number <= 3, ..result(number.into()) };
+            cohorts.handle_poll(&mut waiters[usize::from(number) - 1], reply, at(number.into()));
+        }
+        cohorts.handle_timeout(at(number.into()));
+    }
+    assert_eq!(polled, [2, 3, 4]);
+}
+
+#[test]
+fn the_next_leader_polls_after_a_claim_without_a_wake_up() {
+    for woken in [false, true] {
+        let (mut cohorts, now) = (cohorts(), at(1_100));
+        let mut leader = members(&mut cohorts, 2).remove(0);
+        leader.handle_timeout(now);
+        cohorts.handle_send(&leader.poll_send().unwrap().operation, now);
+        if woken {
+            assert!(cohorts.handle_wake_up(leader.node(), owner(1), key(), now).is_none());
+        }
+        cohorts.leave(owner(1), now);
+        let Some((_, Signal::Leads(Some(poll)))) = signals(&mut cohorts).pop() else { panic!("no leader") };
+        assert_eq!(poll > now, woken);
+    }
+}
+
+/// After some time on a worse node, only the leader retries a better one, and only if that is usable.
+#[test]
+fn a_leader_tries_a_better_node() {
+    let mut cohorts = cohorts();
+    let best = ranks().as_slice()[0];
+    let mut usable = NodeSet::EMPTY;
+    usable.insert(best);
+    let (mut first, mut second) = (at_the_second(1, 10, at(0)), at_the_second(2, 20, at(0)));
+    cohorts.handle_poll(&mut first, result(10), at(0));
+    cohorts.handle_poll(&mut second, result(20), at(0));
+    assert!(signals(&mut cohorts).is_empty());
+
+    cohorts.handle_poll(&mut second, PollResult { usable, ..result(20) }, at(9_000));
+    cohorts.handle_poll(&mut first, PollResult { usable, ..result(10) }, at(1_999));
+    cohorts.handle_poll(&mut first, result(10), at(9_000));
+    assert!(signals(&mut cohorts).is_empty());
+    cohorts.handle_poll(&mut first, PollResult { usable, ..result(10) }, at(2_000));
+    assert_eq!(signals(&mut cohorts), [(owner(1), Signal::Usable(best))]);
+}
+
+/// When a node recovers, its leader polls and the leaders on worse nodes move there. Nobody else is signalled.
+#[test]
+fn a_recovered_node_is_signalled_to_leaders() {
+    let mut cohorts = cohorts();
+    let ranks = ranks();
+    let &[best, second_best] = ranks.as_slice() else { panic!("two of three may keep a queue") };
+    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+    let (mut third, mut fourth) = (at_the_second(3, 10, at(0)), at_the_second(4, 20, at(0)));
+    let mut fifth = at_the_second(5, 30, at(0));
+    for (waiter, score) in
+        [(&mut first, 10), (&mut second, 20), (&mut third, 10), (&mut fourth, 20), (&mut fifth, 30)]
+    {
+        cohorts.handle_poll(waiter, result(score), at(0));
+    }
+    cohorts.leave(owner(1), at(0));
+    cohorts.handle_poll(&mut second, result(20), at(0));
+    cohorts.cohorts.values_mut().for_each(|cohort| cohort.follows = None);
+    signals(&mut cohorts);
+    let told = |cohorts: &mut Cohorts, node| {
+        cohorts.handle_usable(node);
+        let mut told: Vec<_> = signals(cohorts).into_iter().map(|(owner, _)| owner).collect();
+        told.sort_unstable();
+        told
+    };
+    assert_eq!(told(&mut cohorts, best), [owner(2), owner(3)]);
+    assert_eq!(told(&mut cohorts, second_best), [owner(3)]);
+}
+
+/// Once one member has an entry, those on worse nodes follow in order, once.
+#[test]
+fn those_at_worse_nodes_follow() {
+    let best = ranks().as_slice()[0];
+    let mut cohorts = cohorts();
+    for (number, score) in [(4, 40), (2, 20), (3, 30), (1, 10)] {
+        cohorts.handle_poll(&mut at_the_second(number, score, at(0)), result(score), at(0));
+    }
+    signals(&mut cohorts);
+    cohorts.handle_usable(best);
+    cohorts.move_on(owner(1), best, at(3_000));
+    let told = signals(&mut cohorts);
+    assert_eq!(told[0], (owner(1), Signal::Usable(best)));
+    assert!(matches!(told[1..], [(next, Signal::Leads(Some(_)))] if next == owner(2)), "{told:?}");
+
+    cohorts.handle_poll(&mut queued(1, 10, at(3_001)), result(10), at(3_001));
+    let follow = [2, 3, 4].map(|number| (owner(number), Signal::Enter(best)));
+    assert_eq!(signals(&mut cohorts), follow);
+    cohorts.handle_poll(&mut queued(1, 10, at(3_002)), result(10), at(3_002));
+    assert!(signals(&mut cohorts).is_empty(), "they were told");
+}
+
+/// Waiters leave a node whose clock has stopped, until it runs again. A clock that is read late or drifts does not
+/// count as stopped.
+#[test]
+fn a_node_whose_clock_stands_still_is_left() {
+    let best = ranks().as_slice()[0];
+    let told = |cohorts: &mut Cohorts, asked: u64, now: u64, time: u64| {
+        let mut waiter = queued(1, 10, at(asked));
+        cohorts.handle_poll(&mut waiter, PollResult { time, ..result(10) }, at(now));
+        signals(cohorts)
+    };
+    let useless = [(owner(1), Signal::Useless(best))];
+    let mut cohorts = cohorts();
+    for (asked, now, time) in
+        [(0, 1, 5_000), (1_000, 1_001, 6_000), (2_000, 4_001, 7_000), (4_900, 4_901, 7_100)]
+    {
+        assert_eq!(told(&mut cohorts, asked, now, time), [], "{now}");
+    }
+    assert_eq!(told(&mut cohorts, 5_901, 5_902, 7_950), [], "half as fast");
+    assert_eq!(told(&mut cohorts, 6_902, 6_903, 7_950), useless);
+    assert_eq!(told(&mut cohorts, 6_950, 6_951, 9_999), useless, "too soon to tell");
+    let second = ranks().as_slice()[1];
+    cohorts.move_on(owner(1), second, at(7_000));
+    cohorts.handle_poll(&mut at_the_second(2, 20, at(7_000)), result(20), at(7_000));
+    signals(&mut cohorts);
+    assert_eq!(told(&mut cohorts, 9_000, 9_001, 7_950), useless, "it calls no other");
+    let came_back = told(&mut cohorts, 11_000, 11_001, 9_950);
+    assert_eq!(came_back, [(owner(2), Signal::Enter(best))]);
+}
+
+/// A crowd follows its leader in order, at the pace of the node's replies, and a stalled member delays nobody. If the
+/// old node recovers, those who have not moved stay.
+#[test]
+fn a_crowd_follows_one_after_the_other() {
+    let (best, second) = (ranks().as_slice()[0], ranks().as_slice()[1]);
+    let mut cohorts = cohorts();
+    cohorts.set_burst(2);
+    cohorts.took(second, Duration::from_millis(16));
+    for number in 1..=8 {
+        cohorts.handle_poll(&mut queued(number, u64::from(number), at(0)), result(number.into()), at(0));
+    }
+    signals(&mut cohorts);
+    let follows = |cohorts: &mut Cohorts| {
+        let told = signals(cohorts).into_iter();
+        told.filter_map(|(owner, signal)| (signal == Signal::Enter(second)).then_some(owner))
+            .collect::<Vec<_>>()
+    };
+    cohorts.move_on(owner(1), second, at(1_000));
+    assert_eq!(follows(&mut cohorts), [2, 3, 4].map(owner));
+    assert_eq!(cohorts.poll_timeout(), Some(at(1_001)));
+    cohorts.handle_timeout(at(1_001));
+    assert_eq!(follows(&mut cohorts), [owner(5)]);
+    cohorts.leave(owner(6), at(1_001));
+    cohorts.handle_timeout(at(1_002));
+    assert_eq!(follows(&mut cohorts), [owner(7)], "who has left has no turn");
+
+    cohorts.handle_poll(&mut queued(9, 9, at(1_002)), PollResult { time: 9_000, ..result(9) }, at(1_002));
+    assert_eq!(cohorts.cohorts[&(best, key())].follows, None);
+    cohorts.handle_timeout(at(1_100));
+    assert!(follows(&mut cohorts).is_empty());
+}
+
+/// A new waiter is paced behind a crowd, and loses its turn if it leaves.
+#[test]
+fn a_new_waiter_is_paced_behind_a_crowd() {
+    let node = NodeId::new(0);
+    let mut cohorts = cohorts();
+    cohorts.set_burst(0);
+    cohorts.took(node, Duration::from_millis(16));
+    (1..=4).for_each(|number| cohorts.listen(owner(number), key()));
+    let entered = [1, 2, 3, 4].map(|number| cohorts.enter(owner(number), node, at(5)));
+    assert_eq!(entered, [true, false, false, false]);
+    cohorts.forget(owner(2), at(5));
+    cohorts.handle_timeout(at(6));
+    assert_eq!(signals(&mut cohorts), [(owner(3), Signal::Enter(node))]);
+    cohorts.handle_timeout(at(7));
+    assert_eq!(signals(&mut cohorts), [(owner(4), Signal::Enter(node))]);
+    assert_eq!(cohorts.poll_timeout(), None);
+}
+
+/// A cohort follows its leader to a worse node, but not to a new owner on the same node. Either way the lead passes on.
+#[test]
+fn a_leader_that_moves_on_is_followed() {
+    let best = ranks().as_slice()[0];
+    let elsewhere = ranks().as_slice()[1];
+    for to in [best, elsewhere] {
+        let mut cohorts = cohorts();
+        let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+        cohorts.handle_poll(&mut first, result(10), at(0));
+        cohorts.handle_poll(&mut second, result(20), at(0));
+        let poll = first.poll_timeout().expect("it leads");
+        cohorts.move_on(owner(1), to, at(0));
+        let lead = (owner(2), Signal::Leads(Some(poll)));
+        let told = signals(&mut cohorts);
+        match to == elsewhere {
+            true => assert_eq!(told, [(owner(2), Signal::Enter(elsewhere)), lead]),
+            false => assert_eq!(told, [lead]),
+        }
+    }
+    let mut cohorts = cohorts();
+    cohorts.move_on(owner(1), best, at(0));
+    assert!(signals(&mut cohorts).is_empty(), "it had no place");
+
+    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+    cohorts.handle_poll(&mut first, result(10), at(0));
+    cohorts.handle_poll(&mut second, result(20), at(0));
+    cohorts.move_on(owner(2), elsewhere, at(0));
+    assert!(signals(&mut cohorts).is_empty(), "it did not lead");
+}
+
+/// Signals coalesce: each kind counts once, the latest lead wins, and together they cause one poll.
+#[test]
+fn signals_coalesce() {
+    let mut marks = Signals::default();
+    assert!(marks.is_empty());
+    for signal in [
+        Signal::Leads(Some(at(1))),
+        Signal::Nudged,
+        Signal::Nudged,
+        Signal::Leads(None),
+        Signal::Usable(NodeId::new(2)),
+        Signal::Enter(NodeId::new(1)),
+        Signal::Woken,
+    ] {
+        marks.add(signal);
+        assert!(!marks.is_empty());
+    }
+    let usable = NodeSet::first(3).filter(|node| node.index() == 2);
+    assert!(marks.woken && marks.nudged && marks.usable.eq(usable));
+    assert_eq!((marks.leads, marks.enters), (Some(None), Some(NodeId::new(1))));
+}
+
+/// A wake-up makes a waiter claim, a nudge makes it poll, and a change of lead sets or clears its timer.
+#[test]
+fn a_waiter_follows_its_signals() {
+    let signalled = |signal: Signal| {
+        let mut waiter = queued(1, 10, at(0));
+        waiter.poll_event();
+        waiter.set_leads(false, at(0));
+        let mut signals = Signals::default();
+        signals.add(signal);
+        waiter.handle_signals(&signals, at(100));
+        waiter
+    };
+    assert!(signalled(Signal::Woken).poll_event().is_some(), "it claims");
+    assert!(signalled(Signal::Nudged).poll_send().is_some(), "it looks");
+    assert_eq!(signalled(Signal::Leads(Some(at(700)))).poll_timeout(), Some(at(700)));
+    assert_eq!(signalled(Signal::Leads(Some(at(50)))).poll_timeout(), Some(at(100)));
+    assert_eq!(signalled(Signal::Leads(None)).poll_timeout(), None);
+    assert!(signalled(Signal::Usable(ranks().as_slice()[0])).poll_send().is_none(), "another's to look");
+}
+
+/// A leader that became overdue while it waited for a silent node still takes its cohort to the next node.
+#[test]
+fn a_cohort_follows_its_replaced_leader() {
+    let mut cohorts = cohorts();
+    for number in 1..=3 {
+        let score = 10 * u64::from(number);
+        cohorts.handle_poll(&mut queued(number, score, at(0)), result(score), at(0));
+    }
+    cohorts.handle_timeout(at(1_500));
+    assert!(signals(&mut cohorts).contains(&(owner(2), Signal::Nudged)));
+
+    let next = ranks().as_slice()[1];
+    cohorts.move_on(owner(1), next, at(1_501));
+
+    assert_eq!(signals(&mut cohorts), [2, 3].map(|number| (owner(number), Signal::Enter(next))));
+}
+
+#[test]
+fn a_slow_poll_is_forgotten_gradually() {
+    let (mut cohorts, ms) = (Cohorts::new(ClientId::default()), Duration::from_millis);
+    for (took, slowest) in [(700, 700), (800, 800), (1, 700)] {
+        cohorts.handle_round_trip(NodeId::new(0), ms(took));
+        assert_eq!(cohorts.slowest_poll(), ms(slowest));
+    }
+}
