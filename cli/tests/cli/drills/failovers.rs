@@ -16,7 +16,7 @@ fn until_replaced(group: &Group, primary: usize) -> usize {
     group.primary()
 }
 
-/// Each pod has a server and a Sentinel. The primary's stop hook pauses writes and forces a failover.
+/// Each pod has a server and a Sentinel. The primary's stop hook is that of `docs/failover.md`.
 #[test]
 fn locks_resume_after_sentinel_pods_restart_with_a_forced_failover() {
     let group = Group::with_defaults(3, 3);
@@ -25,6 +25,7 @@ fn locks_resume_after_sentinel_pods_restart_with_a_forced_failover() {
     for pod in [2, 1, 0] {
         let mut primary = group.primary();
         if pod == primary {
+            group[pod].command(&["CONFIG", "SET", "repl-ping-replica-period", "3600"]);
             group[pod].command(&["CLIENT", "PAUSE", "22000", "WRITE"]);
             group.fail_over();
             primary = until_replaced(&group, pod);
