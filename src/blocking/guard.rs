@@ -112,7 +112,8 @@ impl<G: Guard> LockGuard<G> {
         let clock = &self.inner.locks()[0].shared().clock;
         let until = clock.now().after(timeout);
         let told = async {
-            let (mut lost, mut over) = (pin!(self.inner.lost()), pin!(clock.sleep_until(until)));
+            let mut lost = pin!(self.inner.lost());
+            let mut over = pin!(clock.sleep_until(until));
             tokio::select! {
                 biased;
                 lost = &mut lost => Some(lost),
@@ -152,7 +153,8 @@ impl<G: Guard> LockGuard<G> {
     pub fn release(self) -> Result<(), ReleaseError> {
         let Self { inner, runtime } = self;
         let first = &inner.locks()[0];
-        let (key, report) = (first.key().clone(), first.report());
+        let key = first.key().clone();
+        let report = first.report();
         let released = runtime.wait(inner.release());
         released.unwrap_or(Err(ReleaseError::Unconfirmed { key, report }))
     }

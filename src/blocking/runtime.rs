@@ -82,7 +82,8 @@ fn serve(runtime: runtime::Runtime, over: oneshot::Receiver<Infallible>) {
     runtime.block_on(async {
         // Nothing is ever sent: it ends when the sender is dropped.
         let _ = over.await;
-        let (tasks, until) = (Handle::current().metrics(), Instant::now() + SHUTDOWN_TIMEOUT);
+        let tasks = Handle::current().metrics();
+        let until = Instant::now() + SHUTDOWN_TIMEOUT;
         while tasks.num_alive_tasks() > 0 && Instant::now() < until {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -457,8 +457,10 @@ mod tests {
     fn the_table_names_every_default() {
         let seconds = |duration: Duration| format!("{} s", duration.as_secs());
         let millis = |duration: Duration| format!("{} ms", duration.as_millis());
-        let (ttl, wait) = (seconds(DEFAULT_TTL), seconds(DEFAULT_WAIT));
-        let (least, most) = (millis(DEFAULT_RETRY_LEAST), millis(DEFAULT_RETRY_MOST));
+        let ttl = seconds(DEFAULT_TTL);
+        let wait = seconds(DEFAULT_WAIT);
+        let least = millis(DEFAULT_RETRY_LEAST);
+        let most = millis(DEFAULT_RETRY_MOST);
         let rows = [
             format!("| `ttl` | {ttl} |"),
             format!("| `wait`, `wait_forever` | {wait}, not counting"),

@@ -23,7 +23,8 @@ const GRACE_FOR_RECORDS: Duration = Duration::from_secs(1);
 
 /// Waits until a quorum is connected, and briefly for the rest. Addresses with the same run ID or marker count once.
 pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
-    let (began, limit) = (shared.clock.now(), shared.config.connect_timeout());
+    let began = shared.clock.now();
+    let limit = shared.config.connect_timeout();
     let mut states: Vec<_> = shared.nodes.iter().map(Node::state).collect();
     let reached = loop {
         let now: Vec<_> = states.iter_mut().map(|state| state.borrow_and_update().clone()).collect();
@@ -75,7 +76,8 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
 /// A client that has just exited leaves its entry on the nodes. So if there are conflicting entries, this waits a few
 /// seconds to see whether they are renewed.
 pub(super) async fn refuse_if_behind(shared: &Shared) -> Result<(), BuildError> {
-    let (lists, clock) = (&shared.lists_in_use, &shared.clock);
+    let lists = &shared.lists_in_use;
+    let clock = &shared.clock;
     let first = lists.records();
     let until = clock.now().after(ENTRY_LIFETIME + GRACE_FOR_RECORDS);
     let mut is_told = shared.config.allow_other_lists;

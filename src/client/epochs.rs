@@ -258,8 +258,9 @@ impl Epochs {
         let mut pauses = Pauses::new();
         loop {
             still_serves(&self.present())?;
-            let (before, nodes, enough) =
-                (status::of(&present.shared), status::of(next), status::has_quorum(next));
+            let before = status::of(&present.shared);
+            let nodes = status::of(next);
+            let enough = status::has_quorum(next);
             let is_away = |node: &NodeStatus| {
                 before.iter().any(|known| known.address == node.address && !known.may_decide())
             };

@@ -245,7 +245,8 @@ impl LockGuard {
             return Err(ExtendError::Closed { key: self.key.clone(), remaining: self.remaining() });
         }
         let began = self.shared.clock.now();
-        let (mut event, mut retries) = (self.extension_round(ttl).await, Retries::default());
+        let mut event = self.extension_round(ttl).await;
+        let mut retries = Retries::default();
         while event == Some(Event::NotExtended(NotExtended::Unconfirmed)) {
             let Shared { quorum, clock, .. } = &*self.shared;
             match retries.after(&self.round(), *quorum, self.shared.timeouts(), &*self.shared, clock.now()) {
@@ -305,7 +306,9 @@ impl LockGuard {
     ///
     /// If you drop the future, the release goes on in the background.
     pub async fn release(mut self) -> Result<(), ReleaseError> {
-        let (key, gate, was_valid) = (self.key.clone(), self.gate.take(), self.is_valid());
+        let key = self.key.clone();
+        let gate = self.gate.take();
+        let was_valid = self.is_valid();
         let Some((shared, mut driver)) = self.dissolve().await else { return Ok(()) };
         driver.take_answers();
         if driver.release_postponed().is_some() {

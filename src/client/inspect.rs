@@ -94,8 +94,8 @@ pub(super) async fn inspection(shared: &Shared, key: &Key) -> Inspection {
         }
     }
     let mut inspection = Inspection::new(key, replies.clone(), &shared.nodes, shared.quorum);
-    (inspection.is_writer_waiting, inspection.is_writer_unqueued) =
-        (is_writer_waiting, is_writer_waiting && !has_queue);
+    inspection.is_writer_waiting = is_writer_waiting;
+    inspection.is_writer_unqueued = is_writer_waiting && !has_queue;
     match Occupancy::of(shared.quorum, &replies) {
         Occupancy::Held(value) if value.is_shared() => {
             inspection.readers = Some(readers(shared, key, &replies).await)

@@ -17,7 +17,8 @@ pub(super) async fn acquire(
     mut target: Target,
     outages: Wait,
 ) -> Result<Acquired, AcquireError> {
-    let (clock, (least, most)) = (redlock.epochs.clock(), redlock.epochs.config().retry);
+    let clock = redlock.epochs.clock();
+    let (least, most) = redlock.epochs.config().retry;
     let mut retries = JobRetries::new(outages, clock.now(), Backoff::new(least, most));
     loop {
         let error = match target.acquire(&redlock.epochs).await {

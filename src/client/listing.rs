@@ -175,8 +175,10 @@ impl ListRequest {
 
     /// Scans one node, and returns its last reply.
     async fn scan(&self, shared: &Shared, node: usize, findings: &Mutex<Findings>) -> Reply {
-        let (prefix, only) = (Key::new(&shared.config.prefix[..]), [NodeId::new(node)].into_iter().collect());
-        let (mut cursor, mut count) = (0, MAX_STEP);
+        let prefix = Key::new(&shared.config.prefix[..]);
+        let only = [NodeId::new(node)].into_iter().collect();
+        let mut cursor = 0;
+        let mut count = MAX_STEP;
         loop {
             let request = Auxiliary::Scan { pattern: self.pattern.clone(), cursor, count };
             let reply = Broadcast::send(shared, only, &prefix, request).all().await.swap_remove(node);

@@ -87,7 +87,8 @@ impl Lists {
             if let Some(known) = known.and_then(|known| addresses.get(known))
                 && !known.has_same_keys(&address)
             {
-                let (present, next) = (known.name().to_string(), address.name().to_string());
+                let present = known.name().to_string();
+                let next = address.name().to_string();
                 return Err(BuildError::OtherDatabase { present, next });
             }
             of_next.insert(NodeId::new(known.unwrap_or(addresses.len())));

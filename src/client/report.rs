@@ -506,7 +506,10 @@ mod tests {
     fn votes_are_split_if_no_client_can_have_a_majority() {
         let held =
             |holder: Option<&str>| Outcome::Held { holder: holder.map(str::to_owned), remaining: None };
-        let (granted, a, b, unnamed) = (Outcome::Granted, held(Some("a")), held(Some("b")), held(None));
+        let granted = Outcome::Granted;
+        let a = held(Some("a"));
+        let b = held(Some("b"));
+        let unnamed = held(None);
         let pending = Outcome::Pending;
         for (outcomes, split) in [
             ([&granted, &granted, &a, &a, &b], true),

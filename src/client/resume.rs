@@ -159,7 +159,8 @@ impl ResumeRequest {
                 return Err(InvalidRequest::TokenTooHigh.into());
             }
             let carry = parts.fencing_token().map(|token| Carry { token, retention });
-            let (name, resumed) = (key.clone(), parts.resumed(shared));
+            let name = key.clone();
+            let resumed = parts.resumed(shared);
             let request = resume::Request { key, owner, params, keeping, carry, resumed };
             let resumed = resume::resume(shared, request).await;
             // The epoch was replaced before anything was sent, so try again in the new one.

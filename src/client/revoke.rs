@@ -71,12 +71,14 @@ impl Redlock {
     }
 
     async fn revoke_on(shared: &Shared, name: &[u8], value: &str) -> Result<Revoked, RevokeError> {
-        let (key, quorum) = (shared.config.key(name)?, shared.quorum);
+        let key = shared.config.key(name)?;
+        let quorum = shared.quorum;
         if shared.is_shut_down() {
             return Err(RevokeError::Closed);
         }
         let failure = |replies: &[Reply]| {
-            let (key, nodes) = (key.clone(), NodeTroubles::of(replies, &shared.nodes));
+            let key = key.clone();
+            let nodes = NodeTroubles::of(replies, &shared.nodes);
             let has_changed = replies.iter().any(|reply| matches!(reply, Reply::Data(Data::Revoked(_))));
             let most = |test: fn(&Reply) -> bool| {
                 !has_changed && !quorum.is_reached_without(nodes_where(replies, test))

@@ -67,8 +67,8 @@ impl Target {
             let shared = &epoch.shared;
             let (acquiring, params, first, keeping) = {
                 let (spec, keeping) = self.check(shared).inspect_err(|_| metered.dismiss())?;
-                let (params, span) =
-                    (spec.params, tracing::debug_span!("acquire", key = %spec.target.key(0)));
+                let params = spec.params;
+                let span = tracing::debug_span!("acquire", key = %spec.target.key(0));
                 let first = spec.target.first_guarded();
                 let acquiring = span.in_scope(|| {
                     acquire(shared, spec, self.metadata.as_deref(), self.options.metrics_kind, started)
@@ -122,7 +122,8 @@ impl Target {
 
     /// Validates the request against the client's settings.
     fn check(&self, shared: &Shared) -> Result<(Spec, KeepAlive), InvalidRequest> {
-        let (config, options) = (&shared.config, &self.options);
+        let config = &shared.config;
+        let options = &self.options;
         let name = match &self.kind {
             Kind::All(names) if names.len() > MAX_KEYS => {
                 return Err(InvalidRequest::TooManyKeys { maximum: MAX_KEYS });

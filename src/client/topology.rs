@@ -8,7 +8,8 @@ use crate::runtime::shared::Shared;
 
 /// The error if waiting cannot bring a quorum, as far as the first connection attempts show.
 pub(super) fn check(shared: &Shared) -> Result<(), BuildError> {
-    let (replicas, misconfigured) = (replicas_of_listed_servers(shared), misconfigured(shared));
+    let replicas = replicas_of_listed_servers(shared);
+    let misconfigured = misconfigured(shared);
     if shared.quorum.is_reached_without(replicas | misconfigured) {
         return Ok(());
     }

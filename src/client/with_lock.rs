@@ -166,7 +166,8 @@ pub(super) async fn watched<T>(
 ) -> Result<T, WithLockError<T>> {
     let mut work = pin!(work);
     let mut lost = pin!(guard.lost());
-    let (clock, mut valid_until) = (&guard.locks()[0].shared().clock, Instant::default());
+    let clock = &guard.locks()[0].shared().clock;
+    let mut valid_until = Instant::default();
     poll_fn(|cx| {
         // Also check the clock: after a suspend, this task may be polled before any timer has fired.
         let reason = match lost.as_mut().poll(cx) {

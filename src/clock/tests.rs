@@ -19,7 +19,8 @@ fn in_millis(millis: u64) -> Instant {
 async fn put_forward_is_for_all_clones() {
     let clock = Clock::system(Handle::current());
     let clone = clock.clone();
-    let (before, hour) = (clone.now(), Duration::from_secs(3_600));
+    let before = clone.now();
+    let hour = Duration::from_secs(3_600);
     let mut corrections = clone.corrections().expect("a clock of the machine's");
 
     clock.put_forward(hour);
@@ -58,7 +59,8 @@ fn sleeps_end_in_their_order() {
                 timer.turn()
             }
         });
-        let (late, soon) = (in_millis(60_000), in_millis(20));
+        let late = in_millis(60_000);
+        let soon = in_millis(20);
 
         let first = block_on(select(timer.sleep_until(late), timer.sleep_until(soon)));
 
@@ -77,7 +79,8 @@ fn foreign_wakers_do_not_stop_the_timer() {
         }
     }
     let timer = Timer::current().expect("a thread");
-    let (mut first, mut other) = (timer.sleep_until(in_millis(500)), timer.sleep_until(in_millis(3_600_000)));
+    let mut first = timer.sleep_until(in_millis(500));
+    let mut other = timer.sleep_until(in_millis(3_600_000));
     assert!(Pin::new(&mut other).poll(&mut Context::from_waker(Waker::noop())).is_pending());
     let waker = Waker::from(Arc::new(Faulty(Mutex::new(Some(other)))));
     assert!(Pin::new(&mut first).poll(&mut Context::from_waker(&waker)).is_pending());

@@ -104,11 +104,13 @@ impl Future for Sleep<'_> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let (timer, deadline) = (self.timer, self.deadline);
+        let timer = self.timer;
+        let deadline = self.deadline;
         if system_now() >= deadline {
             return Poll::Ready(());
         }
-        let (waker, mut sleepers) = (cx.waker().clone(), timer.lock());
+        let waker = cx.waker().clone();
+        let mut sleepers = timer.lock();
         let id = *self.id.get_or_insert_with(|| {
             sleepers.last_id += 1;
             sleepers.last_id

@@ -201,7 +201,9 @@ impl Config {
             });
         }
         self.delay()?;
-        let (retention, least, most) = (self.fencing_retention, self.max_ttl(), Retention::LONGEST);
+        let retention = self.fencing_retention;
+        let least = self.max_ttl();
+        let most = Retention::LONGEST;
         if retention < least || retention > most {
             return Err(InvalidRequest::FencingRetention { retention, least, most });
         }
@@ -404,7 +406,8 @@ mod tests {
     fn a_long_prefix_is_refused() {
         let check = |length| Config { prefix: vec![b'x'; length], ..Config::default() }.check(three());
         assert_eq!(check(MAX_KEY_LENGTH - 1), Ok(()));
-        let (length, maximum) = (MAX_KEY_LENGTH, MAX_KEY_LENGTH - 1);
+        let length = MAX_KEY_LENGTH;
+        let maximum = MAX_KEY_LENGTH - 1;
         assert_eq!(check(length), Err(InvalidRequest::PrefixTooLong { length, maximum }));
     }
 }

@@ -88,7 +88,8 @@ mod tests {
     /// During an outage, each pause lies in the upper half of a bound that doubles.
     #[test]
     fn unavailable_grows_from_half_the_bound() {
-        let (mut shortest, mut longest) = (Backoff::new(ms(20), ms(250)), Backoff::new(ms(20), ms(250)));
+        let mut shortest = Backoff::new(ms(20), ms(250));
+        let mut longest = Backoff::new(ms(20), ms(250));
         for upper in [20, 40, 80, 160, 250, 250].map(ms) {
             assert_eq!(shortest.next(RetryReason::Unavailable, 0), upper / 2);
             let pause = longest.next(RetryReason::Unavailable, u64::MAX);

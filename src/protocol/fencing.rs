@@ -201,7 +201,8 @@ pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
 /// A higher counter may still be genuine, if other clients know clocks that are further ahead. In that case a quorum of
 /// nodes has such a counter, and every later quorum includes one of those nodes.
 pub fn max_plausible(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Quorum) -> Option<u64> {
-    let (mut highest, mut second) = (None, None);
+    let mut highest = None;
+    let mut second = None;
     for time in nodes.into_iter().map(Some) {
         (highest, second) = (highest.max(time), second.max(highest.min(time)));
     }
@@ -254,7 +255,8 @@ impl Fencing {
             Fence::Carry(Carry { token, retention }) => (token.0, retention, token.0),
         };
         let settled = matches!(fence, Fence::Carry(_));
-        let (at_highest, claimed) = (NodeSet::EMPTY, NodeSet::EMPTY);
+        let at_highest = NodeSet::EMPTY;
+        let claimed = NodeSet::EMPTY;
         let expected = expected.unwrap_or(u64::MAX);
         let doubted = None;
         Self { candidate, retention, near, started, highest, at_highest, claimed, settled, expected, doubted }
@@ -301,7 +303,8 @@ impl Fencing {
             return (false, None);
         };
         self.expected = number.min(other.number.0);
-        let (believed, confirmed) = (number <= self.expected, other.number.0 <= self.expected);
+        let believed = number <= self.expected;
+        let confirmed = other.number.0 <= self.expected;
         self.doubted = match (believed, confirmed) {
             (true, true) => None,
             (true, false) => Some(other),
@@ -326,7 +329,8 @@ impl Fencing {
     /// Records the counter of a grant, whether or not the grant counts.
     pub fn seen(&mut self, number: FencingToken) {
         if number.0 > self.highest {
-            (self.highest, self.at_highest) = (number.0, NodeSet::EMPTY);
+            self.highest = number.0;
+            self.at_highest = NodeSet::EMPTY;
         }
     }
 
@@ -392,7 +396,8 @@ mod tests {
     /// The bound is the second-highest clock, plus 10 s for the candidate's cap and 1 s of slack.
     #[test]
     fn clocks_explain_numbers_up_to_eleven_seconds_ahead() {
-        let (three, bound) = (Quorum::of(3).unwrap(), Some(NOW + 11_000_000));
+        let three = Quorum::of(3).unwrap();
+        let bound = Some(NOW + 11_000_000);
         assert_eq!(max_plausible(NOW, [5, NOW, 7], three), bound);
         assert_eq!(max_plausible(NOW, [END, 5], three), bound, "one node is ahead");
         assert_eq!(max_plausible(5, [NOW, END, 7], three), bound, "and the client is behind");
@@ -492,7 +497,8 @@ mod tests {
     /// The token is the highest number of the granting nodes, and is agreed only if Q of them gave it.
     #[test]
     fn token_is_agreed_by_a_quorum_of_grants() {
-        let (three, fence) = (Quorum::of(3).unwrap(), advance(10));
+        let three = Quorum::of(3).unwrap();
+        let fence = advance(10);
         let mut same = Fencing::new(fence, false, None, Instant::default());
         same.granted(NodeId::new(0), FencingToken(10));
         same.granted(NodeId::new(0), FencingToken(10));

@@ -68,7 +68,8 @@ impl NodeLists {
         let (Some(mine), Some(theirs)) = (self.quorum(&mut nodes), others.quorum(&mut nodes)) else {
             return true;
         };
-        let ((mine, my_nodes), (theirs, their_nodes)) = (mine, theirs);
+        let (mine, my_nodes) = mine;
+        let (theirs, their_nodes) = theirs;
         let shared: Vec<NodeId> = (my_nodes & their_nodes).collect();
         if shared.len() > MAX_SHARED_NODES {
             return true;
@@ -463,7 +464,9 @@ mod tests {
     /// does.
     #[test]
     fn a_client_is_behind_only_if_all_running_clients_conflict() {
-        let (old, both, new) = (lists("abc", ""), lists("abc", "abd"), lists("abd", ""));
+        let old = lists("abc", "");
+        let both = lists("abc", "abd");
+        let new = lists("abd", "");
         let started = |lists: &NodeLists| ("start", lists.clone(), 50);
         let used = |lists: &NodeLists, at| ("use", lists.clone(), at);
         let compatibility = |mine: &NodeLists, then: &[_], now: &[_]| {
@@ -504,7 +507,8 @@ mod tests {
     /// A running client is warned of conflicting clients, but not of those that have exited.
     #[test]
     fn only_running_clients_are_reported_as_conflicts() {
-        let (mine, other) = (lists("abc", ""), lists("abd", ""));
+        let mine = lists("abc", "");
+        let other = lists("abd", "");
         let at = |time| record(time, &[("use", other.clone(), time), ("use", mine.clone(), time)]);
         assert_eq!(at(10).stranger(&mine, &at(5)), Some(&other));
         assert_eq!(at(10).stranger(&mine, &at(10)), None);
@@ -513,7 +517,9 @@ mod tests {
     /// A move to entirely different nodes leaves one trace: the last client here had a next list.
     #[test]
     fn clients_that_have_gone_on_leave_a_trace() {
-        let (old, both, new) = (lists("abc", ""), lists("abc", "def"), lists("def", ""));
+        let old = lists("abc", "");
+        let both = lists("abc", "def");
+        let new = lists("def", "");
         let left = |at| record(100, &[("start", both.clone(), 20), ("use", both.clone(), at)]);
         assert_eq!(left(50).gone_on(&old), Some(&both));
         assert_eq!(left(98).gone_on(&old), None, "they still run");
@@ -524,7 +530,9 @@ mod tests {
     /// Clients with the same lists share an entry, and remove obsolete ones.
     #[test]
     fn a_record_stays_small() {
-        let (mine, other, old) = (lists("abc", ""), lists("abc", "abd"), lists("xyz", ""));
+        let mine = lists("abc", "");
+        let other = lists("abc", "abd");
+        let old = lists("xyz", "");
         let text = |kind: &str, lists: &NodeLists| format!("{kind} {}", lists.write());
         let used = |at| ("use", mine.clone(), at);
 

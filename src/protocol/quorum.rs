@@ -223,7 +223,8 @@ impl Quorum {
     /// The size of the smallest quorum: N/2 + 1 for one list. Use it only in messages: with two lists, not every set of
     /// this size is a quorum.
     pub fn fewest(self) -> usize {
-        let (present, next) = (majority(self.present), majority(self.next));
+        let present = majority(self.present);
+        let next = majority(self.next);
         if self.next.is_empty() {
             return present;
         }
@@ -240,7 +241,8 @@ impl Quorum {
 /// Describes the required number of nodes, for messages.
 impl fmt::Display for Quorum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (present, next) = (self.present, self.next);
+        let present = self.present;
+        let next = self.next;
         if next.is_empty() {
             return fmt::Display::fmt(&majority(present), f);
         }

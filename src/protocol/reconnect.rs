@@ -73,7 +73,8 @@ impl Reconnect {
         }
         let should_log = !self.has_logged || (!is_new && now.since(began) >= LOG_CHANGE_AFTER);
         if should_log {
-            (self.has_logged, self.began) = (true, None);
+            self.has_logged = true;
+            self.began = None;
         }
         should_log
     }
@@ -148,12 +149,15 @@ mod tests {
             assert!(pause >= MIN_PAUSE && pause < MIN_PAUSE + PAUSE_JITTER, "{pause:?}");
         }
         for random in [0, u64::MAX, 1 << 40] {
-            let (mut reconnect, mut spent, mut attempts) = (Reconnect::default(), Duration::ZERO, 0);
+            let mut reconnect = Reconnect::default();
+            let mut spent = Duration::ZERO;
+            let mut attempts = 0;
             while spent < Duration::from_secs(60) {
                 reconnect.handle_failure(Failure::Refused, true, false, at(0));
                 let pause = reconnect.pause(random);
                 assert!(pause < Duration::from_secs(2), "{pause:?}");
-                (spent, attempts) = (spent + pause, attempts + 1);
+                spent += pause;
+                attempts += 1;
             }
             assert!(attempts <= 40, "{attempts} in a minute");
             reconnect.handle_connected();
@@ -164,7 +168,9 @@ mod tests {
     /// A connection to a replica is dropped at the second probe, with backoff that resets once the node is a primary.
     #[test]
     fn replicas_are_left_less_and_less_often() {
-        let (mut demotion, mut is_new, mut left) = (Demotion::default(), true, Vec::new());
+        let mut demotion = Demotion::default();
+        let mut is_new = true;
+        let mut left = Vec::new();
         for probe in 0..720 {
             is_new = demotion.handle_role(true, is_new, at(5_000 * probe));
             left.extend(is_new.then_some(5 * probe));

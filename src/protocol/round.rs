@@ -546,7 +546,8 @@ mod tests {
     /// key for this client does not count.
     #[test]
     fn a_holder_shows_on_what_can_be_a_quorum() {
-        let (ours, granted) = (4, Reply::Granted);
+        let ours = 4;
+        let granted = Reply::Granted;
         let cases: [(&[Reply], bool); 6] = [
             (&[held_by(1), held_by(1), held_by(1), granted.clone(), granted.clone()], true),
             (&[held_by(1), held_by(1), granted.clone()], true),
@@ -567,7 +568,8 @@ mod tests {
     fn one_refusal_shows_no_holder_on_two_lists() {
         let list = |nodes: &[usize]| nodes.iter().copied().map(NodeId::new).collect();
         let quorum = Quorum::joint(list(&[0, 1]), list(&[2, 3, 4])).unwrap();
-        let (mut round, ours) = (Round::new(quorum, Instant::default()), NodeId::new(4));
+        let mut round = Round::new(quorum, Instant::default());
+        let ours = NodeId::new(4);
 
         record(&mut round, 0, held_by(1));
         assert_eq!(round.verdict(), Verdict::OutOfReach);

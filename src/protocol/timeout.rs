@@ -44,7 +44,8 @@ impl RoundTrip {
     /// How long a reply may take before it is overdue. This is at least two round trips, because the variation of a
     /// steady link decays to zero and a request may need a second command.
     pub fn timeout(self) -> Duration {
-        let (smoothed, variation) = (u64::from(self.smoothed), u64::from(self.variation));
+        let smoothed = u64::from(self.smoothed);
+        let variation = u64::from(self.variation);
         Duration::from_micros(smoothed + smoothed.max(4 * variation))
     }
 
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn only_default_timeouts_adapt() {
-        let (far, default) = (RoundTrip::default().with_sample(ms(500)), Timeouts::for_ttl(ms(10_000)));
+        let far = RoundTrip::default().with_sample(ms(500));
+        let default = Timeouts::for_ttl(ms(10_000));
         let rounds = |timeouts: Timeouts| [Some(ms(1)), Some(ms(150)), None].map(|at| timeouts.of_round(at));
         assert_eq!(rounds(default), [200, 300, 2_000].map(ms));
         assert_eq!(rounds(default.adapted(far)), [1_500, 1_500, 3_000].map(ms));
@@ -160,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_stall_does_not_hide_the_next() {
-        let (default, unknown) = (Timeouts::for_ttl(ms(10_000)), RoundTrip::default());
+        let default = Timeouts::for_ttl(ms(10_000));
+        let unknown = RoundTrip::default();
         assert_eq!(default.adapted(unknown.with_sample(ms(1)).with_sample(ms(1_900))), default);
         assert_eq!(default.adapted(unknown.with_sample(ms(9_000))).close_after(), MAX_TIMEOUT);
     }

@@ -149,7 +149,8 @@ impl ListsInUse {
     pub(crate) fn compatibility(&self, first: &Records, now: Instant) -> Compatibility {
         let seen = self.lock();
         let mine = self.mine(&seen, now);
-        let (mut open, mut behind) = (0, Vec::new());
+        let mut open = 0;
+        let mut behind = Vec::new();
         for (seen, first) in seen.iter().zip(first) {
             let (Some(record), Some(first)) = (&seen.record, first) else { continue };
             match record.compatibility(&mine, first) {
@@ -206,7 +207,8 @@ mod tests {
         let lists = ListsInUse::new(quorum, ["a:1", "b:1", "c:1"].map(Arc::from).into(), true);
         let saw = |node: usize, written: Option<u64>| {
             let theirs = |kind| format!("{kind} 1@d:1,2@e:1,3@f:1");
-            let (start, used) = (theirs("start"), theirs("use"));
+            let start = theirs("start");
+            let used = theirs("use");
             let entries = written.map(|at| [(start.as_bytes(), 1_000_000), (used.as_bytes(), at)]);
             let record = Record::read(10_000_000, entries.into_iter().flatten());
             let name = NodeName::from_bits(10 + node as u64);

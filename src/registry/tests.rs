@@ -15,7 +15,8 @@ use crate::protocol::time::Instant;
 async fn who_waits_for_its_turn_is_noticed() {
     let clock = Clock::Tokio(tokio::time::Instant::now());
     let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock, CleanupChannel::channel().0);
-    let (node, key) = (NodeId::new(0), Key::new(*b"k"));
+    let node = NodeId::new(0);
+    let key = Key::new(*b"k");
     let enter = |number: u8| {
         let owner = Owner::from_bytes([number; 16]);
         let listening = wakeups.listen(owner, key.clone(), Mailbox::new());

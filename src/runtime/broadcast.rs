@@ -60,7 +60,8 @@ impl<'a> Broadcast<'a> {
         for (index, node) in
             shared.nodes.iter().enumerate().filter(|(index, _)| nodes.contains(NodeId::new(*index)))
         {
-            let (operation, mailbox) = (operation.clone(), mailbox.clone());
+            let operation = operation.clone();
+            let mailbox = mailbox.clone();
             match node.send(Outgoing { operation, cleanup: None, mailbox, call: CallId::default() }) {
                 Ok(_) => pending.insert(NodeId::new(index)),
                 Err(reason) => replies[index] = Reply::NotSent(reason),
@@ -84,7 +85,8 @@ impl<'a> Broadcast<'a> {
     pub(crate) async fn until(mut self, enough: impl Fn(&[Reply]) -> bool) -> Vec<Reply> {
         consume_budget().await;
         let clock = &self.shared.clock;
-        let (started, mut quorum_replied) = (clock.now(), None);
+        let started = clock.now();
+        let mut quorum_replied = None;
         while !self.pending.is_empty() && !enough(&self.replies) {
             let answers = tokio::select! {
                 biased;

@@ -250,7 +250,8 @@ impl Driver {
         let now = self.shared.clock.now();
         for answer in answers {
             self.open_calls = self.open_calls.saturating_sub(1);
-            let (node, key) = (answer.node, self.lease.key());
+            let node = answer.node;
+            let key = self.lease.key();
             tracing::debug!(%node, %key, reply = %self.lease.weighed(&answer), "vote");
             self.lease.handle_answer(answer, now);
             if self.lease.has_unsent() {
@@ -271,7 +272,8 @@ impl Driver {
         while let Some(send) = self.lease.poll_send() {
             let mailbox = self.mailbox();
             let Some(node) = self.shared.nodes.get(send.node.index()) else { continue };
-            let (operation, cleanup) = (send.operation, send.cleanup);
+            let operation = send.operation;
+            let cleanup = send.cleanup;
             let admitted = node.send(Outgoing { operation, cleanup, mailbox, call: send.call });
             self.open_calls += u32::from(admitted.is_ok());
             let now = *now.get_or_insert_with(|| self.shared.clock.now());

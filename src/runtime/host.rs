@@ -193,7 +193,8 @@ impl<'a> RequestHost<'a> {
     }
 
     fn report_place(&mut self, key: &Key, place: &Place) {
-        let (shared, now) = (self.shared, self.now());
+        let shared = self.shared;
+        let now = self.now();
         shared.check_holder_ttl(key, place.holder.as_ref());
         if place.entered {
             metrics::queue_position(place.before.saturating_add(1));
@@ -276,13 +277,16 @@ impl Host for RequestHost<'_> {
     }
 
     fn fencing(&mut self) -> Options {
-        let (candidate, retention) = (self.shared.candidate(), self.shared.config.retention());
-        let (near, expected) = (self.shared.is_near(candidate), self.shared.max_plausible());
+        let candidate = self.shared.candidate();
+        let retention = self.shared.config.retention();
+        let near = self.shared.is_near(candidate);
+        let expected = self.shared.max_plausible();
         Options { fence: Some(Fence::Advance { candidate, retention }), near, expected, ..Options::default() }
     }
 
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>) {
-        let (shared, owner) = (self.shared, lease.owner());
+        let shared = self.shared;
+        let owner = lease.owner();
         let counted = self.counted.take().unwrap_or_else(|| Counted::new(shared.clone()));
         let mut driver = Driver::start(lease, shared.clone(), counted, self.metrics_kind);
         if let Some(waiting) = &mut self.waiting {
@@ -312,14 +316,16 @@ impl Host for RequestHost<'_> {
     }
 
     fn listen(&mut self, owner: Owner, key: &Key, node: NodeId) {
-        let (mailbox, now) = (Mailbox::new(), self.now());
+        let mailbox = Mailbox::new();
+        let now = self.now();
         let listening = Some(self.shared.wakeups.listen(owner, key.clone(), mailbox.clone()));
         self.shared.contended_keys.note(key, node);
         let since = self.waiting.as_ref().map_or(Some(now), |earlier| {
             earlier.mailbox.end();
             earlier.since
         });
-        let (_counted, _gauge) = (self.counted.take(), metrics::Waiting::new());
+        let _counted = self.counted.take();
+        let _gauge = metrics::Waiting::new();
         self.waiting = Some(Box::new(Waiting { mailbox, listening, since, _counted, _gauge }));
     }
 

@@ -141,10 +141,11 @@ mod tests {
     /// A node's pending cleanups are sent as soon as it accepts calls again.
     #[tokio::test(start_paused = true)]
     async fn a_node_that_returns_is_asked_at_once() {
-        let (clock, (cleanups, _notices)) =
-            (Clock::Tokio(tokio::time::Instant::now()), CleanupChannel::channel());
+        let clock = Clock::Tokio(tokio::time::Instant::now());
+        let (cleanups, _notices) = CleanupChannel::channel();
         let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock.clone(), cleanups);
-        let (mut queue, now) = (CleanupQueue::default(), clock.now());
+        let mut queue = CleanupQueue::default();
+        let now = clock.now();
         take(&mut queue, &wakeups, Notice::Owed(cleanup(now)), now);
         let first = queue.poll_send(now).expect("due at once");
         let refused = Reply::NotSent(NotSent::Suspect);
@@ -162,7 +163,8 @@ mod tests {
         let (warnings, _listening) = Warnings::listen();
         let (balance, seen) = watch::channel(CleanupCounts::default());
         let balance = Published(balance);
-        let (mut queue, now) = (CleanupQueue::default(), Instant::default());
+        let mut queue = CleanupQueue::default();
+        let now = Instant::default();
         for _ in 0..MAX_CLEANUPS_PER_NODE {
             queue.push(cleanup(now), now);
         }

@@ -9,7 +9,8 @@ use crate::protocol::quorum::NodeSet;
 /// Sends a release once more if closed connections kept it from reaching a quorum. Returns whether the release is
 /// confirmed now.
 pub(crate) async fn repeat(shared: &Shared, driver: &Driver, was_valid: bool) -> bool {
-    let (round, now) = (driver.round(), shared.clock.now());
+    let round = driver.round();
+    let now = shared.clock.now();
     if round.cut_off().is_none() {
         return false;
     }

@@ -55,7 +55,8 @@ pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<Dri
     if now >= resumed.before {
         return Err(NotResumed::Expired);
     }
-    let (fence, contended) = (carry.map(Fence::Carry), shared.contended_keys.contains(&key));
+    let fence = carry.map(Fence::Carry);
+    let contended = shared.contended_keys.contains(&key);
     let options = Options { max_hold: keeping.max_hold, queues, contended, fence, ..Options::default() };
     let lease = Lease::resume(params.adapted(shared.slowest()), key, owner, resumed, options, now);
     let mut driver = Driver::start(lease, shared.clone(), counted, None);

@@ -33,7 +33,8 @@ fn spawn(
     (closing, shutdown): &(CancellationToken, CancellationToken),
     task: impl Future<Output = ()> + Send + 'static,
 ) {
-    let (closing, shutdown) = (closing.clone(), shutdown.clone());
+    let closing = closing.clone();
+    let shutdown = shutdown.clone();
     tokio::spawn(async move {
         if AssertUnwindSafe(task).catch_unwind().await.is_err() {
             closing.cancel();
@@ -56,7 +57,8 @@ pub(crate) fn start(
     client_name: &str,
     held: Held,
 ) -> (Arc<Shared>, Arc<Renewal>) {
-    let (closing, shutdown) = (CancellationToken::new(), CancellationToken::new());
+    let closing = CancellationToken::new();
+    let shutdown = CancellationToken::new();
     let ends = (closing.clone(), shutdown.clone());
     let (cleanups, from_nodes) = CleanupChannel::channel();
     let limits = Limits { backlog: BACKLOG };
@@ -78,7 +80,8 @@ pub(crate) fn start(
             node_table.clone(),
         );
         handles.push(handle);
-        let (clock, shutdown) = (clock.clone(), shutdown.clone());
+        let clock = clock.clone();
+        let shutdown = shutdown.clone();
         let timeouts = config.timeouts(config.ttl);
         match address {
             Address::Redis(address) => {

@@ -571,7 +571,8 @@ impl RawNode {
     /// Executes operations that reach the pipeline at once, which batches them if it can.
     pub async fn execute_together(&self, operations: &[Operation]) -> Vec<Reply> {
         let send = |operation: &Operation| {
-            let (operation, mailbox) = (operation.clone(), Mailbox::new());
+            let operation = operation.clone();
+            let mailbox = Mailbox::new();
             let request =
                 Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: Default::default() };
             let sent = self.node.send(request);

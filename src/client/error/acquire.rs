@@ -143,12 +143,15 @@ impl fmt::Display for AcquireError {
             }
             Self::Held { key, .. } => write!(f, "lock \"{key}\" is held by another")?,
             Self::NoQuorum { key, report } if report.unconnected().is_some() => {
-                let (nodes, needed) = (report.nodes().len(), report.needed());
+                let nodes = report.nodes().len();
+                let needed = report.needed();
                 let missing = report.unconnected().unwrap_or_default();
                 write!(f, "no quorum for lock \"{key}\": need {needed} of {nodes} nodes, but {missing}")?;
             }
             Self::NoQuorum { key, report } => {
-                let (granted, nodes, needed) = (report.granted(), report.nodes().len(), report.needed());
+                let granted = report.granted();
+                let nodes = report.nodes().len();
+                let needed = report.needed();
                 write!(
                     f,
                     "no quorum for lock \"{key}\": {granted} of {nodes} nodes granted it, need {needed}"

@@ -49,7 +49,8 @@ fn new_term(failed: &Failed, shared: &Shared) -> Option<String> {
 
 fn distance(failed: &Failed, params: &Params, shared: &Shared) -> Option<String> {
     let trips = shared.quorum.all().filter_map(|node| shared.node_table.round_trip(node).smoothed());
-    let (trip, waited) = (trips.max()?, failed.at.since(failed.round.started()));
+    let trip = trips.max()?;
+    let waited = failed.at.since(failed.round.started());
     let times =
         |factor: u32| Duration::from_millis(((trip * factor).as_millis() as u64 + 1).next_multiple_of(10));
     Some(if params.timeouts.limit.is_none() && params.timeouts.reply < times(3) {

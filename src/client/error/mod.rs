@@ -113,7 +113,9 @@ mod tests {
         };
         let trouble = || NodeTroubles::new("n1 10.0.0.1:6379: down".into());
         let within = std::time::Duration::from_secs(1);
-        let (connected, nodes, needed) = (0, 1, 1);
+        let connected = 0;
+        let nodes = 1;
+        let needed = 1;
         let unbuilt = BuildError::NotConnected { connected, nodes, needed, within, trouble: trouble() };
         let text = "connected to 0 of 1 nodes within 1s, need 1: n1 10.0.0.1:6379: down";
         assert_eq!((printed(&unbuilt), format!("{unbuilt:#}")), (text.into(), text.into()));

@@ -257,7 +257,8 @@ impl OnceRequest {
     ///
     /// Dropping the future gives up the lock. An attempt may have been counted.
     pub async fn begin(self) -> Result<OnceStart, AcquireError> {
-        let (mut client, mut lock) = (self.lock.redlock.shared(), None::<LockGuard>);
+        let mut client = self.lock.redlock.shared();
+        let mut lock = None::<LockGuard>;
         let key = client.config.key(&self.lock.target.name)?;
         let mut job = Job::new(&key, &client.config.prefix, self.params()?);
         let mut step = Step::Connect;
@@ -275,7 +276,8 @@ impl OnceRequest {
                         let _ = earlier.release().await;
                     }
                     // The nodes may change during the wait.
-                    (lock, client) = (self.unless_held().await?, self.lock.redlock.shared());
+                    lock = self.unless_held().await?;
+                    client = self.lock.redlock.shared();
                     let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
                     let owner = lock.as_ref().map(|lock| lock.value().unwrap_or_default());
                     job.handle_lock(owner.as_deref().map(str::as_bytes), context(shared, Duration::ZERO))
@@ -308,7 +310,8 @@ impl OnceRequest {
     /// Dropping the future changes nothing.
     pub async fn success(&self) -> Option<JobRun> {
         let shared = self.lock.redlock.shared();
-        let (key, params) = (shared.config.key(&self.lock.target.name).ok()?, self.params().ok()?);
+        let key = shared.config.key(&self.lock.target.name).ok()?;
+        let params = self.params().ok()?;
         let record = record_key(&key, &shared.config.prefix, &params.period);
         let read = Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadRecord);
         success(&read.until(|replies| success(replies).is_some()).await).map(JobRun::of)
@@ -450,7 +453,9 @@ impl OnceGuard {
     }
 
     async fn record(&self, result: Result<(), String>) -> bool {
-        let (shared, mut job, succeeded) = (self.locks[0].shared(), self.job.clone(), result.is_ok());
+        let shared = self.locks[0].shared();
+        let mut job = self.job.clone();
+        let succeeded = result.is_ok();
         let mut step = job.handle_result(result, context(shared, self.remaining()));
         while let (Step::Send(batch), false) = (&step, shared.is_shut_down()) {
             let replies = exchange(shared, batch.clone()).await;

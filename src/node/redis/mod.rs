@@ -64,7 +64,8 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
     let mut history = History::new(&settings);
     let node = settings.node;
     let address = settings.address.name();
-    let (mut logged, mut last): (Option<ServerMessage>, Option<ServerMessage>) = (None, None);
+    let mut logged: Option<ServerMessage> = None;
+    let mut last: Option<ServerMessage> = None;
     let mut attempt = TokioInstant::now();
     let mut pause = Duration::ZERO;
     // Whether new calls are queued for the next connection instead of being rejected.

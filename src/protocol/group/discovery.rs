@@ -156,7 +156,8 @@ mod tests {
     /// In no order of the replies does one seed of three decide, whatever its epoch. The third is not awaited needlessly.
     #[test]
     fn a_majority_decides_at_once() {
-        let (ours, stale) = (vote('a', 1), vote('x', 9));
+        let ours = vote('a', 1);
+        let stale = vote('x', 9);
         let chosen = Verdict::Chosen(choice('a', 1, true));
         assert_eq!(decide(std::slice::from_ref(&stale), 3, 2, None), Verdict::Pending);
         assert_eq!(decide(&[stale.clone(), ours.clone()], 3, 1, None), Verdict::Pending);

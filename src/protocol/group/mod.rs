@@ -114,7 +114,8 @@ impl Schedule {
             if self.is_in_flight {
                 self.failing_since.get_or_insert(now);
             }
-            (self.last_sent, self.is_in_flight) = (now, true);
+            self.last_sent = now;
+            self.is_in_flight = true;
         }
         is_due
     }

@@ -155,7 +155,8 @@ impl Cleanup {
 
     /// The command to retry.
     pub fn operation(&self) -> Operation {
-        let (key, owner) = (self.key.clone(), self.owner);
+        let key = self.key.clone();
+        let owner = self.owner;
         match self.queue {
             queue if self.is_reader => {
                 Operation::Reader { key, owner, action: ReaderAction::Release { asks: queue.is_some() } }

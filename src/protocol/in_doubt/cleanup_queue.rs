@@ -106,7 +106,8 @@ impl CleanupQueue {
         cleanup.handle_connections_closed(before, since);
         node.gone.into_iter().for_each(|since| cleanup.handle_gone(since));
         let others = if node.ends.is_empty() { Duration::ZERO } else { node.longest_key_lifetime };
-        (node.last_activity, node.longest_key_lifetime) = (now, others.max(cleanup.key_lifetime()));
+        node.last_activity = now;
+        node.longest_key_lifetime = others.max(cleanup.key_lifetime());
         node.due.insert((now, id));
         node.ends.insert((cleanup.ends(), id));
         let full = node.ends.len() > MAX_CLEANUPS_PER_NODE;
@@ -167,7 +168,8 @@ impl CleanupQueue {
     pub fn handle_usable(&mut self, node: NodeId, now: Instant) {
         let Some(cleanups) = self.nodes.get_mut(&node) else { return };
         cleanups.blocked_until = None;
-        (cleanups.gone, cleanups.last_activity) = (None, now);
+        cleanups.gone = None;
+        cleanups.last_activity = now;
         let waiting = std::mem::take(&mut cleanups.due);
         for (_, id) in waiting {
             cleanups.due.insert((now, id));

@@ -143,7 +143,9 @@ impl Doubt {
 
     /// Forgets the unanswered writes. Call it after a deletion has proved that none of them can recreate the key.
     pub(super) fn handle_deleted(&mut self) {
-        (self.unanswered_here, self.unanswered_earlier, self.is_transferred) = (0, 0, false);
+        self.unanswered_here = 0;
+        self.unanswered_earlier = 0;
+        self.is_transferred = false;
     }
 
     fn unanswered_elsewhere(&self) -> u8 {

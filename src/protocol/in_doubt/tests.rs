@@ -84,7 +84,8 @@ fn a_cleanup_tells_what_was_answered() {
 /// Once a reply shows that the owner has left the queue, the cleanup covers only a key from a late poll.
 #[test]
 fn leaving_the_queue_shortens_a_cleanup() {
-    let (mut queue, hand_over) = (CleanupQueue::default(), Ttl::unchecked(Duration::from_millis(500)));
+    let mut queue = CleanupQueue::default();
+    let hand_over = Ttl::unchecked(Duration::from_millis(500));
     let mut doubt = Doubt::default();
     doubt.polled(C1, at(0), hand_over, Duration::from_secs(60));
     let owner = Owner::from_bytes([1; 16]);
@@ -114,7 +115,8 @@ fn a_waiters_cleanup_outlasts_its_queue_entry() {
 /// A release that found a waiter stays pending until the hand-over is done.
 #[test]
 fn a_release_that_found_a_waiter_owes_the_hand_over() {
-    let (client, hand_over) = (ClientId::from_bytes([2; 16]), Ttl::unchecked(Duration::from_millis(500)));
+    let client = ClientId::from_bytes([2; 16]);
+    let hand_over = Ttl::unchecked(Duration::from_millis(500));
     let mut doubt = unanswered_set();
     doubt.answered(C1, &Reply::Granted, at(0));
     let cleanup = cleanup(doubt, 1).in_queue(client, hand_over);
@@ -132,7 +134,8 @@ fn a_release_that_found_a_waiter_owes_the_hand_over() {
 /// cleanup.
 #[test]
 fn a_deleted_key_settles_its_set_although_somebody_waits() {
-    let (client, hand_over) = (ClientId::from_bytes([2; 16]), Ttl::unchecked(Duration::from_millis(500)));
+    let client = ClientId::from_bytes([2; 16]);
+    let hand_over = Ttl::unchecked(Duration::from_millis(500));
     let owed = |doubt| cleanup(doubt, 1).in_queue(client, hand_over);
 
     let left = owed(unanswered_set()).after(C2, &Reply::Awaited, at(1)).expect("a hand-over");
@@ -251,7 +254,8 @@ fn only_writes_of_closed_connections_are_settled() {
 /// If nothing listens at the address, no set can be executed late, so the cleanup ends with the key's TTL.
 #[test]
 fn a_process_that_is_gone_bounds_a_cleanup() {
-    let (mut queue, node) = (CleanupQueue::default(), NodeId::new(0));
+    let mut queue = CleanupQueue::default();
+    let node = NodeId::new(0);
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
     queue.handle_gone(node, at(61_000));
     queue.handle_gone(node, at(62_000));

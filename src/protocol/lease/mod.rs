@@ -352,8 +352,10 @@ impl Lease {
     /// The next call to make. Report each with [`Lease::handle_sent`] before the next.
     pub fn poll_send(&mut self) -> Option<ToSend> {
         let node = self.next_unsent()?;
-        let (key, owner) = (self.key.clone(), self.owner);
-        let (ttl, carry) = (self.params.ttl, self.carry());
+        let key = self.key.clone();
+        let owner = self.owner;
+        let ttl = self.params.ttl;
+        let carry = self.carry();
         let mut operation = match self.request {
             Purpose::Acquire(asking) => match &self.fencing {
                 None if asking == Asking::Set || self.is_expected_free(node) => {
@@ -445,7 +447,8 @@ impl Lease {
     /// since a grant that counted. A key that was restored by healing does not qualify, because the node may also have
     /// lost a grant on which another client still relies.
     pub fn weighed(&self, answer: &Answer) -> Reply {
-        let (reply, eligibility) = (answer.reply.clone(), answer.eligibility);
+        let reply = answer.reply.clone();
+        let eligibility = answer.eligibility;
         // A raise needs an eligible node just as a grant does.
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         match self.request {
@@ -536,7 +539,8 @@ impl Lease {
         if self.round.verdict() != Verdict::Pending {
             return None;
         }
-        let (started, timeouts) = (self.round.started(), self.params.timeouts);
+        let started = self.round.started();
+        let timeouts = self.params.timeouts;
         Some(match self.phase {
             // An extension can succeed until the validity ends, so wait that long. But once a node has failed in this
             // round, a new round could do better, so keep half of the remaining validity for a retry.

@@ -51,7 +51,9 @@ fn answer(lease: &mut Lease, send: &ToSend, reply: Reply, now: Instant) {
 
 /// Delivers a reply from a node with this vote eligibility.
 fn weighed_answer(lease: &mut Lease, send: &ToSend, reply: Reply, eligibility: Eligibility, now: Instant) {
-    let (node, call, creates) = (send.node, send.call, send.operation.creates());
+    let node = send.node;
+    let call = send.call;
+    let creates = send.operation.creates();
     lease.handle_answer(Answer { node, call, connection: C1, creates, reply, eligibility, read: now }, now);
 }
 
@@ -567,7 +569,8 @@ fn only_releases_count_on_ineligible_nodes() {
     let set = drain(&mut lease, at(0)).remove(0);
     lease.abandon(at(1));
     let weighed = |creates| {
-        let (node, call) = (set.node, set.call);
+        let node = set.node;
+        let call = set.call;
         lease.weighed(&Answer {
             node,
             call,
@@ -597,7 +600,8 @@ fn a_list_denies_what_no_quorum_can_have() {
 /// `TooYoung` again if pending replies could make it so, and `Unavailable` otherwise.
 #[test]
 fn failures_are_classified_by_cause() {
-    let (granted, unknown) = (Reply::Granted, Reply::Unknown(Unknown::ConnectionLost("gone".into())));
+    let granted = Reply::Granted;
+    let unknown = Reply::Unknown(Unknown::ConnectionLost("gone".into()));
     let young = |until: u64| Reply::Uncounted(Uncounted::TooYoung { until: at(until) });
     let cases: [(&[Reply], Failure); 5] = [
         (&[granted.clone(), young(70), young(90), unknown.clone()], Failure::TooYoung { until: at(90) }),

@@ -53,8 +53,10 @@ fn names_are_kept() {
 /// Each operation reports its key, and whether it creates or releases it.
 #[test]
 fn operations_say_what_they_do() {
-    let (key, owner, client, hand_over) =
-        (Key::new(*b"k"), Owner::from_bytes([1; 16]), ClientId::default(), ttl());
+    let key = Key::new(*b"k");
+    let owner = Owner::from_bytes([1; 16]);
+    let client = ClientId::default();
+    let hand_over = ttl();
     let carry = Carry {
         token: FencingToken::new(7),
         retention: crate::protocol::fencing::Retention::new(Duration::MAX),

@@ -63,10 +63,8 @@ pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
         Reply::Data(Data::Revoked(remaining)) => Some(*remaining),
         _ => None,
     };
-    let (revoked, denied) = (
-        nodes_where(replies, |reply| remaining(reply).is_some()),
-        nodes_where(replies, Reply::denies_ownership),
-    );
+    let revoked = nodes_where(replies, |reply| remaining(reply).is_some());
+    let denied = nodes_where(replies, Reply::denies_ownership);
     // During a change of nodes, the holder may know only one of the two node lists. Skip a list in which too many nodes
     // deny having the holder's key: the holder cannot extend through that list.
     let used: Vec<_> = quorum.lists().filter(|list| (*list - denied).len() >= majority(*list)).collect();

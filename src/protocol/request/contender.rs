@@ -128,7 +128,8 @@ impl Contender {
     }
 
     pub(super) fn handle_timeout(&mut self, spec: &Spec, host: &mut impl Host) {
-        let (role, now) = (spec.target.role(self.index), host.now());
+        let role = spec.target.role(self.index);
+        let now = host.now();
         if self.poll_timeout().is_none_or(|due| now < due) {
             return;
         }
@@ -238,7 +239,8 @@ impl Contender {
                 }
                 Step::Sleep(_) => return host.drop_lease(self.index),
                 Step::CheckAvailability => {
-                    let (quorum, now) = (spec.params.quorum, host.now());
+                    let quorum = spec.params.quorum;
+                    let now = host.now();
                     let connected = quorum.all().filter_map(|node| Some((node, host.eligibility(node)?)));
                     let availability = Availability::of(quorum, connected, now);
                     host.observe(Observation::Availability(availability));
@@ -268,7 +270,8 @@ impl Contender {
             self.activity = Activity::Stopped;
             return;
         };
-        let (params, options) = (spec.params(role, host), spec.options(role, host));
+        let params = spec.params(role, host);
+        let options = spec.options(role, host);
         // The clock is read last, so that the preparation does not shorten the validity.
         let mut lease = Lease::acquire(params, key, owner, asking, options, host.now());
         if let Role::Reader { gate, .. } = role {
@@ -344,7 +347,8 @@ impl Contender {
                 self.acquisition.handle_queued(queued.waiter.node(), place.holder);
             }
             (Some(WaiterEvent::Unable(Reply::SlotQueuesInUse)), Role::Permit(semaphore)) => {
-                let (score, slot) = (self.leave_queue(host), semaphore.random_slot(host.random()));
+                let score = self.leave_queue(host);
+                let slot = semaphore.random_slot(host.random());
                 self.queued = Queued::for_slot(spec, role, &semaphore.slot(slot), score, host).map(Box::new);
             }
             (Some(WaiterEvent::Unable(reply)), _) => {

@@ -102,7 +102,8 @@ impl Request {
     /// Starts a request whose wait began at `started`.
     pub fn start(spec: Spec, started: Instant, host: &mut impl Host) -> Self {
         let keys = spec.target.leases();
-        let (parts, budget) = (Vec::with_capacity(keys), ATTEMPTS_PER_KEY * keys);
+        let parts = Vec::with_capacity(keys);
+        let budget = ATTEMPTS_PER_KEY * keys;
         let mut request = Self { spec, started, parts, held: 0, budget, phase: Phase::Acquiring };
         request.advance(host);
         request
@@ -257,7 +258,8 @@ impl Request {
                 }
             }
             Part::Held { renewal, extending } => {
-                let (random, now) = (host.random() as u32, host.now());
+                let random = host.random() as u32;
+                let now = host.now();
                 let Some(lease) = host.lease(index) else { return };
                 *extending = false;
                 renewal.handle_event(event, lease, random, now);
@@ -292,7 +294,8 @@ impl Request {
 
     /// Takes the next step towards the first key that is not held. Returns whether another step may follow at once.
     fn acquire(&mut self, host: &mut impl Host) -> bool {
-        let (index, keys) = (self.held, self.spec.target.leases());
+        let index = self.held;
+        let keys = self.spec.target.leases();
         match self.parts.get(index) {
             Some(Part::Held { .. }) => {
                 self.held += 1;
@@ -338,7 +341,8 @@ impl Request {
     /// Tries up to `limit` further keys in parallel, and returns whether it tried any. Before the request's deadline,
     /// it stops at the first key that is known to have waiters, so as not to overtake them.
     fn try_next(&mut self, limit: usize, host: &mut impl Host) -> bool {
-        let (first, now) = (self.parts.len(), host.now());
+        let first = self.parts.len();
+        let now = host.now();
         for index in (first..self.spec.target.leases()).take(limit) {
             if now < self.deadline() && self.spec.is_contended(self.spec.target.role(index), host) {
                 break;
@@ -406,7 +410,8 @@ impl Request {
         let now = host.now();
         if now < self.deadline() {
             self.truncate(0, host);
-            (self.phase, self.budget) = (Phase::Acquiring, ATTEMPTS_PER_KEY * self.spec.target.leases());
+            self.phase = Phase::Acquiring;
+            self.budget = ATTEMPTS_PER_KEY * self.spec.target.leases();
         } else if let Some(lease) = host.lease(index) {
             let failure = Failure::Exhausted { remaining: valid_until(index, host).since(now) };
             let last = Box::new(Failed { failure, round: lease.round().clone(), at: now });

@@ -71,7 +71,9 @@ impl Queued {
         }
         while self.waiter.wants_owner() {
             let Some(owner) = host.new_owner(role.waiter_kind()) else { return false };
-            let (earlier, node, now) = (self.waiter.owner(), self.waiter.node(), host.now());
+            let earlier = self.waiter.owner();
+            let node = self.waiter.node();
+            let now = host.now();
             host.cohorts(|cohorts| cohorts.move_on(earlier, node, now));
             host.listen(owner, self.waiter.key(), node);
             let at_once =
@@ -87,7 +89,9 @@ impl Queued {
     fn send(&mut self, host: &mut impl Host) -> bool {
         let mut has_left = false;
         while let Some(send) = self.waiter.poll_send() {
-            let (call, leaves, now) = (send.call, send.leaves, host.now());
+            let call = send.call;
+            let leaves = send.leaves;
+            let now = host.now();
             if let Operation::Queue { .. } = send.operation {
                 host.cohorts(|cohorts| cohorts.handle_send(&send.operation, now));
             }
@@ -146,7 +150,8 @@ impl Queued {
     pub(super) fn join_cohort(&mut self, place: &Place, dropped: bool, host: &mut impl Host) {
         host.observe(Observation::Queued { waiter: &self.waiter, place, dropped });
         let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();
-        let (result, now) = (PollResult::of(place, dropped, usable), host.now());
+        let result = PollResult::of(place, dropped, usable);
+        let now = host.now();
         host.cohorts(|cohorts| cohorts.handle_poll(&mut self.waiter, result, now));
     }
 
@@ -158,9 +163,11 @@ impl Queued {
         role: Role<'_>,
         host: &mut impl Host,
     ) -> Option<Lease> {
-        let (owner, now) = (self.waiter.owner(), host.now());
+        let owner = self.waiter.owner();
+        let now = host.now();
         host.cohorts(|cohorts| cohorts.leave(owner, now));
-        let (params, mut options) = (spec.params(role, host), spec.options(role, host));
+        let params = spec.params(role, host);
+        let mut options = spec.options(role, host);
         if !self.waiter.waits_for_turns() {
             options.reservation = Some(reservation);
             let key = self.waiter.key().clone();
@@ -200,7 +207,8 @@ impl Queued {
         let had_reservation = self.waiter.keeps_reservation();
         self.waiter.give_up();
         self.is_releasing |= self.send(host) && had_reservation;
-        let (owner, now) = (self.waiter.owner(), host.now());
+        let owner = self.waiter.owner();
+        let now = host.now();
         host.cohorts(|cohorts| cohorts.leave(owner, now));
         self.is_releasing
     }

@@ -141,7 +141,8 @@ impl Spec {
 
     /// The parameters of a lease that starts now.
     pub(super) fn params(&self, role: Role<'_>, host: &impl Host) -> Params {
-        let (mut params, slowest) = (self.params, host.slowest());
+        let mut params = self.params;
+        let slowest = host.slowest();
         if let Role::Gate(_) = role {
             // Shorten the gate's TTL, so that a writer that dies while waiting blocks others no longer than a waiter
             // that has stopped polling does.

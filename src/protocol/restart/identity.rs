@@ -149,7 +149,9 @@ mod tests {
             .flat_map(|run| roles.iter().map(move |role| (run, role)))
             .flat_map(|(run, role)| ids.map(|former| (*run, *role, former)))
         {
-            let (marker, replication, marker_as_replica) = (id("x"), id("p"), former);
+            let marker = id("x");
+            let replication = id("p");
+            let marker_as_replica = former;
             each.push(Identity { run, role, marker, replication, former, marker_as_replica });
         }
         for one in &each {

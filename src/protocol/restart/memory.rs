@@ -125,7 +125,8 @@ impl Memory {
     }
 
     fn postpone_vote(&mut self, bound: &AgeBound, now: Instant) -> Option<Evidence> {
-        let (delay, age) = (self.delay?, bound.age?);
+        let delay = self.delay?;
+        let age = bound.age?;
         // If the restart delay has already ended, `from` lies in the past. That lets the node vote in a round that
         // began before this probe, while the client was still connecting.
         let excess = age.saturating_sub(delay.min_age);
@@ -169,13 +170,15 @@ impl Memory {
             self.before_jump.0 = self.before_jump.0.after(pause.within());
             if !self.unexplained_jump.is_some_and(|jump| pause.matches(jump)) {
                 self.time = self.time.and_then(|(time, sent, received)| {
-                    let (sent, received) = (pause.on_corrected(sent)?, pause.on_corrected(received)?);
+                    let sent = pause.on_corrected(sent)?;
+                    let received = pause.on_corrected(received)?;
                     Some((time, sent, received))
                 });
             }
         }
         let Some(jump) = self.unexplained_jump.take_if(|jump| pause.matches(*jump)) else { return false };
-        let (by, cleared) = (pause.by(), pause.clears(jump));
+        let by = pause.by();
+        let cleared = pause.clears(jump);
         if cleared {
             // Restore instead of clearing: the delay for an earlier step may still be running.
             (self.clock_delay_until, self.pending_step) = self.before_jump;
@@ -294,8 +297,8 @@ impl Memory {
         let (Some(earlier), Some(uptime), None) = (before.uptime, run.uptime, before.id.and(run.id)) else {
             return false;
         };
-        let (shortest, longest) =
-            (reading.sent.since(self.run_probed.1), reading.received.since(self.run_probed.0));
+        let shortest = reading.sent.since(self.run_probed.1);
+        let longest = reading.received.since(self.run_probed.0);
         let tolerance =
             2 * UPTIME_ROUNDING + self.delay.map_or_else(Drift::default, |delay| delay.drift).share(longest);
         uptime.saturating_add(tolerance) < earlier.saturating_add(shortest)
@@ -336,7 +339,8 @@ impl Memory {
         let Some(time) = reading.time else { return false };
         let before = self.time.replace((time, reading.sent, reading.received));
         let Some((earlier, sent, received)) = before else { return false };
-        let (shortest, longest) = (reading.sent.since(received), reading.received.since(sent));
+        let shortest = reading.sent.since(received);
+        let longest = reading.received.since(sent);
         let drift = self.delay.map_or_else(Drift::default, |delay| delay.drift);
         let tolerance = CLOCK_STEP_THRESHOLD.saturating_add(drift.share(longest));
         let micros = |duration: Duration| i128::try_from(duration.as_micros()).unwrap_or(i128::MAX);
@@ -423,7 +427,8 @@ struct AgeBound {
 impl AgeBound {
     fn add(&mut self, age: Duration, cause: Evidence) {
         if self.age.is_none_or(|lowest| age < lowest) {
-            (self.age, self.cause) = (Some(age), cause);
+            self.age = Some(age);
+            self.cause = cause;
         }
     }
 }

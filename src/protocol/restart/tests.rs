@@ -267,7 +267,8 @@ fn another_server_in_its_place_is_no_restart() {
 fn a_new_client_detects_a_promoted_replica() {
     let first = |change: fn(&mut Reading)| {
         let mut memory = Memory::new(Some(delay()));
-        let (former, has_served) = (Some(Id::of(b"another")), Some(false));
+        let former = Some(Id::of(b"another"));
+        let has_served = Some(false);
         let mut reading = Reading { former, has_served, ..connect(0, b"run", DAY, true) };
         change(&mut reading);
         (memory.handle_reading(&reading), memory.is_marker_outdated())
@@ -473,7 +474,8 @@ fn missing_uptime_or_inherited_history_starts_the_delay() {
     let mut memory = Memory::new(Some(delay()));
     assert_eq!(memory.handle_reading(&Reading { run, ..probe(0) }), Some(Evidence::Undated));
 
-    let (replication, former) = (Some(Id::of(b"other")), Some(Id::of(b"a third")));
+    let replication = Some(Id::of(b"other"));
+    let former = Some(Id::of(b"a third"));
     let other = Reading { replication, former, ..connect(20_000, b"run", DAY, true) };
     assert_eq!(known(true).handle_reading(&other), Some(Evidence::RoleChanged));
 }

@@ -283,7 +283,8 @@ impl Cohorts {
     pub fn handle_wake_up(&mut self, node: NodeId, owner: Owner, key: Key, now: Instant) -> Option<Cleanup> {
         let (since, count) = self.wake_up_windows.entry(node).or_insert((now, 0));
         if now.since(*since) >= Duration::from_secs(1) {
-            (*since, *count) = (now, 0);
+            *since = now;
+            *count = 0;
         }
         let is_over_limit = *count >= MAX_WAKE_UPS_PER_SECOND;
         if let Some(cohort) = self.cohorts.get_mut(&(node, key.clone())) {
@@ -383,7 +384,8 @@ impl Cohorts {
     /// - If the node had dropped the leader's entry, the other members poll in order until one finds its entry intact.
     ///   The entries behind that one are intact too, since a node drops entries from the front.
     pub fn handle_poll(&mut self, waiter: &mut Waiter, result: PollResult, now: Instant) {
-        let (owner, better) = (waiter.owner(), waiter.better());
+        let owner = waiter.owner();
+        let better = waiter.better();
         let name = (waiter.node(), waiter.key().clone());
         let poll = waiter.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
         let leads = self.upsert_member(&name, (result.score, owner), poll, better, now);
@@ -461,7 +463,8 @@ impl Cohorts {
     /// Queues a paced request for each member of a cohort, except `but`.
     fn send(&mut self, name: &CohortName, but: Option<Owner>, request: (NodeId, QueueRequest), now: Instant) {
         let members = self.cohorts.get(name).into_iter().flat_map(|cohort| &cohort.members);
-        let (burst, (node, request)) = (self.burst, request);
+        let burst = self.burst;
+        let (node, request) = request;
         let pacer = self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(burst));
         for (_, owner) in members.filter(|(_, owner)| Some(*owner) != but) {
             pacer.push(&name.1, *owner, request);
@@ -549,7 +552,8 @@ impl Cohorts {
         cohort.better = better;
         let leads = before.is_none_or(|first| first >= member);
         if leads {
-            (cohort.poll, cohort.woken) = (poll, None);
+            cohort.poll = poll;
+            cohort.woken = None;
         }
         if let Some((_, led)) = before.filter(|first| *first > member) {
             self.signals.push_back((led, Signal::Leads(None)));
@@ -632,7 +636,8 @@ impl Cohorts {
                 continue;
             }
             cohort.members.pop_first();
-            (cohort.poll, cohort.woken) = (now, None);
+            cohort.poll = now;
+            cohort.woken = None;
             let next = cohort.leader().into_iter();
             let signals = [Signal::Leads(Some(now)), Signal::Nudged];
             self.signals.extend(next.flat_map(|owner| signals.map(|signal| (owner, signal))));

@@ -91,7 +91,8 @@ mod tests {
     #[test]
     fn hints_come_with_a_hand_over_and_go_with_the_queue() {
         let mut contended_keys = ContendedKeys::default();
-        let (here, elsewhere) = (NodeId::new(0), NodeId::new(1));
+        let here = NodeId::new(0);
+        let elsewhere = NodeId::new(1);
         contended_keys.released(&key(1), here, &Reply::HandedOver);
         contended_keys.released(&key(2), here, &Reply::Granted);
         assert!(contended_keys.contains(&key(1)) && !contended_keys.contains(&key(2)));

@@ -177,7 +177,8 @@ impl QueueNodes {
 
     /// Adds the nodes of an earlier ranking, which may still have waiters.
     pub fn and_earlier(mut self, earlier: QueueNodes) -> Self {
-        (self.nodes, self.asked) = (self.nodes | earlier.nodes, self.asked | earlier.asked);
+        self.nodes = self.nodes | earlier.nodes;
+        self.asked = self.asked | earlier.asked;
         self
     }
 
@@ -287,7 +288,8 @@ mod tests {
     #[test]
     fn two_lists_keep_the_queue_of_the_present_one() {
         let names = names(7);
-        let (present, next) = (NodeSet::first(5), NodeSet::first(7) - NodeSet::first(2));
+        let present = NodeSet::first(5);
+        let next = NodeSet::first(7) - NodeSet::first(2);
         let ranks = |quorum: Option<Quorum>| rank(b"invoice:4711", &names, quorum.unwrap());
         let [before, joint, after] =
             [Quorum::of_list(present), Quorum::joint(present, next), Quorum::of_list(next)].map(ranks);

@@ -325,7 +325,8 @@ impl Waiter {
         let rank = ranks.as_slice().iter().position(|ranked| *ranked == node);
         // `Want::Enter` refers to its node by rank, so the ranking must not change under it.
         if let (false, Some(rank)) = (self.wants_owner(), rank) {
-            (self.ranks, self.rank) = (ranks, rank);
+            self.ranks = ranks;
+            self.rank = rank;
         }
     }
 
@@ -378,7 +379,8 @@ impl Waiter {
         let renaming = match want {
             Want::Enter(rank) => {
                 if rank != self.rank {
-                    (self.had_entry, self.since) = (false, now);
+                    self.had_entry = false;
+                    self.since = now;
                 }
                 self.rank = rank;
                 None
@@ -571,7 +573,8 @@ impl Waiter {
 
     fn handle_place(&mut self, place: Place, now: Instant) {
         let dropped = place.entered && self.had_entry;
-        (self.score, self.had_entry) = (Some(place.score), true);
+        self.score = Some(place.score);
+        self.had_entry = true;
         if self.semaphore().is_some() {
             // Reset the backoff: the semaphore's queue delays offers of a failed slot itself, and may offer another one
             // next.

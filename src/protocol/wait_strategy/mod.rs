@@ -239,7 +239,8 @@ impl Acquisition {
             return;
         }
         self.allow_for_delay(failed.failure);
-        let (is_final, contended) = (failed.is_final(), failed.failure == Failure::Contended);
+        let is_final = failed.is_final();
+        let contended = failed.failure == Failure::Contended;
         self.last = Some(Box::new(failed));
         if is_final || self.wait == Wait::No {
             self.state = State::Over { waited: None };
@@ -267,7 +268,8 @@ impl Acquisition {
             return;
         }
         self.allow_for_delay(failed.failure);
-        let (is_final, failure) = (failed.is_final(), failed.failure);
+        let is_final = failed.is_final();
+        let failure = failed.failure;
         self.last = Some(Box::new(failed));
         if is_final {
             self.state = State::Over { waited: None };
@@ -351,7 +353,8 @@ impl Acquisition {
             State::Over { waited } => waited,
             _ => None,
         };
-        let (quorum, started) = (self.quorum, self.started);
+        let quorum = self.quorum;
+        let started = self.started;
         let last = self.last.unwrap_or_else(|| {
             let round = Round::new(quorum, started);
             Box::new(Failed { failure: Failure::Contended, round, at: started })

@@ -88,7 +88,8 @@ impl NodeTable {
         for (index, cell) in self.cells.iter().enumerate() {
             let found = double(&identities, index);
             let (Some(found), true) = (found, cell.set_double(found)) else { continue };
-            let (node, other) = (NodeId::new(index), NodeId::new(found.other()));
+            let node = NodeId::new(index);
+            let other = NodeId::new(found.other());
             match found {
                 Double::SameAs(_) => {
                     tracing::warn!(%node, %other, "two addresses lead to one server: the later one does not vote");

@@ -82,7 +82,8 @@ fn a_jump_wakes_every_task() {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
-    let (node_table, woken) = (node_table(), Arc::new(Woken(AtomicU64::new(0))));
+    let node_table = node_table();
+    let woken = Arc::new(Woken(AtomicU64::new(0)));
     let jump = Jump { by: Duration::from_secs(60), after: at(1), before: at(2), ..Jump::default() };
     let mut corrections = Vec::new();
     for index in 0..3 {

@@ -19,7 +19,8 @@ impl Driver {
     }
 
     pub(super) fn report_lapse(&self, why: Lost) {
-        let (key, now) = (self.lease.key(), self.shared.clock.now());
+        let key = self.lease.key();
+        let now = self.shared.clock.now();
         if self.is_renewed == Some(true) {
             return tracing::warn!(%key, %why, cause = self.extension_failure(), "auto-renewed lock lost");
         }

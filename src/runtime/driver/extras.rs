@@ -40,7 +40,8 @@ impl Driver {
     }
 
     fn set_record(&mut self, metadata: &str, is_waiting: bool) {
-        let (token, acquired) = (self.lease.fencing_token(), self.shared.clock.wall_micros() / 1_000);
+        let token = self.lease.fencing_token();
+        let acquired = self.shared.clock.wall_micros() / 1_000;
         let record = HolderRecord { token, acquired, metadata: metadata.to_owned(), is_waiting };
         let key = auxiliary_key(self.lease.key(), &self.shared.config.prefix, HOLDER_SUFFIX);
         self.extras.get_or_insert_default().record = Some((key, record.encode(self.lease.owner()).into()));
@@ -49,7 +50,8 @@ impl Driver {
 
     /// Reads the holder record that another process stored for this owner, and keeps publishing it.
     pub(crate) async fn adopt_record(&mut self) {
-        let (shared, owner) = (&*self.shared, self.lease.owner());
+        let shared = &*self.shared;
+        let owner = self.lease.owner();
         let key = auxiliary_key(self.lease.key(), &shared.config.prefix, HOLDER_SUFFIX);
         let find = |replies: &[Reply]| {
             replies.iter().find_map(|reply| match reply {
@@ -97,8 +99,9 @@ impl Driver {
         self.mutate(|lease, _| lease.transfer());
         let mailbox = self.mailbox.take();
         let hold = std::mem::take(&mut self.hold);
-        let (shared, clock, shutdown) =
-            (Arc::downgrade(&self.shared), self.shared.clock.clone(), self.shared.shutdown.clone());
+        let shared = Arc::downgrade(&self.shared);
+        let clock = self.shared.clock.clone();
+        let shutdown = self.shared.shutdown.clone();
         runtime.spawn(async move {
             shutdown.run_until_cancelled(clock.sleep_until(until)).await?;
             let mut driver = Self::new(lease, hold, shared.upgrade()?);

@@ -61,7 +61,8 @@ impl Info {
                 "valkey_version" => self.valkey = version(value),
                 "kvrocks_version" => self.kvrocks = version(value),
                 "redis_mode" | "server_mode" => {
-                    (self.cluster, self.is_sentinel) = (value == "cluster", value == "sentinel")
+                    self.cluster = value == "cluster";
+                    self.is_sentinel = value == "sentinel";
                 }
                 "run_id" if is_id(value) => self.run_id = Some(word(value)),
                 "uptime_in_seconds" => self.uptime = value.parse().ok().map(Duration::from_secs),

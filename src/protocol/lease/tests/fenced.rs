@@ -78,7 +78,9 @@ fn a_node_without_a_vote_raises_no_token() {
     let mut lease = claimed([100, 120, 100]);
     let raise = drain(&mut lease, at(10)).remove(0);
     let eligibility = Eligibility::CountsFrom(at(5_000));
-    let (node, call, reply) = (raise.node, raise.call, number(120));
+    let node = raise.node;
+    let call = raise.call;
+    let reply = number(120);
     let answer = Answer { node, call, connection: C1, creates: false, reply, eligibility, read: at(11) };
     assert_eq!(lease.weighed(&answer), Reply::Uncounted(Uncounted::TooYoung { until: at(5_000) }));
 }

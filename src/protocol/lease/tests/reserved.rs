@@ -68,7 +68,8 @@ fn a_reply_to_the_claim_proves_earlier_polls_executed() {
         while let Some(ToSend { node, call, operation, .. }) = lease.poll_send() {
             lease.handle_sent(node, call, Ok(connection), at(0));
             let reply = if node.index() == VOTER { reply.clone() } else { Reply::Granted };
-            let (creates, eligibility) = (operation.creates(), Eligibility::COUNTS);
+            let creates = operation.creates();
+            let eligibility = Eligibility::COUNTS;
             let answer = Answer { node, call, connection, creates, reply, eligibility, read: at(1) };
             lease.handle_answer(answer, at(1));
         }
@@ -246,7 +247,8 @@ fn asked(before: QueueNodes, refused: usize, now: QueueNodes) -> NodeSet {
 
 /// A queue that only this node keeps.
 fn one(node: usize) -> QueueNodes {
-    let (best, kept) = (NodeId::new(node), nodes(&[node]));
+    let best = NodeId::new(node);
+    let kept = nodes(&[node]);
     QueueNodes { nodes: kept, best, asked: kept, early: nodes(&[]), ..lines() }
 }
 

@@ -38,7 +38,9 @@ impl Run {
             Some((at, Ok(()))) => (*at, "ok", ""),
             Some((at, Err(reason))) => (*at, "failed", reason.as_str()),
         };
-        let (period, runner, reason) = (hex(&self.period), field(&self.runner), field(reason));
+        let period = hex(&self.period);
+        let runner = field(&self.runner);
+        let reason = field(reason);
         let offset = self.utc_offset.map_or_else(String::new, |offset| format!("\t{offset}"));
         format!("1\t{serial}\t{attempt}\t{started}\t{ended}\t{result}\t{period}\t{runner}\t{reason}{offset}")
     }
@@ -174,7 +176,9 @@ mod tests {
     fn copies_merge_into_the_last_run_of_each_period() {
         let run =
             |serial, period: &str, ended| Run { serial, period: period.into(), ended, ..Run::default() };
-        let (first, retry, other) = (run(1, "a", None), run(3, "a", Some((5, Ok(())))), run(2, "b", None));
+        let first = run(1, "a", None);
+        let retry = run(3, "a", Some((5, Ok(()))));
+        let other = run(2, "b", None);
         let lines = [&first, &run(3, "a", None), &retry, &other].map(|run| copy(&run.encode()));
         assert_eq!(
             History::merge(&[&lines[..], &[copy("junk"), Reply::Absent]].concat()).runs(),

@@ -288,7 +288,8 @@ impl Job {
     }
 
     fn read(&mut self, state: State, delay: Duration, until: Until, context: Context) -> Step {
-        (self.state, self.sent) = (state, context.now.after(delay));
+        self.state = state;
+        self.sent = context.now.after(delay);
         Step::Send(Batch { delay, calls: self.keys.read(context.quorum.all()), until })
     }
 
@@ -301,7 +302,9 @@ impl Job {
     /// Ends the job if a read without the lock shows that the period's attempts are used up. The last attempt must have
     /// failed or been followed by a later run; otherwise it may still be running, and succeed.
     fn skip_if_exhausted(&self, reading: &Reading<'_>, context: Context) -> Option<Step> {
-        let (limit, attempts, history) = (self.params.max_attempts?, reading.attempts(), reading.history());
+        let limit = self.params.max_attempts?;
+        let attempts = reading.attempts();
+        let history = reading.history();
         let (position, last) =
             history.runs().iter().enumerate().find(|(_, run)| run.period == self.params.period)?;
         let has_failed = last.ended.as_ref().map_or(position > 0, |(_, result)| result.is_err());
@@ -338,7 +341,8 @@ impl Job {
             let repair = reading.repair_count(&self.keys).into_iter().collect();
             return self.send_before(Step::End(End::Exhausted { attempts, last }), repair, Until::Replied);
         }
-        (self.run.serial, self.run.attempt) = (self.history.next_serial(), attempts.saturating_add(1));
+        self.run.serial = self.history.next_serial();
+        self.run.attempt = attempts.saturating_add(1);
         self.run.started = context.wall;
         match limit {
             None => self.start(context),
@@ -464,7 +468,8 @@ impl Job {
     /// script is used that only raises it. Jobs without a limit use a plain write, so that they work on servers without
     /// scripts.
     fn count(&self, context: Context) -> Call {
-        let (count, ttl) = (self.run.attempt, self.params.retention);
+        let count = self.run.attempt;
+        let ttl = self.params.retention;
         let plain = self.write(&self.keys.attempts, &count.to_string(), context);
         match self.params.max_attempts {
             Some(_) => Call { request: Auxiliary::RaiseCount { count, ttl }, ..plain },

@@ -124,7 +124,8 @@ fn a_wake_up_belongs_to_its_owner_or_is_passed_on() {
 #[test]
 fn wake_ups_of_others_are_dropped() {
     let mut cohorts = cohorts();
-    let (node, other) = (NodeId::new(0), Key::new(*b"other:session:42"));
+    let node = NodeId::new(0);
+    let other = Key::new(*b"other:session:42");
     cohorts.listen(owner(1), key());
     cohorts.listen(owner(2), key());
     cohorts.forget(owner(2), at(1_000));
@@ -205,8 +206,9 @@ fn an_unregistered_owner_leaves_no_state() {
 #[test]
 fn the_best_placed_leads() {
     let mut cohorts = cohorts();
-    let (mut second, mut third, mut first) =
-        (queued(2, 20, at(0)), queued(3, 30, at(0)), queued(1, 10, at(0)));
+    let mut second = queued(2, 20, at(0));
+    let mut third = queued(3, 30, at(0));
+    let mut first = queued(1, 10, at(0));
     cohorts.handle_poll(&mut second, result(20), at(0));
     cohorts.handle_poll(&mut third, result(30), at(0));
     assert!(leads(&second) && !leads(&third));
@@ -228,8 +230,9 @@ fn the_best_placed_leads() {
 #[test]
 fn the_lead_passes_on_with_its_poll() {
     let mut cohorts = cohorts();
-    let (mut first, mut second, mut third) =
-        (queued(1, 10, at(500)), queued(2, 20, at(0)), queued(3, 30, at(0)));
+    let mut first = queued(1, 10, at(500));
+    let mut second = queued(2, 20, at(0));
+    let mut third = queued(3, 30, at(0));
     for (waiter, score) in [(&mut first, 10), (&mut second, 20), (&mut third, 30)] {
         cohorts.handle_poll(waiter, result(score), at(500));
     }
@@ -277,8 +280,9 @@ fn an_overdue_leader_loses_the_lead() {
 fn a_woken_leader_that_does_not_claim_loses_the_lead() {
     for claims in [true, false] {
         let mut cohorts = cohorts();
-        let (mut first, mut second, mut third) =
-            (queued(1, 10, at(0)), queued(2, 20, at(0)), queued(3, 30, at(0)));
+        let mut first = queued(1, 10, at(0));
+        let mut second = queued(2, 20, at(0));
+        let mut third = queued(3, 30, at(0));
         for (waiter, score) in [(&mut first, 10), (&mut second, 20), (&mut third, 30)] {
             cohorts.listen(owner((score / 10) as u8), key());
             cohorts.handle_poll(waiter, result(score), at(0));
@@ -317,7 +321,8 @@ fn a_new_leader_is_overdue_by_its_own_poll() {
 #[test]
 fn a_new_score_replaces_the_old_one() {
     let mut cohorts = cohorts();
-    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+    let mut first = queued(1, 10, at(0));
+    let mut second = queued(2, 20, at(0));
     cohorts.handle_poll(&mut first, result(10), at(0));
     cohorts.handle_poll(&mut second, result(20), at(0));
     cohorts.handle_poll(&mut first, result(30), at(0));
@@ -331,7 +336,8 @@ fn a_new_score_replaces_the_old_one() {
 #[test]
 fn a_dropped_leader_makes_the_others_poll() {
     let mut cohorts = cohorts();
-    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+    let mut first = queued(1, 10, at(0));
+    let mut second = queued(2, 20, at(0));
     cohorts.handle_poll(&mut first, result(10), at(0));
     cohorts.handle_poll(&mut second, PollResult { dropped: true, ..result(20) }, at(0));
     assert!(signals(&mut cohorts).is_empty());
@@ -371,7 +377,8 @@ fn polls_after_a_drop_end_at_the_first_intact_entry() {
 #[test]
 fn the_next_leader_polls_after_a_claim_without_a_wake_up() {
     for woken in [false, true] {
-        let (mut cohorts, now) = (cohorts(), at(1_100));
+        let mut cohorts = cohorts();
+        let now = at(1_100);
         let mut leader = members(&mut cohorts, 2).remove(0);
         leader.handle_timeout(now);
         cohorts.handle_send(&leader.poll_send().unwrap().operation, now);
@@ -391,7 +398,8 @@ fn a_leader_tries_a_better_node() {
     let best = ranks().as_slice()[0];
     let mut usable = NodeSet::EMPTY;
     usable.insert(best);
-    let (mut first, mut second) = (at_the_second(1, 10, at(0)), at_the_second(2, 20, at(0)));
+    let mut first = at_the_second(1, 10, at(0));
+    let mut second = at_the_second(2, 20, at(0));
     cohorts.handle_poll(&mut first, result(10), at(0));
     cohorts.handle_poll(&mut second, result(20), at(0));
     assert!(signals(&mut cohorts).is_empty());
@@ -410,8 +418,10 @@ fn a_recovered_node_is_signalled_to_leaders() {
     let mut cohorts = cohorts();
     let ranks = ranks();
     let &[best, second_best] = ranks.as_slice() else { panic!("two of three may keep a queue") };
-    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
-    let (mut third, mut fourth) = (at_the_second(3, 10, at(0)), at_the_second(4, 20, at(0)));
+    let mut first = queued(1, 10, at(0));
+    let mut second = queued(2, 20, at(0));
+    let mut third = at_the_second(3, 10, at(0));
+    let mut fourth = at_the_second(4, 20, at(0));
     let mut fifth = at_the_second(5, 30, at(0));
     for (waiter, score) in
         [(&mut first, 10), (&mut second, 20), (&mut third, 10), (&mut fourth, 20), (&mut fifth, 30)]
@@ -487,7 +497,8 @@ fn a_node_whose_clock_stands_still_is_left() {
 /// old node recovers, those who have not moved stay.
 #[test]
 fn a_crowd_follows_one_after_the_other() {
-    let (best, second) = (ranks().as_slice()[0], ranks().as_slice()[1]);
+    let best = ranks().as_slice()[0];
+    let second = ranks().as_slice()[1];
     let mut cohorts = cohorts();
     cohorts.set_burst(2);
     cohorts.took(second, Duration::from_millis(16));
@@ -540,7 +551,8 @@ fn a_leader_that_moves_on_is_followed() {
     let elsewhere = ranks().as_slice()[1];
     for to in [best, elsewhere] {
         let mut cohorts = cohorts();
-        let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+        let mut first = queued(1, 10, at(0));
+        let mut second = queued(2, 20, at(0));
         cohorts.handle_poll(&mut first, result(10), at(0));
         cohorts.handle_poll(&mut second, result(20), at(0));
         let poll = first.poll_timeout().expect("it leads");
@@ -556,7 +568,8 @@ fn a_leader_that_moves_on_is_followed() {
     cohorts.move_on(owner(1), best, at(0));
     assert!(signals(&mut cohorts).is_empty(), "it had no place");
 
-    let (mut first, mut second) = (queued(1, 10, at(0)), queued(2, 20, at(0)));
+    let mut first = queued(1, 10, at(0));
+    let mut second = queued(2, 20, at(0));
     cohorts.handle_poll(&mut first, result(10), at(0));
     cohorts.handle_poll(&mut second, result(20), at(0));
     cohorts.move_on(owner(2), elsewhere, at(0));
@@ -624,7 +637,8 @@ fn a_cohort_follows_its_replaced_leader() {
 
 #[test]
 fn a_slow_poll_is_forgotten_gradually() {
-    let (mut cohorts, ms) = (Cohorts::new(ClientId::default()), Duration::from_millis);
+    let mut cohorts = Cohorts::new(ClientId::default());
+    let ms = Duration::from_millis;
     for (took, slowest) in [(700, 700), (800, 800), (1, 700)] {
         cohorts.handle_round_trip(NodeId::new(0), ms(took));
         assert_eq!(cohorts.slowest_poll(), ms(slowest));

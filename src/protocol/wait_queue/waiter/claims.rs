@@ -80,7 +80,8 @@ impl Waiter {
         if claim_failure.best && !claim_failure.refused {
             self.leave();
         } else {
-            let (key, owner) = (self.offered_key(), self.own.owner);
+            let key = self.offered_key();
+            let owner = self.own.owner;
             // This release only frees the key. After the backoff, `leave_if_pending` sends a hand-over that removes the
             // queue entry and carries the cleanup.
             self.push(Operation::Release { key, owner, asks: false }, None);

@@ -73,8 +73,8 @@ impl Waiter {
 
     /// Moves the waiter off a node whose clock has stopped, unless that node is the last in the ranking.
     fn handle_useless(&mut self, node: NodeId) {
-        let (is_current, is_last) =
-            (node == self.current_node(), self.rank + 1 >= self.ranks.as_slice().len());
+        let is_current = node == self.current_node();
+        let is_last = self.rank + 1 >= self.ranks.as_slice().len();
         if is_current && !is_last && matches!(self.state, State::Queued { .. }) {
             self.go_to(self.rank + 1);
         }

@@ -287,7 +287,8 @@ fn nodes_that_connect_later_are_ranked() {
     known[best.index()] = None;
     let mut waiter = queued_waiter(false, place(0, None));
     waiter.poll_event();
-    (waiter.ranks, waiter.rank) = (rank(b"k", &known, quorum), 0);
+    waiter.ranks = rank(b"k", &known, quorum);
+    waiter.rank = 0;
     assert!(waiter.node() != best && !waiter.wants_back(at(60_000)), "as far as it knows, it is at the best");
 
     waiter.rank_anew(ranks);
@@ -306,7 +307,8 @@ fn a_claim_is_judged_by_the_present_ranks() {
     let [best, second] = [ranks.as_slice()[0], ranks.as_slice()[1]];
     let mut waiter = queued_waiter(false, place(0, None));
     waiter.poll_event();
-    (waiter.ranks, waiter.rank) = (Ranks::default().and(second).and(best), 0);
+    waiter.ranks = Ranks::default().and(second).and(best);
+    waiter.rank = 0;
     waiter.handle_wake();
     assert!(matches!(waiter.poll_event(), Some(Event::Claim(vote)) if vote.node == second));
     let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
@@ -327,7 +329,8 @@ fn a_node_that_is_no_longer_among_the_best_is_left() {
     let worst = quorum.all().find(|node| !ranks.as_slice().contains(node)).unwrap();
     let mut waiter = queued_waiter(false, place(0, None));
     waiter.poll_event();
-    (waiter.ranks, waiter.rank) = (Ranks::default().and(worst), 0);
+    waiter.ranks = Ranks::default().and(worst);
+    waiter.rank = 0;
 
     waiter.rank_anew(ranks);
 
@@ -803,7 +806,8 @@ fn pauses_do_not_outlast_the_key() {
     let first = paused(1, None);
     assert_eq!(first, FIRST_RETRY);
     assert_eq!((paused(2, None), paused(4, None)), (first * 2, first * 8));
-    let (two, first_millis) = (first.as_millis() as u64 * 2, first.as_millis() as u64);
+    let two = first.as_millis() as u64 * 2;
+    let first_millis = first.as_millis() as u64;
     assert_eq!(paused(4, Some(two)), first * 2, "as long as the key lives is not longer");
     assert_eq!(paused(4, Some(two - 1)), first);
     assert_eq!(paused(4, Some(0)), first);
