@@ -26,6 +26,6 @@ pub struct Answer {
 pub struct DeferrableGrants {
     /// The current round. All grants of other rounds can be deferred.
     pub call: CallId,
-    /// How many of the current round's next grants can be deferred.
+    /// How many more grants of the current round can arrive before the driver must be woken.
     pub count: u8,
 }

@@ -25,8 +25,8 @@ pub struct Backoff {
     others: u32,
 }
 
-/// Except after a split vote, a pause is drawn between half of its upper bound and the full bound. That spreads
-/// contenders out, and no pause is near zero.
+/// Except after a split vote, a pause is drawn between half of its upper bound and the full bound. This spreads
+/// contenders out, and keeps every pause well above zero.
 const JITTER_DIVISOR: u32 = 2;
 
 impl Backoff {
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::ms;
 
-    /// While the lock is held, pauses grow up to the cap and end with the holder's key.
+    /// While the lock is held, the backoff grows up to its cap, but a pause ends when the holder's key expires.
     #[test]
     fn held_grows_up_to_the_cap_and_ends_with_the_holder() {
         let mut backoff = Backoff::new(ms(20), ms(250));

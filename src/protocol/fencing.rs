@@ -76,8 +76,8 @@ impl From<FencingToken> for u64 {
     }
 }
 
-/// How long a node keeps a counter, in milliseconds. The period starts at the node's current time or at the counter's
-/// value read as a timestamp, whichever is later.
+/// How long a node keeps a fencing counter, in milliseconds. A counter's value is usually a timestamp. The retention
+/// starts at that timestamp or at the node's current time, whichever is later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention(u64);
 
@@ -90,19 +90,19 @@ impl Retention {
         Self(u64::try_from(retention.min(Self::LONGEST).as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// In milliseconds.
+    /// The retention in milliseconds.
     pub fn as_millis(self) -> u64 {
         self.0
     }
 
-    /// The TTL that a script gives a counter, in milliseconds. It exceeds the minimum by an eighth of the retention
-    /// plus a second, so that few acquires have to renew it.
+    /// The TTL that a script gives a counter, in milliseconds. It exceeds the minimum TTL by an eighth of the retention
+    /// plus a second, so that few acquires have to renew the TTL.
     pub fn given_millis(self) -> u64 {
         self.least_millis().saturating_add(self.0 / 8).saturating_add(1_000)
     }
 
-    /// The minimum remaining TTL of a counter, in milliseconds. A fenced set that finds less must be followed by a
-    /// claim, which renews the TTL.
+    /// The minimum remaining TTL of a counter, in milliseconds. If a fenced set finds a shorter TTL, the client must
+    /// follow up with a claim, which renews the TTL.
     pub fn least_millis(self) -> u64 {
         self.0.saturating_add(u64::try_from(MAX_CLOCK_LAG.as_millis()).unwrap_or(u64::MAX))
     }
@@ -120,14 +120,14 @@ pub struct Carry {
 /// What a claim does to the node's counter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fence {
-    /// Advances it to max(stored + 1, candidate), for a new holder.
+    /// Advances the counter to max(stored + 1, candidate), for a new holder.
     Advance {
         /// The proposed token, from [`candidate`].
         candidate: u64,
         /// How long the counter is kept.
         retention: Retention,
     },
-    /// Raises it to the holder's existing token, when healing.
+    /// Raises the counter to the holder's existing token, when the holder restores a key that the node lost.
     Carry(Carry),
 }
 
@@ -154,9 +154,9 @@ impl Counter {
 
     /// Applies a fenced set, which raises the counter to at least `candidate` even if the key is not granted.
     ///
-    /// Returns the new counter, and whether the client may take `candidate` as this node's counter for its grant. It
-    /// may if the node had no counter, or a lower counter with a remaining TTL of at least [`Retention::least_millis`].
-    /// Otherwise the client must follow up with a claim.
+    /// Returns the new counter, and whether the client may use `candidate` as this node's counter value. That is
+    /// allowed if the node had no counter, or had a lower counter with a remaining TTL of at least
+    /// [`Retention::least_millis`]. Otherwise the client must follow up with a claim.
     pub fn after_fenced_set(
         stored: Option<Self>,
         candidate: u64,
@@ -212,7 +212,7 @@ pub fn max_plausible(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Qu
     trusted.map(|time| time.saturating_add(beyond))
 }
 
-/// A grant with an implausible counter, which waits for another node to corroborate it.
+/// A grant whose counter is implausibly high. It is held back until another node reports a counter as high.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Doubted {
     pub node: NodeId,
@@ -228,20 +228,20 @@ pub struct Fencing {
     retention: Retention,
     /// Whether the first attempt may use fenced sets.
     near: bool,
-    /// The start of the acquire, from which the validity counts even if a raise follows.
+    /// The start of the acquire. The validity counts from this time, even if a second round has to raise counters.
     started: Instant,
     /// The highest counter among the granting nodes.
     highest: u64,
-    /// The eligible nodes that returned `highest`.
+    /// The voting nodes whose counter equals `highest`.
     at_highest: NodeSet,
     /// The nodes that granted a claim, and so keep the key for the full TTL. A queue reservation has the same owner but
     /// expires sooner.
     claimed: NodeSet,
-    /// Whether Q nodes have `highest`, which makes it the token.
+    /// Whether a quorum of nodes has the counter value `highest`, which is then the token.
     settled: bool,
     /// The highest plausible counter.
     expected: u64,
-    /// The grant with the highest implausible counter, while no other node has one as high.
+    /// The grant with the highest implausible counter. It is held back until another node reports a counter as high.
     doubted: Option<Doubted>,
 }
 
@@ -276,7 +276,7 @@ impl Fencing {
         self.near.then_some((self.candidate, self.retention))
     }
 
-    /// The token for raises, extensions and healing.
+    /// The token to send with every later command that raises the counter, extends the key or restores the key.
     pub fn carry(&self) -> Carry {
         Carry { token: FencingToken(self.highest), retention: self.retention }
     }
@@ -295,7 +295,8 @@ impl Fencing {
             return (true, None);
         }
         if grant.counts {
-            // The node has this owner's key whatever its counter, so a raise there counts.
+            // The node has this owner's key even if its counter is rejected, so the node may vote in the second round,
+            // which raises the counters.
             self.claimed.insert(grant.node);
         }
         let Some(other) = self.doubted.filter(|other| other.node != grant.node) else {
@@ -326,7 +327,7 @@ impl Fencing {
         self.doubted.is_some_and(|doubted| doubted.counts)
     }
 
-    /// Records the counter of a grant, whether or not the grant counts.
+    /// Updates the highest counter from a grant, whether or not the grant counts as a vote.
     pub fn seen(&mut self, number: FencingToken) {
         if number.0 > self.highest {
             self.highest = number.0;
@@ -334,7 +335,7 @@ impl Fencing {
         }
     }
 
-    /// Records the counter of a grant that counts.
+    /// Records the counter of a grant that counts as a vote.
     pub fn granted(&mut self, node: NodeId, number: FencingToken) {
         self.seen(number);
         self.claimed.insert(node);
@@ -343,17 +344,18 @@ impl Fencing {
         }
     }
 
-    /// Records a claim that was granted after the verdict.
+    /// Records that a node granted its claim after the round was decided.
     pub fn granted_late(&mut self, node: NodeId) {
         self.claimed.insert(node);
     }
 
-    /// Whether the node granted a claim of the acquire, so that a raise there counts.
+    /// Whether the node granted this acquire's claim. Only such nodes vote in the round that raises the counters.
     pub fn has_claimed(&self, node: NodeId) -> bool {
         self.claimed.contains(node)
     }
 
-    /// Whether Q of the granting nodes have the highest counter. If not, the others must be raised to it.
+    /// Whether a quorum of the granting nodes has the highest counter. If not, a second round must raise the other
+    /// nodes' counters to that value.
     pub fn is_agreed(&self, quorum: Quorum) -> bool {
         quorum.is_reached_by(self.at_highest)
     }
@@ -393,7 +395,8 @@ mod tests {
         Counter::claimed(stored, fence, NOW).unwrap().number
     }
 
-    /// The bound is the second-highest clock, plus 10 s for the candidate's cap and 1 s of slack.
+    /// The highest plausible counter is the second-highest clock, plus the 10 s by which a proposed token may lead the
+    /// node clocks, plus 1 s of slack.
     #[test]
     fn clocks_explain_numbers_up_to_eleven_seconds_ahead() {
         let three = Quorum::of(3).unwrap();
@@ -415,7 +418,7 @@ mod tests {
         assert_eq!((retention.least_millis(), retention.given_millis()), (9_000, 11_000));
     }
 
-    /// f = max(stored + 1, candidate), at any time of the node's clock.
+    /// A claim sets the counter to max(stored + 1, candidate), whatever the node's clock shows.
     #[test]
     fn claims_advance_the_counter() {
         assert_eq!(number(None, advance(NOW - 5)), NOW - 5);
@@ -426,8 +429,8 @@ mod tests {
         assert_eq!(number(stored(NOW + decade), advance(0)), NOW + decade + 1, "never back");
     }
 
-    /// A fenced set never lowers a counter, and yields a token only if it raised the counter and the TTL covers the
-    /// retention.
+    /// A fenced set never lowers a counter. It yields a token only if it raised the counter, and the counter's TTL
+    /// covers the retention.
     #[test]
     fn a_fenced_set_takes_its_candidate_or_none() {
         let met = |stored, candidate| Counter::after_fenced_set(stored, candidate, WEEK, NOW);
@@ -441,7 +444,7 @@ mod tests {
         assert_eq!(met(lives(1, long - 1), NOW), (lives(NOW, long - 1).unwrap(), false), "too short a life");
     }
 
-    /// A candidate is near if no known clock is more than a second behind it, and if any clock is known.
+    /// A fenced set is allowed only if a node clock is known, and none is more than a second behind the proposed token.
     #[test]
     fn one_slow_clock_makes_a_candidate_far() {
         assert!(is_near(NOW, [NOW - 1_000_000, NOW + 7]));
@@ -450,8 +453,8 @@ mod tests {
         assert!(!is_near(END, [END]));
     }
 
-    /// A client's clock counts up to 10 s beyond the most advanced node clock that it knows. If it knows none, there is
-    /// no limit.
+    /// The proposed token is the client's clock, capped at 10 s beyond the most advanced node clock. If no node clock
+    /// is known, there is no cap.
     #[test]
     fn the_foremost_node_caps_the_candidate() {
         let decade = 10 * 365 * 86_400 * 1_000_000;
@@ -466,7 +469,7 @@ mod tests {
         assert_eq!(candidate(u64::MAX, [u64::MAX - 1]), u64::MAX, "nothing wraps");
     }
 
-    /// Healing lifts a counter to the token and never lowers it.
+    /// Restoring a lost key raises the node's counter to the token, and never lowers the counter.
     #[test]
     fn healing_carries_the_counter_along() {
         assert_eq!(number(None, carry(NOW)), NOW);
@@ -474,7 +477,8 @@ mod tests {
         assert_eq!(number(stored(NOW + 1), carry(NOW)), NOW + 1);
     }
 
-    /// A counter is kept for the retention and longer, beyond both the node's time and the time that it denotes.
+    /// A counter's value is a timestamp. Its TTL exceeds the retention, and starts at that timestamp or at the node's
+    /// current time, whichever is later.
     #[test]
     fn counters_outlive_the_time_that_they_denote() {
         let expires = |fence| Counter::claimed(stored(1), fence, NOW).unwrap().expires;
@@ -494,7 +498,7 @@ mod tests {
         const { assert!(END < 1 << 53) };
     }
 
-    /// The token is the highest number of the granting nodes, and is agreed only if Q of them gave it.
+    /// The token is the highest counter among the granting nodes. It is agreed only if a quorum returned that value.
     #[test]
     fn token_is_agreed_by_a_quorum_of_grants() {
         let three = Quorum::of(3).unwrap();
@@ -512,7 +516,7 @@ mod tests {
             split.granted(NodeId::new(node), FencingToken(number));
         }
         assert!(!split.is_agreed(three), "two nodes, but not at the highest");
-        // A grant that does not count may have a higher number, but the node does not count among those that have it.
+        // A grant that is not a vote may still raise the token, but its node does not count towards the token's quorum.
         split.seen(FencingToken(11));
         assert_eq!(split.carry().token, FencingToken(12));
         same.seen(FencingToken(11));
@@ -521,7 +525,7 @@ mod tests {
         assert_eq!(split.token(), Some(FencingToken(12)));
     }
 
-    /// A token is its number, a retention whole milliseconds, a hundred years at most.
+    /// A token converts to its number. A retention is rounded down to milliseconds, and capped at a hundred years.
     #[test]
     fn tokens_and_retentions_are_what_they_say() {
         assert_eq!((FencingToken::new(4711).as_u64(), u64::from(FencingToken::new(4711))), (4711, 4711));

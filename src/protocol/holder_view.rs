@@ -95,8 +95,8 @@ impl HolderView {
         }
     }
 
-    /// Records a loss if the validity does not reach beyond `deadline`, which may be slightly in the future. Returns the
-    /// loss that is to be reported.
+    /// Records a loss if the validity ends by `deadline`, which may be slightly in the future. Returns the loss to
+    /// report, if any.
     pub fn expire_by(&mut self, deadline: Instant) -> Option<Lost> {
         if let Self::Until(validity, lost) = *self
             && validity.until() <= deadline

@@ -151,9 +151,9 @@ fn is_plain(character: char) -> bool {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// Renewed regularly by the running clients with these lists.
+    /// An entry that the running clients with these lists renew regularly.
     Use,
-    /// Written when a client with these lists took its first lock.
+    /// An entry that a client with these lists wrote when it took its first lock.
     Start,
 }
 
@@ -170,7 +170,7 @@ impl Kind {
 struct Entry {
     kind: Kind,
     lists: NodeLists,
-    /// When it was written, on the node's clock, in microseconds.
+    /// When the entry was written, in microseconds on the node's clock.
     at: u64,
 }
 
@@ -216,7 +216,7 @@ pub enum Compatibility {
     Clear,
     /// Conflicting clients may be running. Read the record again.
     Undecided,
-    /// All running clients conflict with the starting one; these are the lists of one of them.
+    /// All running clients conflict with the starting client. The value is the node lists of one running client.
     Conflict(NodeLists),
 }
 
@@ -294,9 +294,11 @@ impl Record {
         used.find(is_stranger).map(|entry| &entry.lists)
     }
 
-    /// The lists of a client that conflicts with `mine` and was active within [`ENTRY_LIFETIME`]. Unlike
-    /// [`Record::stranger`] this needs one reading only, so the client may have exited since. It is assumed to have done
-    /// so if a client with two lists has been active after it, as in a change of nodes.
+    /// The node lists of a client that conflicts with `mine` and was active within [`ENTRY_LIFETIME`]. Unlike
+    /// [`Record::stranger`], this uses a single reading, so the conflicting client may have exited since.
+    ///
+    /// During a change of nodes, clients have both the old and the new list. If such a client is compatible with `mine`
+    /// and was active later than the conflicting client, the conflicting client is assumed to have exited.
     pub fn recent_conflict(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let used = || self.entries.iter().filter(|entry| entry.kind == Kind::Use);
         let joint = used().filter(|entry| entry.lists.0.len() == 2 && mine.exclude(&entry.lists));
@@ -305,9 +307,9 @@ impl Record {
         used().find(|entry| entry.at >= since && !mine.exclude(&entry.lists)).map(|entry| &entry.lists)
     }
 
-    /// Detects a reconfiguration that this client may have missed. Returns the lists of the last client to start on
-    /// this node, if that client had a next list that conflicts with `mine`, and no client takes locks on this node any
-    /// more.
+    /// Detects a change of nodes that this client may have missed. The signs are that no client takes locks on this
+    /// node any more, and that the last client to start here was moving to a list that conflicts with `mine`. Returns
+    /// that client's lists.
     pub fn gone_on(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let is_recent = |entry: &Entry| {
             entry.kind == Kind::Use && self.time.abs_diff(entry.at) <= ENTRY_LIFETIME.as_micros() as u64
@@ -460,8 +462,8 @@ mod tests {
         assert!(NodeLists::default().exclude(&many(0, 3)));
     }
 
-    /// A client is behind only if it conflicts with the last starter, a conflicting client runs, and no compatible one
-    /// does.
+    /// A client is rejected only if three conditions hold: it conflicts with the last client to start, a conflicting
+    /// client is running, and no compatible client is running.
     #[test]
     fn a_client_is_behind_only_if_all_running_clients_conflict() {
         let old = lists("abc", "");
@@ -497,7 +499,7 @@ mod tests {
         let forgotten = [started(&new), used(&old, 99), used(&new, 60)];
         assert_eq!(compatibility(&new, &forgotten, &[started(&new), used(&old, 104)]), Compatibility::Clear);
 
-        // A lost, old or restored record.
+        // A record that was lost, is old or was restored from a backup rejects no client.
         assert_eq!(compatibility(&old, &[], &[]), Compatibility::Clear);
         assert_eq!(compatibility(&old, &[], &[used(&new, 104)]), Compatibility::Clear);
         let restored = [started(&new), used(&new, 60)];
@@ -514,7 +516,8 @@ mod tests {
         assert_eq!(at(10).stranger(&mine, &at(10)), None);
     }
 
-    /// A move to entirely different nodes leaves one trace: the last client here had a next list.
+    /// After all clients have moved to different nodes, an old node's record still shows that its last client had a
+    /// next list.
     #[test]
     fn clients_that_have_gone_on_leave_a_trace() {
         let old = lists("abc", "");

@@ -11,7 +11,7 @@ pub struct Obstacle {
     pub kind: Kind,
 }
 
-/// The most telling kinds come first.
+/// The kinds of obstacle, ordered from the most specific explanation to the least.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     KeyMissing,
@@ -21,14 +21,14 @@ pub enum Kind {
     /// `min-replicas-to-write` is not met.
     WritesNeedReplicas,
     Unconfirmed,
-    /// The node's restart delay or new term.
+    /// The node is in its restart delay, or is a group whose new primary may not vote yet.
     TooYoung,
     Demoted,
     Unreachable,
 }
 
 impl Obstacle {
-    /// The most telling obstacle in a round. A node that has not replied counts as unreachable.
+    /// The obstacle that best explains a round's failure. A node that has not replied counts as unreachable.
     pub fn of(round: &Round) -> Option<Self> {
         let obstacle = |(node, reply): (NodeId, Option<&Reply>)| {
             Some(Self { node, kind: reply.map_or(Some(Kind::Unreachable), Kind::of_reply)? })
@@ -56,7 +56,8 @@ impl Kind {
         }
     }
 
-    /// Finds a server's error code in a message, which may quote it from a failed handshake or confirmation.
+    /// Finds a server's error code anywhere in a message. The message of a failed handshake or confirmation may quote
+    /// the server's error.
     pub fn of_message(message: &str) -> Option<Self> {
         message.split(' ').find_map(|word| match word {
             "OOM" => Some(Self::Full),

@@ -14,7 +14,7 @@ pub const MAX_NODES: usize = 64;
 pub struct NodeId(u8);
 
 impl NodeId {
-    /// Clamps `index` below [`MAX_NODES`], so that a wrong one cannot overflow a [`NodeSet`].
+    /// Clamps `index` below [`MAX_NODES`], so that an invalid index cannot overflow a [`NodeSet`].
     pub const fn new(index: usize) -> Self {
         if index < MAX_NODES { Self(index as u8) } else { Self((MAX_NODES - 1) as u8) }
     }
@@ -25,7 +25,7 @@ impl NodeId {
     }
 }
 
-/// Messages number nodes from 1.
+/// Shows the node's number for messages, where nodes are numbered from 1.
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "n{}", self.0 + 1)
@@ -175,12 +175,13 @@ impl Quorum {
         nodes.has_majority_of(self.present) && (self.next.is_empty() || nodes.has_majority_of(self.next))
     }
 
-    /// Whether the remaining nodes form a quorum.
+    /// Whether the configured nodes other than `nodes` form a quorum.
     pub fn is_reached_without(self, nodes: NodeSet) -> bool {
         self.is_reached_by(self.all() - nodes)
     }
 
-    /// Adds the nodes of `moments` to `nodes` in order of time, and returns the time at which they first form a quorum.
+    /// Adds the nodes of `moments` to `nodes` in order of time, and returns the time at which the set first becomes a
+    /// quorum.
     pub fn reached_at<T: Ord + Copy>(
         self,
         mut nodes: NodeSet,
@@ -264,7 +265,7 @@ mod tests {
         nodes.iter().copied().map(NodeId::new).collect()
     }
 
-    /// Any two quorums overlap, and no larger quorum than needed is asked for.
+    /// Any two quorums overlap, and no smaller size would guarantee that.
     #[test]
     fn quorum_is_the_least_majority() {
         for nodes in 1..=MAX_NODES {
@@ -295,7 +296,7 @@ mod tests {
         assert_eq!(Quorum::joint(NodeSet::EMPTY, set(&[0])), None);
     }
 
-    /// Two lists: a majority of each decides, and a node in both counts in each.
+    /// With two lists, a quorum needs a majority of each. A node that is in both lists counts in both.
     #[test]
     fn two_lists_decide_together() {
         let joint = Quorum::joint(set(&[0, 1, 2]), set(&[2, 3, 4, 5, 6])).unwrap();
@@ -320,7 +321,7 @@ mod tests {
         assert_eq!(Quorum::of(5).unwrap().to_string(), "3");
     }
 
-    /// The same list twice is one list.
+    /// A joint quorum of two equal lists equals the quorum of that single list.
     #[test]
     fn equal_lists_are_one() {
         let once = Quorum::of(3).unwrap();
@@ -328,7 +329,7 @@ mod tests {
         assert_eq!((Quorum::of_list(set(&[0, 1, 2])), once.is_joint()), (Some(once), false));
     }
 
-    /// Nodes join in order of time, whatever their order in the list.
+    /// `reached_at` adds nodes in order of time, whatever their order in the list.
     #[test]
     fn a_quorum_is_reached_at_a_moment() {
         let three = Quorum::of(3).unwrap();
@@ -344,8 +345,8 @@ mod tests {
         );
     }
 
-    /// Over all pairs of lists of four nodes: two quorums overlap if their clients have a list in common. Clients that
-    /// skip a step can both win.
+    /// For all pairs of lists drawn from four nodes, two quorums overlap if their clients have a list in common.
+    /// Without the two-list phase, a client with the old list and one with the new list can both win.
     #[test]
     fn neighbouring_steps_exclude_each_other() {
         let sets = || (0..16_u64).map(NodeSet);

@@ -20,7 +20,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(1_950);
 /// A different error is logged only if it persists this long, because a starting server returns several errors in turn.
 const LOG_CHANGE_AFTER: Duration = Duration::from_secs(2);
 
-/// The client reconnects to a node that has been a replica this long. The value is below the probe interval, so the
+/// The client reconnects to a node that has been a replica for this long. The value is below the probe interval, so the
 /// second probe that finds a replica triggers the reconnection.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -79,7 +79,8 @@ impl Reconnect {
         should_log
     }
 
-    /// The pause from the start of the last attempt to that of the next, drawn with `random`, a uniform 64-bit number.
+    /// The pause from the start of the last connection attempt to the start of the next. `random` is a uniform 64-bit
+    /// number for the jitter.
     pub fn pause(&self, random: u64) -> Duration {
         let spread = u64::try_from(PAUSE_JITTER.as_nanos()).unwrap_or(u64::MAX);
         let drawn = MIN_PAUSE.saturating_add(Duration::from_nanos(random % spread));
@@ -136,8 +137,8 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::at;
 
-    /// An unreachable node is always retried within 0.3 s. A rejecting one is retried ever less often, down to once in
-    /// 2 s.
+    /// An unreachable node is always retried within 0.3 s. A node that rejects connections is retried less and less
+    /// often, down to once in 2 s.
     #[test]
     fn refusals_make_attempts_rarer() {
         let mut reconnect = Reconnect::default();
@@ -165,7 +166,8 @@ mod tests {
         }
     }
 
-    /// A connection to a replica is dropped at the second probe, with backoff that resets once the node is a primary.
+    /// A connection to a replica is dropped at the second probe. Further reconnections back off, until the node is a
+    /// primary again.
     #[test]
     fn replicas_are_left_less_and_less_often() {
         let mut demotion = Demotion::default();
@@ -183,7 +185,7 @@ mod tests {
         assert!(demotion.handle_role(true, false, at(3_610_000)));
     }
 
-    /// A name has moved only if two resolutions in a row lack the address.
+    /// The client reconnects only if two DNS resolutions in a row lack the connected address.
     #[test]
     fn one_resolution_without_the_address_is_ignored() {
         let mut name = NameWatch::default();
@@ -192,7 +194,8 @@ mod tests {
         assert_eq!(answers, [false, false, false, true, true, false]);
     }
 
-    /// The first error is logged immediately, a different one only if it persists, and none twice in a row.
+    /// The first error is logged immediately. A different error is logged only if it persists, and no error is logged
+    /// twice in a row.
     #[test]
     fn each_error_is_logged_once() {
         let mut reconnect = Reconnect::default();

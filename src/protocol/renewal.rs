@@ -1,5 +1,6 @@
-//! Automatic renewal of one lease: when it is extended, and by how much. After data loss on a node, this also schedules
-//! a check of the lease, whether it is renewed or not.
+//! Automatic renewal of one lease: when it is extended, and by how much. After data loss on a node, this module also
+//! schedules a *check* of the lease, even if the lease is not renewed. A check is an extension that restores missing
+//! keys or detects the lock's loss.
 //!
 //! The lease itself decides whether an extension succeeded and how long the holder may act.
 
@@ -14,21 +15,24 @@ use crate::protocol::validity::Ttl;
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
 pub const INTERVAL_DIVISOR: u32 = 3;
 
-/// On a single replicated group no extension counts during a failover, so a lease should enter it with most of its validity.
-/// There an extension is due after TTL / this, but no more often than the group is confirmed.
+/// If the only node is a replicated group, an extension is due after the TTL divided by this number, but no more often
+/// than the group is confirmed. No extension counts during a failover, so a lease should have most of its validity left
+/// when one begins.
 const GROUP_INTERVAL_DIVISOR: u32 = 10;
 
-/// The most leases of a client that get the shorter interval, which therefore costs about this many extensions a second.
+/// The shorter renewal interval for a single replicated group applies only while a client renews at most this many
+/// leases. It therefore costs about this many extensions a second at most.
 pub const MAX_HASTENED: usize = 1_000;
 
-/// An extension is brought forward at random by up to interval / this, so that leases that were acquired together spread
-/// out.
+/// An extension is brought forward at random, by up to the renewal interval divided by this number. That spreads out
+/// leases that were acquired together.
 pub const JITTER_DIVISOR: u32 = 3;
 
-/// An extension may be brought forward by another TTL / this, to join a batch.
+/// To join a batch, an extension may start early by up to the TTL divided by this number.
 const BATCH_WINDOW_DIVISOR: u32 = 100;
 
-/// A failed extension is retried after TTL / this, with ±50 % jitter. That allows about twenty retries.
+/// A failed extension is retried after the TTL divided by this number, with ±50 % jitter. That allows about twenty
+/// retries.
 pub const RETRY_DIVISOR: u32 = 30;
 
 /// The resolution of timers.
@@ -37,7 +41,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(1);
 /// The shortest duration of a failed explicit extension.
 const MIN_FAILURE_DURATION: Duration = Duration::from_millis(50);
 
-/// The renewal of one lease. The renewal task, a request that holds early keys, and the simulation all drive it.
+/// The renewal state of one lease. It is driven by the renewal task, by a request that holds some keys while it waits
+/// for others, and by the simulation.
 ///
 /// # Contract
 ///
@@ -47,16 +52,17 @@ const MIN_FAILURE_DURATION: Duration = Duration::from_millis(50);
 pub struct Renewal {
     schedule: Schedule,
     explicit: Option<Explicit>,
-    /// False if the lease is only checked.
+    /// Whether the lease is renewed automatically. If not, it is only checked after a node has lost data.
     renews: bool,
-    /// While a check is needed: the earliest start of a round that counts as one.
+    /// Set while the lease must be checked for data loss. Only an extension that starts at this time or later counts as
+    /// that check.
     check_from: Option<Instant>,
 }
 
 /// An extension that the holder asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Explicit {
-    /// Not started yet, so the next verdict may belong to an earlier, automatic extension.
+    /// The requested extension has not started yet, so the next result may belong to an earlier, automatic extension.
     Wanted(Ttl),
     Started,
 }
@@ -73,7 +79,8 @@ pub enum Due {
 }
 
 impl Renewal {
-    /// The renewal to `ttl` of a lease that was just acquired, possibly with a shorter TTL. `random` is uniform.
+    /// Starts renewing a lease that was just acquired. Each renewal extends it to `ttl`, even if it was acquired with a
+    /// shorter TTL. `random` is a uniform number for the jitter.
     pub fn new(lease: &Lease, ttl: Ttl, random: u32) -> Self {
         let first = Schedule::new(lease.longest_ttl().min(ttl), lease.round().started(), random);
         Self { schedule: Schedule { ttl, ..first }, explicit: None, renews: true, check_from: None }
@@ -85,8 +92,9 @@ impl Renewal {
         Self { schedule, explicit: None, renews: false, check_from: None }
     }
 
-    /// A node may have lost the key before `seen`. The lease is checked until a quorum confirms a round that started at
-    /// that time or later. An extension in flight is awaited first, because it may be the last one that can succeed.
+    /// Records that a node may have lost the key before `seen`. The lease is then checked until a quorum confirms a
+    /// round that started at `seen` or later. An extension in flight is awaited first, because it may be the last one
+    /// that can succeed.
     pub fn handle_data_loss(&mut self, seen: Instant) {
         self.check_from = self.check_from.max(Some(seen));
     }
@@ -105,15 +113,16 @@ impl Renewal {
         self.renews && lease.validity().is_some_and(|validity| validity.until() < lease.limit())
     }
 
-    /// Brings the next extension forward, for a lease on a single replicated group whose client renews `leases` in all. Call
-    /// it after the lease was acquired or extended.
+    /// Brings the next extension forward, for a client whose only node is a replicated group. `leases` is the number of
+    /// leases that the client renews. Call this after the lease was acquired or extended.
     pub fn hasten(&mut self, lease: &Lease, leases: usize, random: u32) {
         if leases <= MAX_HASTENED {
             self.schedule.hasten(lease.round().started(), random);
         }
     }
 
-    /// The holder asks for an extension to `ttl` now. [`Renewal::handle_event`] tells which event answers it.
+    /// Records that the holder asks for an extension to `ttl` now. [`Renewal::handle_event`] reports which event is the
+    /// result of that extension.
     pub fn request(&mut self, ttl: Ttl) {
         self.explicit = Some(Explicit::Wanted(ttl));
     }
@@ -159,7 +168,7 @@ impl Renewal {
         }
     }
 
-    /// Schedules the next extension. Returns whether the event answers [`Renewal::request`].
+    /// Schedules the next extension. Returns whether the event is the result of the holder's [`Renewal::request`].
     pub fn handle_event(&mut self, event: Event, lease: &Lease, random: u32, now: Instant) -> bool {
         match event {
             Event::Extended(validity) => {
@@ -183,15 +192,15 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// The schedule of a lease that has `ttl` from `started` on.
+    /// The schedule of a lease whose `ttl` began at `started`.
     fn new(ttl: Ttl, started: Instant, random: u32) -> Self {
         let interval = interval(ttl);
         let earlier = share(interval / JITTER_DIVISOR, random);
         Self { ttl, due: started.after((interval - earlier).max(MIN_PAUSE)) }
     }
 
-    /// Schedules the next extension. After an explicit extension to less than the TTL, it is brought forward so that
-    /// two thirds of the TTL still remain for retries.
+    /// Schedules the next extension after a confirmed one. If the holder extended the lease to less than the TTL, the
+    /// next extension is brought forward, so that two thirds of the TTL still remain for retries.
     fn extended(&mut self, started: Instant, until: Instant, random: u32) {
         *self = Self::new(self.ttl, started.min(until.before(self.ttl.duration())), random);
     }
@@ -229,7 +238,8 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::{at, ms, ttl};
 
-    /// Due at a third of the TTL from the start of the confirmed round, or earlier by up to a third of that.
+    /// An extension is due a third of the TTL after the start of the confirmed round. Jitter shortens that interval by
+    /// up to a third.
     #[test]
     fn due_at_a_third_of_the_ttl() {
         assert_eq!(Schedule::new(ttl(9_000), at(500), 0).due, at(3_500));
@@ -261,7 +271,8 @@ mod tests {
         assert_eq!(keep.due, at(2_900 + 3_000));
     }
 
-    /// Leases acquired together drift apart: after ten intervals they are spread over most of one.
+    /// The renewals of leases that were acquired together drift apart. After ten renewals they are spread over most of
+    /// an interval.
     #[test]
     fn leases_acquired_together_drift_apart() {
         let mut random = 12_345_u32;
@@ -302,11 +313,12 @@ mod tests {
             Renewal { schedule: Schedule::new(ttl(9_000), at(0), 0), ..Renewal::checks_only(ttl(9_000)) };
         assert!(!keep.may_join(at(3_000), at(2_909)));
         assert!(keep.may_join(at(3_000), at(2_910)) && keep.may_join(at(3_000), at(9_999)));
-        // At `max_hold` a lease is due only at its deadline, long after its schedule.
+        // A lease that has reached `max_hold` is due only at its deadline. Its earlier scheduled time must not let it
+        // join a batch.
         assert!(!keep.may_join(at(8_000), at(3_000)));
     }
 
-    /// The shortest TTLs have pauses, and nothing wraps with the longest.
+    /// Even the shortest TTL leaves a pause between extensions, and the longest TTL causes no overflow.
     #[test]
     fn extremes_have_pauses() {
         let mut keep = Schedule::new(ttl(4), at(0), u32::MAX);

@@ -191,7 +191,8 @@ impl Round {
         self.votes.iter().all(|cast| matches!(cast.kind, VoteKind::Pending | VoteKind::Granted))
     }
 
-    /// How many more votes of any kind leave the round undecided. `None` if any vote so far is not a grant.
+    /// How many more votes can arrive without deciding the round, whatever they are. `None` if any vote so far is not a
+    /// grant.
     pub fn deferrable_votes(&self) -> Option<u8> {
         let granted = self.granted();
         let spare = |list: NodeSet| {
@@ -208,8 +209,8 @@ impl Round {
         has_replied.then(|| self.votes().map(|vote| vote.elapsed).max()).flatten()
     }
 
-    /// The nodes that were disconnected or suspect, if the round could have succeeded with them. A retry may succeed
-    /// once they are back.
+    /// The nodes that were disconnected or had stopped replying, if the round could have succeeded with their grants. A
+    /// retry may succeed once they are back.
     pub fn cut_off(&self) -> Option<NodeSet> {
         let cut = self.nodes_where(|reply| {
             matches!(
@@ -248,7 +249,7 @@ impl Round {
         self.nodes_where(|reply| matches!(reply, Reply::Uncounted(Uncounted::TooYoung { .. })))
     }
 
-    /// Whether the grants would be a quorum but for the restart delay.
+    /// Whether the grants would form a quorum if those of nodes in their restart delay counted.
     pub fn is_young_only(&self) -> bool {
         let young = self.young();
         !young.is_empty() && self.quorum.is_reached_by(self.granted() | young)
@@ -272,8 +273,8 @@ impl Round {
         self.nodes_where(Reply::denies_ownership)
     }
 
-    /// Whether a release may have found a tombstone: a reply shows one, or comes from a native compare-and-delete,
-    /// which does not report the key's value.
+    /// Whether a release may have found a revoked key. Either a reply shows a tombstone, or a reply comes from a native
+    /// compare-and-delete, which does not report the key's value.
     pub fn may_have_met_tombstone(&self) -> bool {
         let may_be = |reply: &Reply| match reply {
             Reply::Held(holder) => holder.value.revoked().is_some(),
@@ -295,7 +296,7 @@ impl Round {
         self.quorum.is_reached_by(self.granted() | self.quorum.all().filter(confirms).collect())
     }
 
-    /// Whether a quorum would be possible but for exhausted fencing counters.
+    /// Whether a quorum would be possible if the nodes with exhausted fencing counters had granted.
     pub fn tokens_exhausted(&self) -> bool {
         let spent = self.nodes_where(|reply| matches!(reply, Reply::CounterExhausted));
         !spent.is_empty() && self.quorum.is_reached_by(self.granted() | spent | self.pending())
@@ -306,14 +307,15 @@ impl Round {
         !self.quorum.is_reached_without(self.nodes_where(|reply| matches!(reply, Reply::Forbidden(_))))
     }
 
-    /// Whether a quorum would be possible but for other holders. That distinguishes contention from an outage.
+    /// Whether a quorum would be possible if the nodes with another holder had granted. This distinguishes contention
+    /// from an outage.
     pub fn is_contention(&self) -> bool {
         let held = self.held();
         !held.is_empty() && self.quorum.is_reached_by(self.granted() | self.young() | held | self.pending())
     }
 
-    /// A holder whose nodes, plus those that gave no definite reply, are a majority. `None` if there is no such holder,
-    /// as after a split vote.
+    /// A holder that may have a majority, counting the nodes that name it and those that gave no definite reply. `None`
+    /// if there is no such holder, as after a split vote.
     ///
     /// With two node lists, a majority of either is enough, because the holder may know only one of them.
     pub fn majority_holder(&self) -> Option<&HolderValue> {
@@ -339,12 +341,12 @@ impl Round {
 
     /// Whether one holder may have a majority: a stricter [`Round::majority_holder`] for waiters.
     ///
-    /// Pending nodes are assumed to have the holder's key, but unreachable nodes are not. Neither is `ours`, the node
-    /// that reserved the key for this client.
+    /// Pending nodes are assumed to have the holder's key. That is not assumed of unreachable nodes, or of `ours`, the
+    /// node that reserved the key for this client.
     pub fn shows_a_holder(&self, ours: NodeId) -> bool {
         // With two lists, pending nodes are not counted. A single refusal can decide the round while most nodes are
-        // pending, and its cause may be only another waiter's reservation. If pending nodes counted, the two waiters
-        // would mistake each other for the holder forever.
+        // pending, and that refusal may come from another waiter's reservation. If pending nodes counted, the two
+        // waiters would mistake each other for the holder forever.
         let mut open = if self.quorum.is_joint() { NodeSet::EMPTY } else { self.pending() };
         open.remove(ours);
         self.votes().any(|vote| match vote.reply {
@@ -356,7 +358,7 @@ impl Round {
         })
     }
 
-    /// Whether every refusing node has a redquorum owner without a TTL, so that the keys will never expire.
+    /// Whether the key has a redquorum owner but no TTL on every refusing node, so that it will never expire there.
     pub fn is_endless(&self) -> bool {
         let holders = || {
             self.votes().filter_map(|vote| match vote.reply {
@@ -369,7 +371,7 @@ impl Round {
         holders().next().is_some() && holders().all(endless)
     }
 
-    /// The shortest remaining TTL that a node reported. A retry may succeed after that.
+    /// The shortest remaining TTL that a node reported for another holder's key. A retry may succeed after that time.
     pub fn shortest_remaining(&self) -> Option<Duration> {
         let remaining = self.votes().filter_map(|vote| match vote.reply {
             Some(Reply::Held(holder)) => holder.remaining,
@@ -414,7 +416,7 @@ mod tests {
         Reply::NotSent(crate::protocol::message::NotSent::Suspect)
     }
 
-    /// Rule 6: success at Q grants, with two nodes still silent.
+    /// Rule 6: a round succeeds at Q grants, although two nodes have not replied.
     #[test]
     fn reached_at_the_qth_grant() {
         let mut round = round(5);
@@ -424,7 +426,7 @@ mod tests {
         assert_eq!(round.verdict(), Verdict::Reached);
     }
 
-    /// Rule 6: failure as soon as Q is out of reach.
+    /// Rule 6: a round fails as soon as Q grants are impossible.
     #[test]
     fn out_of_reach_before_the_last_answer() {
         let mut round = round(5);
@@ -510,8 +512,8 @@ mod tests {
         }
     }
 
-    /// Contention needs another holder of the key. Grants, uncounted grants, refusals and open votes together must make
-    /// a quorum.
+    /// A failure is contention only if a node reports another holder. The nodes that granted, have another holder or
+    /// are still pending must also form a quorum.
     #[test]
     fn contention_requires_another_holder() {
         let young = || Reply::Uncounted(Uncounted::TooYoung { until: Instant::FAR_FUTURE });
@@ -526,7 +528,7 @@ mod tests {
         }
     }
 
-    /// Exhausted counters are the obstacle if a quorum would be possible without them.
+    /// Exhausted fencing counters are the cause of a failure if their nodes' grants would have made a quorum possible.
     #[test]
     fn exhausted_counters_are_recognised_as_the_obstacle() {
         let spent = || Reply::CounterExhausted;
@@ -542,8 +544,8 @@ mod tests {
         }
     }
 
-    /// A holder is shown if the nodes that name it, plus the pending ones, may be a quorum. The node that reserved the
-    /// key for this client does not count.
+    /// A holder may have a majority if the nodes that name it, plus the pending nodes, form a quorum. The node that
+    /// reserved the key for this client does not count.
     #[test]
     fn a_holder_shows_on_what_can_be_a_quorum() {
         let ours = 4;
@@ -563,7 +565,8 @@ mod tests {
         assert!(whole.majority_holder().is_some(), "all have answered, and three name one");
     }
 
-    /// With two lists, pending nodes do not count for a holder, or two first waiters would defer to each other forever.
+    /// With two lists, pending nodes are not assumed to have the holder's key. Otherwise the first waiters of two
+    /// queues would yield to each other forever.
     #[test]
     fn one_refusal_shows_no_holder_on_two_lists() {
         let list = |nodes: &[usize]| nodes.iter().copied().map(NodeId::new).collect();

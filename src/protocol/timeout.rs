@@ -7,13 +7,13 @@ use std::time::Duration;
 /// The upper bound of all default timeouts.
 const MAX_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Samples up to this length are never capped as outliers.
+/// Round-trip samples up to this length are never capped as outliers.
 const MIN_OUTLIER: Duration = Duration::from_millis(150);
 
 /// The smoothed round trip of one node and its variation, with the gains of RFC 6298, section 2.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RoundTrip {
-    /// In microseconds; zero before the first sample.
+    /// The smoothed round trip in microseconds; zero before the first sample.
     smoothed: u32,
     variation: u32,
 }
@@ -63,8 +63,8 @@ impl RoundTrip {
 /// How long requests wait for replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timeouts {
-    /// The minimum timeout of a round in which a quorum has replied without a verdict, counted from the round's start.
-    /// This is the delay that a hung minority causes.
+    /// The shortest timeout of a round that is still undecided after a quorum has replied, counted from the round's
+    /// start. A hung minority of nodes delays a round by this much.
     pub reply: Duration,
     /// How long a round waits for a quorum to reply at all. `None` if the user has set a fixed `reply` timeout, which
     /// then applies to this wait too.
@@ -102,7 +102,8 @@ impl Timeouts {
     }
 
     /// The round's total timeout. `quorum_replied` is the time from the round's start to the latest reply, once a
-    /// quorum has replied. The remaining nodes get at least as long again, in case the whole network has slowed down.
+    /// quorum has replied. The timeout is then at least twice that time, in case the whole network has slowed down, but
+    /// never exceeds the longest wait for a quorum.
     pub fn of_round(self, quorum_replied: Option<Duration>) -> Duration {
         let wanted = quorum_replied.map_or(Duration::MAX, |took| self.reply.max(took.saturating_mul(2)));
         wanted.min(self.longest())

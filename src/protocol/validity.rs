@@ -18,13 +18,13 @@ pub struct Ttl(u64);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TtlError {
     Zero,
-    /// It is shorter than a millisecond, the unit in which servers count.
+    /// The duration is shorter than a millisecond, the unit in which servers count.
     NotWholeMillis,
-    /// It does not exceed the drift allowance, so no validity would be left.
+    /// The duration does not exceed the drift allowance, so no validity would be left.
     WithinDrift {
         allowance: Duration,
     },
-    /// It is longer than the client allows.
+    /// The duration is longer than the client's maximum TTL.
     AboveMaximum {
         maximum: Duration,
     },
@@ -121,8 +121,8 @@ impl Validity {
         self.until
     }
 
-    /// The smallest TTL that, sent at `now`, covers this validity. It never exceeds the TTL that the validity came
-    /// from.
+    /// The smallest TTL that covers this validity if it is sent at `now`. The result never exceeds the TTL that the
+    /// validity came from.
     ///
     /// Solves ttl − (ttl × drift + 2 ms) = remaining, rounding up to milliseconds.
     pub fn ttl_from(self, now: Instant, drift: Drift) -> Ttl {
@@ -133,7 +133,7 @@ impl Validity {
         Ttl::unchecked(Duration::from_millis(millis))
     }
 
-    /// What is left at `now`, zero when it is over.
+    /// The validity that remains at `now`; zero after the deadline.
     pub fn remaining(self, now: Instant) -> Duration {
         self.until.since(now)
     }
@@ -148,7 +148,7 @@ impl Validity {
         Validity { until: self.until.min(limit) }
     }
 
-    /// The longer of the two: an extension never shortens (rule 7).
+    /// The longer of the two validities: an extension never shortens a lease (rule 7).
     pub fn max(self, other: Validity) -> Validity {
         Validity { until: self.until.max(other.until) }
     }

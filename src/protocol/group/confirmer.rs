@@ -1,4 +1,5 @@
-//! The round trips of a confirmation (rules G1 and G3), and the waits that follow from its term (G4 and G5).
+//! The round trips that confirm a group's primary (rules G1 and G3), and how long a new primary must wait before its
+//! replies count (G4 and G5).
 
 use std::fmt;
 use std::time::Duration;
@@ -13,17 +14,17 @@ use crate::protocol::validity::Drift;
 /// a snapshot is listed as online up to a second before it acknowledges, and each round trip waits half a second.
 const MAX_RETRIES: u8 = 2;
 
-/// The most round trips of one confirmation: read the term, verify it and record it, twice if another client writes the
-/// record in between, and the retries.
+/// The most round trips of one confirmation. Reading, verifying and storing the term record take three. These are
+/// repeated once if another client writes the record in between, and the retries are added.
 pub const MAX_STEPS: u8 = 6 + MAX_RETRIES;
 
 /// The variable part of a confirmation's next round trip. Every round trip also sends a write for the replicas to
 /// acknowledge, and the queries that fill a [`Reading`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Request {
-    /// A record to store first.
+    /// A term record to store at the start of the round trip.
     pub record: Option<Term>,
-    /// Whether to list the links before the write.
+    /// Whether to list the replicas' connections to the primary, before the write that the replicas acknowledge.
     pub lists_links: bool,
     /// The number of replicas to `WAIT` for.
     pub acks: u64,
@@ -45,16 +46,17 @@ pub enum Outcome {
 pub enum Unconfirmed {
     /// Fewer than `confirm` replicas acknowledged.
     TooFewAcks { acks: u64, confirm: u64 },
-    /// The primary has more replicas than `confirm` provides for, and no majority of them acknowledged.
+    /// The primary has more replicas than the `confirm` setting assumes, and too few acknowledged to form a majority.
     NoMajority { acks: u64, replicas: u64 },
-    /// Replicas kept connecting, or other clients kept writing the record.
+    /// Replicas kept connecting, or other clients kept writing the term record.
     Unsettled,
 }
 
 impl fmt::Display for Unconfirmed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            // A primary that is cut off, or newly promoted, looks like one of a group that is too small.
+            // An isolated or newly promoted primary looks the same as the primary of a group with too few servers, so
+            // the message covers both cases.
             Self::TooFewAcks { acks, confirm } => write!(
                 f,
                 "{acks} of the {confirm} required replicas acknowledged a write, so a replica is missing or a failover is \
@@ -77,12 +79,12 @@ impl fmt::Display for Unconfirmed {
 pub enum Step {
     #[default]
     Read,
-    /// Finds out since when the replicas have been loyal. That needs a round trip of its own, because the links must be
-    /// counted before the write: a replica can connect while `WAIT` blocks.
+    /// Finds out since when the replicas have followed no other primary. This needs a round trip of its own, because
+    /// the replicas' connections must be counted before the write: a replica can connect while `WAIT` blocks.
     Verify {
         counters: Counters,
         acks: u64,
-        /// The uptime that `confirm` replicas have reached.
+        /// The longest uptime that at least `confirm` replicas have reached, if known.
         uptime: Option<Duration>,
     },
     Record(Term),
@@ -98,9 +100,10 @@ pub struct Confirmer {
     drift: Drift,
     grant_wait: Duration,
     extension_wait: Duration,
-    /// How many replicas had to acknowledge at the last reading.
+    /// How many replicas must acknowledge a write, according to the group's size at the last reading.
     majority: u64,
-    /// The server's replication ID, and its time when this connection first saw it as the primary with that ID.
+    /// The server's replication ID, and the server's time when this connection first saw it as the primary with that
+    /// ID.
     first_seen: Option<(Id, u64)>,
     step: Step,
     steps: u8,
@@ -155,7 +158,7 @@ impl Confirmer {
         self.retries = 0;
     }
 
-    /// Applies the replies to [`Confirmer::request`].
+    /// Processes the replies to [`Confirmer::request`].
     pub fn handle_reading(&mut self, reading: &Reading) -> Outcome {
         self.steps += 1;
         let outcome = match self.advance(reading) {
@@ -167,8 +170,8 @@ impl Confirmer {
         outcome
     }
 
-    /// Answers [`Outcome::AskReplicas`]: lower bounds for the uptimes of distinct replicas that have the primary's
-    /// replication ID.
+    /// Takes the uptimes that [`Outcome::AskReplicas`] asked for. Each is a lower bound, and comes from a different
+    /// replica that has the primary's replication ID.
     pub fn handle_uptimes(&mut self, mut uptimes: Vec<Duration>) {
         if let Step::Verify { uptime, .. } = &mut self.step {
             uptimes.sort_unstable();
@@ -184,8 +187,9 @@ impl Confirmer {
         let first_seen = first_seen.map_or(time, |(_, seen)| seen);
         self.first_seen = Some((counters.history, first_seen));
 
-        // A group that outgrows `confirm` breaks T1. Refusing to vote would protect no partition, in which each side
-        // lists few replicas, but would end every lock whenever a replacement joins before the old server leaves.
+        // A group with more replicas than `confirm` assumes breaks assumption T1. Require more acknowledgements instead
+        // of refusing to vote. Refusing would not help in a partition, where each side lists few replicas. It would
+        // also end every lock whenever a replacement server joins before the old one leaves.
         self.majority = confirm.max(replicas.div_ceil(2));
         if acks < confirm {
             return Outcome::Failed(Unconfirmed::TooFewAcks { acks, confirm });
@@ -196,8 +200,8 @@ impl Confirmer {
         }
 
         let term = reading.term();
-        // A full synchronisation is recorded as soon as it begins. Its link then carries the term on, even if the other
-        // replica leaves at the moment that it ends, as in a rolling restart.
+        // Update the term record as soon as a full synchronisation begins. The synchronising replica can then continue
+        // the term, even if the other replica leaves just as the synchronisation ends, as in a rolling restart.
         let is_current = reading.new_links() == Some(0) && reading.has_only_partial_syncs();
         if let Some(term) = term.filter(|_| is_current) {
             return Outcome::Confirmed(self.confirmation(term, reading));
@@ -206,7 +210,8 @@ impl Confirmer {
             Step::Verify { counters: before, acks: wanted, uptime } if before == counters => {
                 let primary_since = term.map_or(first_seen, |term| term.since.min(first_seen));
                 let since = reading.loyal_since(confirm, primary_since, uptime, self.drift);
-                // Postponing is safe, and a late acknowledgement may yet keep the date.
+                // The term's start would move to a later time, which delays new grants. Retry first: that is safe, and
+                // a late acknowledgement may still prove that the recorded start is valid.
                 if term.is_some_and(|term| since > term.since) && acks < wanted && self.may_retry() {
                     return Outcome::Again;
                 }
@@ -221,7 +226,8 @@ impl Confirmer {
                 Outcome::Again
             }
             _ => {
-                // Enough acknowledgements to disregard every new link, or else as many as there can be.
+                // Ask for enough acknowledgements that `confirm` of them must come from replicas that have not
+                // reconnected. If there are too few replicas for that, ask for all of them.
                 let enough = match reading.new_links() {
                     Some(new_links) => confirm.saturating_add(new_links),
                     None if term.is_some() => replicas,

@@ -9,9 +9,10 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vote<P> {
     pub primary: P,
-    /// A Sentinel's configuration epoch, which each failover raises.
+    /// The configuration epoch that a Sentinel reported. Each failover increments it.
     pub epoch: Option<u64>,
-    /// Whether the seed is part of the node's address. Otherwise it is a replica that the client remembers.
+    /// Whether the seed is listed in the node's configured address. Otherwise it is a replica that the client
+    /// remembers.
     pub is_configured: bool,
     /// Whether the seed failed the check that it is in the same cluster as the last primary.
     pub is_foreign: bool,
@@ -21,9 +22,9 @@ pub struct Vote<P> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice<P> {
     pub primary: P,
-    /// The highest epoch under which it was named.
+    /// The highest Sentinel epoch among the votes for this primary.
     pub epoch: Option<u64>,
-    /// Whether more than half of the configured seeds named it.
+    /// Whether more than half of the configured seeds named this primary.
     pub has_majority: bool,
 }
 
@@ -31,11 +32,11 @@ pub struct Choice<P> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict<P> {
     Chosen(Choice<P>),
-    /// The awaited seeds could still change the result.
+    /// The seeds that have not replied yet could still change the result.
     Pending,
     /// Several servers have the same support. Choosing one could split the clients between two groups.
     Tied,
-    /// No vote counts.
+    /// There are no votes, or all of them were dropped as suspect.
     NoVotes,
 }
 
@@ -51,8 +52,9 @@ impl<P: PartialEq> Verdict<P> {
     /// Whether to leave the `current` primary although it still works. `is_established` says whether a majority of the
     /// seeds has ever led this client to its group.
     ///
-    /// If so, a minority needs proof of a later failover, or one stale seed could move the client whenever the others are
-    /// down. If not, the client has no better knowledge than one that starts now, and does what that one would do.
+    /// An established client follows a minority of seeds only if they prove a later failover. Otherwise one stale seed
+    /// could move the client whenever the other seeds are down. A client that is not established knows no more than a
+    /// new client, so it chooses as a new client would.
     pub fn overrules(&self, current: &Choice<P>, is_established: bool) -> bool {
         match self {
             Self::Chosen(choice) if choice.primary == current.primary => false,
@@ -72,7 +74,8 @@ fn is_older(epoch: Option<u64>, other: Option<u64>) -> bool {
 /// Decides a search in which `awaited` seeds have neither replied nor failed. The address has `configured` seeds in all.
 ///
 /// A majority of the configured seeds always wins, so that a client can leave a foreign group or follow a rebuilt one.
-/// Otherwise suspect votes are dropped, and the most votes win, then the highest epoch.
+/// Without a majority, suspect votes are dropped and the server with the most votes wins. The highest epoch breaks a
+/// tie.
 pub fn decide<P: PartialEq + Clone>(
     votes: &[Vote<P>],
     configured: usize,
@@ -111,7 +114,7 @@ impl<P: Clone> Candidate<'_, P> {
     }
 }
 
-/// The named servers, the best supported first.
+/// The servers that the votes name, ordered by number of votes and then by epoch, highest first.
 fn rank<'a, P: PartialEq>(votes: impl Iterator<Item = &'a Vote<P>>) -> Vec<Candidate<'a, P>> {
     let mut ranking: Vec<Candidate<'a, P>> = Vec::new();
     for vote in votes {
@@ -127,16 +130,16 @@ fn rank<'a, P: PartialEq>(votes: impl Iterator<Item = &'a Vote<P>>) -> Vec<Candi
     ranking
 }
 
-/// How long a search waits for the other seeds after the first vote that counts, if each has `timeout` to reply.
+/// How long a search waits for the remaining seeds after the first usable vote. `timeout` is each seed's reply timeout.
 pub fn straggler_wait(timeout: Duration) -> Duration {
     (timeout / 2).min(Duration::from_secs(1))
 }
 
 /// The pause until the seeds are asked again about a primary that works, on a connection of this `age`.
 ///
-/// Only a new connection can reach a foreign server, and the seeds then take a failover's time to name another. With
-/// Sentinel's default of 30 s, the client leaves before the successor's grants count. Later checks are rare, to spare the
-/// seeds.
+/// Only a new connection can reach a server of another group. The seeds then need the duration of a failover to name
+/// another primary. With Sentinel's default of 30 s, the client moves before the new primary's grants count. Checks on
+/// an older connection are rare, to limit the load on the seeds.
 pub fn recheck_pause(age: Duration) -> Duration {
     (age / 16).clamp(Duration::from_secs(1), Duration::from_secs(30))
 }
@@ -153,7 +156,8 @@ mod tests {
         Choice { primary, epoch: epoch.into(), has_majority }
     }
 
-    /// In no order of the replies does one seed of three decide, whatever its epoch. The third is not awaited needlessly.
+    /// One seed of three never decides, whatever its epoch and the order of the replies. Once two seeds agree, the
+    /// search does not wait for the third.
     #[test]
     fn a_majority_decides_at_once() {
         let ours = vote('a', 1);

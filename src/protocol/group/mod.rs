@@ -32,7 +32,7 @@ pub const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 /// How long `WAIT` may block the connection.
 pub const ACK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A confirmation that takes longer is probably waiting for replicas that have left.
+/// A confirmation that takes longer than this is probably waiting for replicas that have left.
 const SLOW_CONFIRMATION: Duration = Duration::from_millis(100);
 
 /// A connection counts as in use for this long after a request. That covers the gap between two renewals of a lock with
@@ -52,8 +52,8 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
-    /// The group's eligibility for a reply that is read at `now`. `server` is the primary's eligibility by its own
-    /// probes.
+    /// The group's vote eligibility for a reply that is read at `now`. `server` is the eligibility that the primary
+    /// would have as an independent server.
     pub fn apply(self, server: Eligibility, now: Instant) -> Eligibility {
         match server {
             Eligibility::CountsFrom(_) if now >= self.until => Eligibility::Unconfirmed,
@@ -77,7 +77,7 @@ pub struct Schedule {
     last_sent: Instant,
     last_request: Option<Instant>,
     is_in_flight: bool,
-    /// When the current series of failures began.
+    /// When the current series of failed confirmations began.
     failing_since: Option<Instant>,
 }
 
@@ -88,8 +88,8 @@ impl Schedule {
         Self { idle_interval, last_sent: sent, last_request: None, is_in_flight: true, failing_since: None }
     }
 
-    /// Records that requests are about to be sent. Call `poll_due` before sending them, so that a due confirmation is
-    /// answered first.
+    /// Records that requests are about to be sent. Call `poll_due` before sending them, so that a due confirmation gets
+    /// its reply before the requests do.
     pub fn handle_requests(&mut self, now: Instant) {
         self.last_request = Some(now);
     }
@@ -100,8 +100,8 @@ impl Schedule {
         self.failing_since = (!is_confirmed).then(|| self.failing_since.unwrap_or(now));
     }
 
-    /// Whether to send a confirmation now. If one is in flight, the next is due only once that one has expired, for
-    /// example after a pause of the client.
+    /// Whether to send a confirmation now. While one is in flight, the next is due only after a confirmation's whole
+    /// validity has passed, for example because the client was paused.
     pub fn poll_due(&mut self, now: Instant) -> bool {
         let is_in_use = self.last_request.is_some_and(|last| now.since(last) < IN_USE_FOR);
         let interval = match () {

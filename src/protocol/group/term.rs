@@ -1,8 +1,9 @@
-//! The term record, and the evidence that dates it (rule G3).
+//! The term record, and the evidence for when a term began (rule G3).
 //!
-//! A replica is *loyal* while it acknowledges no other primary. A term lasts while `confirm` replicas are loyal, since no
-//! other primary can be confirmed then. A replica is loyal for as long as one link lasts. Between two links it may have
-//! followed another primary, unless there is evidence that it has not.
+//! A replica is *loyal* while it acknowledges no other primary. A term lasts while `confirm` replicas are loyal, since
+//! no other primary can be confirmed then. A *link* is a replica's connection to the primary. A replica is loyal for as
+//! long as one link lasts. Between two links it may have followed another primary, unless there is evidence that it has
+//! not.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ pub struct Term {
     pub links: u64,
     /// When the term began, in microseconds on the primary's clock.
     pub since: u64,
-    /// Absent in the records of release 0.1.1.
+    /// The primary's state when the term was last verified. Records of release 0.1.1 do not have it.
     pub verified: Option<Verified>,
 }
 
@@ -31,11 +32,11 @@ pub struct Term {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Verified {
     pub full_syncs: u64,
-    /// The highest [`Link::id`]; zero if the links could not be listed.
+    /// The highest [`Link::id`] among the replicas' connections; zero if the connections could not be listed.
     pub newest_link: u64,
 }
 
-/// The state of a primary's replication. Two readings with equal counters have no new link between them.
+/// A primary's replication counters. If two readings have equal counters, no replica connected between them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Counters {
     /// The replication ID.
@@ -53,46 +54,46 @@ impl Counters {
     }
 }
 
-/// A replica's connection, as the primary lists it. The replica may have left it since.
+/// A replica's connection, as the primary lists it. The replica may have disconnected since.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Link {
-    /// The server numbers its connections in order.
+    /// The connection's ID. Later connections have higher IDs.
     pub id: u64,
-    /// A lower bound.
+    /// A lower bound on the connection's age.
     pub age: Duration,
-    /// Whether it has acknowledged nothing yet.
+    /// Whether the replica is still synchronising, and has acknowledged nothing yet.
     pub is_syncing: bool,
 }
 
 /// The replies to one round trip, from a server that reports itself as a primary.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reading {
-    /// The client's time before the write was sent.
+    /// The client's time before it sent the write that the replicas acknowledge.
     pub sent: Instant,
     /// The client's time after the last reply was read.
     pub received: Instant,
-    /// The links before the write, if they were requested and the user may list them.
+    /// The replicas' connections before the write, if they were requested and the ACL user may list them.
     pub links: Option<Vec<Link>>,
     /// How many replicas acknowledged the write.
     pub acks: u64,
     /// How many replicas are synchronised and responsive.
     pub replicas: u64,
-    /// Read after the acknowledgements.
+    /// The replication counters, read after the acknowledgements.
     pub counters: Counters,
-    /// The stored record, if it is well-formed.
+    /// The stored term record, if it is well-formed.
     pub record: Option<Term>,
     /// The server's time in microseconds, read last.
     pub time: u64,
 }
 
 impl Reading {
-    /// The stored record, unless it is another primary's, or dated in the future because the clock was stepped.
+    /// The stored term record, unless it belongs to another primary or a clock step has put its start in the future.
     pub(super) fn term(&self) -> Option<Term> {
         self.record.filter(|term| term.history == self.counters.history && term.since <= self.time)
     }
 
-    /// How many links were established since the record was written. `None` if there is no record, or if the statistics
-    /// were reset.
+    /// How many replica connections were established since the term record was written. `None` if there is no record,
+    /// or if the server's statistics were reset.
     pub(super) fn new_links(&self) -> Option<u64> {
         let term = self.term().filter(|term| term.links <= self.counters.syncs)?;
         Some(self.counters.links().saturating_sub(term.links))
@@ -104,10 +105,11 @@ impl Reading {
         self.new_links().is_some() && verified.is_some_and(|it| it.full_syncs == self.counters.full_syncs)
     }
 
-    /// The earliest time since which `confirm` replicas have certainly been loyal.
+    /// The earliest time since which `confirm` replicas have certainly followed no other primary.
     ///
-    /// Call this only if no link was established between the previous reading and this one. The server has been the
-    /// primary since `primary_since`. `uptime` was reached by `confirm` replicas of this history between the two readings.
+    /// Call this only if no replica connected between the previous reading and this one. The server has been the
+    /// primary since `primary_since`. `uptime` is an uptime that `confirm` replicas with this replication ID reported
+    /// between the two readings.
     pub(super) fn loyal_since(
         &self,
         confirm: u64,
@@ -117,7 +119,8 @@ impl Reading {
     ) -> u64 {
         let ago = |age: Duration| self.time.saturating_sub(age.as_micros().try_into().unwrap_or(u64::MAX));
         let recorded = self.term().map(|term| term.since);
-        // `WAIT` does not say which links acknowledged, so assume the newest. This many of them can be disregarded.
+        // `WAIT` does not say which replicas acknowledged, so assume the most recently connected ones. The `spare`
+        // newest of them can be disregarded, because only `confirm` acknowledgements are needed.
         let spare = self.acks.saturating_sub(confirm);
 
         let by_count = recorded.filter(|_| self.new_links().is_some_and(|new| new <= spare));
@@ -131,8 +134,9 @@ impl Reading {
             _ => ago(link.age).max(primary_since),
         });
 
-        // A replica that follows another primary takes over its replication ID, and needs a full synchronisation to
-        // return. Only a restart from an older snapshot could give it the former ID back.
+        // A replica that follows another primary adopts that primary's replication ID, and needs a full synchronisation
+        // to return. Only a restart from an older snapshot could restore its former ID. So if all synchronisations were
+        // partial, the replica has followed no other primary since it started.
         let started =
             uptime.filter(|_| self.has_only_partial_syncs()).map(|it| ago(it - drift.share(it).min(it)));
         let by_uptime = started.zip(recorded).map(|(started, since)| started.max(since));

@@ -8,13 +8,14 @@ fn confirmer(nodes: usize) -> Confirmer {
     Confirmer::new(1, Quorum::of(nodes).unwrap(), Some(RestartDelay::new(ttl(10_000), Drift::default())))
 }
 
-/// A record that was verified after two full synchronisations, when the links were 3 and 4.
+/// A term record that was verified after two full synchronisations, when the replicas' connections had IDs 3 and 4.
 fn term(links: u64, since_millis: u64) -> Term {
     let verified = Some(Verified { full_syncs: 2, newest_link: 4 });
     Term { history: Id::of(b"primary"), links, since: since_millis * 1_000, verified }
 }
 
-/// A healthy group of three, 100 s into a term, whose links cannot be listed. Client and server have the same time.
+/// A healthy group of three, 100 s into a term, whose replica connections cannot be listed. Client and server have the
+/// same time.
 fn reading() -> Reading {
     Reading {
         sent: at(99_900),
@@ -32,7 +33,7 @@ fn counters(syncs: u64, full_syncs: u64) -> Counters {
     Counters { history: Id::of(b"primary"), syncs, full_syncs, syncing: 0 }
 }
 
-/// Links by ID and age in seconds.
+/// Builds replica connections from pairs of ID and age in seconds.
 fn links(links: &[(u64, u64)]) -> Option<Vec<Link>> {
     Some(
         links
@@ -42,7 +43,8 @@ fn links(links: &[(u64, u64)]) -> Option<Vec<Link>> {
     )
 }
 
-/// The date in seconds that is recorded if every round trip has this result, and the number of round trips before.
+/// Runs a confirmation in which every round trip returns `reading`. Returns the term start that is to be stored, in
+/// seconds, and the number of round trips that it took.
 fn recorded(mut confirmer: Confirmer, reading: &Reading, uptimes: &[u64]) -> (u64, u8) {
     for steps in 1..MAX_STEPS {
         if confirmer.handle_reading(reading) == Outcome::AskReplicas {

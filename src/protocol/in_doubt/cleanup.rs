@@ -26,7 +26,7 @@ pub struct Cleanup {
     pub owner: Owner,
     /// Whether the owner is one of the key's readers, which a compare-and-delete would not find.
     pub is_reader: bool,
-    /// If the node may keep a queue: this client's ID, and the length of the next waiter's reservation.
+    /// Set if the node may keep the key's wait queue: this client's ID, and the TTL of the next waiter's reservation.
     queue: Option<(ClientId, Ttl)>,
     doubt: Doubt,
     /// The latest expiry of the key, if the node executed all writes promptly.
@@ -40,8 +40,9 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
-    /// Creates the cleanup for a release or undo. Unless settled earlier, it ends when the key must have expired: last
-    /// send + TTL + drift allowance + [`TRANSIT_MARGIN`]. [`Cleanup::taken_on`] prolongs that for unanswered sets.
+    /// Creates the cleanup for a release or undo. Unless a reply settles it earlier, the cleanup ends when the key must
+    /// have expired: last send + TTL + drift allowance + [`TRANSIT_MARGIN`]. [`Cleanup::taken_on`] postpones that end
+    /// if a set is unanswered.
     pub fn new(node: NodeId, key: Key, owner: Owner, doubt: Doubt, ttl: Ttl, drift: Drift) -> Self {
         let allowance = drift.allowance(ttl);
         let ends = doubt.expires_by.after(allowance).after(TRANSIT_MARGIN);
@@ -82,8 +83,9 @@ impl Cleanup {
         self
     }
 
-    /// Records that the server closed this client's connections older than `before`, at `now` at the latest. Writes on
-    /// them can no longer arrive. If no others are unanswered, the next "deleted" or "not ours" ends the cleanup.
+    /// Records that the server has closed this client's connections older than `before`, no later than `now`. Writes on
+    /// those connections can no longer arrive. If no other write is unanswered, the next "deleted" or "not ours" reply
+    /// ends the cleanup.
     pub fn handle_connections_closed(&mut self, before: ConnectionId, now: Instant) {
         let was_answered = self.doubt.is_answered();
         self.doubt.handle_connections_closed(before);
@@ -120,12 +122,13 @@ impl Cleanup {
 
     /// Applies a reply to the compare-and-delete. Returns the cleanup that remains, or `None` if the reply settles it.
     ///
-    /// A reply that shows that the release was executed also shows that the owner has left the queue. The first such
-    /// reply proves that the node is running, so the key of an unanswered set expires within one
+    /// If the reply shows that the release was executed, the owner has also left the wait queue. The first such reply
+    /// proves that the node is running, so a key that an unanswered set creates will expire within one
     /// [`key_lifetime`](Self::key_lifetime).
     ///
-    /// A poll from a dead connection may still be executed later, and give the owner one reservation or queue it again.
-    /// The client then receives at most one wake-up, and passes the key on to the next waiter.
+    /// A queue poll from a dead connection may still be executed later. It can reserve the key for the owner once, or
+    /// put the owner back in the queue. The client then receives at most one wake-up, and passes the key on to the next
+    /// waiter.
     pub fn after(mut self, connection: ConnectionId, reply: &Reply, now: Instant) -> Option<Self> {
         if self.doubt.is_settled_by(connection, reply) {
             return None;
@@ -145,9 +148,10 @@ impl Cleanup {
         Some(self)
     }
 
-    /// The hand-over that `release` needs if it finds a waiter; `None` if it does not check for any.
+    /// The hand-over that must follow `release` if that release finds a waiter. `None` if the release does not check
+    /// for waiters.
     ///
-    /// A node may be sent this in place of the release, which saves the waiter a round trip.
+    /// The hand-over may be sent in place of the release, which saves the waiter a round trip.
     pub fn hand_over_for(&self, release: &Operation) -> Option<Operation> {
         (self.queue.is_some() && matches!(release, Operation::Release { asks: true, .. }))
             .then(|| self.operation())

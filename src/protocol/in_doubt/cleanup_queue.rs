@@ -49,8 +49,8 @@ pub struct Settled {
 pub struct CleanupCounts {
     /// The number of pending cleanups.
     pub open: usize,
-    /// Until when `close` should wait for the pending cleanups. After this time, each of their nodes has been silent
-    /// for longer than the lifetime of the keys to be deleted.
+    /// Until when `close` should wait for the pending cleanups. By this time, each node with a pending cleanup has been
+    /// silent for longer than the keys on it can live.
     pub worth_waiting: Instant,
     pub settled: Settled,
 }
@@ -73,8 +73,8 @@ struct OpenCleanup {
     /// When the next attempt is due; `None` while one is in flight.
     due: Option<Instant>,
     repetitions: u32,
-    /// The server closed old connections after the attempt in flight was sent. That attempt may have been executed
-    /// before the last writes on those connections.
+    /// Whether the client learnt of closed connections while the current attempt was in flight. That attempt may have
+    /// been executed before the last writes on those connections, so its reply does not cover them.
     forgotten: bool,
 }
 
@@ -85,7 +85,7 @@ struct NodeCleanups {
     in_flight: usize,
     /// Set while the node rejects calls: when to try it again with a single cleanup.
     blocked_until: Option<Instant>,
-    /// The server has closed all connections older than this ID. The time is when the client learnt that.
+    /// A connection ID below which the server has closed all connections, and when the client learnt of the closing.
     forgotten: (ConnectionId, Instant),
     /// Since when nothing has been listening at the node's address.
     gone: Option<Instant>,
@@ -130,7 +130,8 @@ impl CleanupQueue {
             node.last_activity = now;
         }
         let blocked = match reply {
-            // A full backlog drains within a few round trips, and no event signals it, so retry soon.
+            // The node's send backlog is full. It drains within a few round trips, but no event signals that, so retry
+            // soon.
             Reply::NotSent(NotSent::Backlog) => Some(FIRST_PAUSE),
             Reply::NotSent(_) => Some(LONGEST_PAUSE),
             _ => None,
@@ -224,7 +225,7 @@ impl CleanupQueue {
             (due <= now).then(|| {
                 node.due.pop_first();
                 node.in_flight += 1;
-                // Test a blocked node with one cleanup at a time.
+                // While a node rejects calls, send it only one cleanup at a time.
                 node.blocked_until = node.blocked_until.map(|_| now.after(LONGEST_PAUSE));
                 (cleanup, *id)
             })

@@ -10,11 +10,11 @@ use crate::protocol::validity::Ttl;
 /// here is any command that can create the key, including claims and queue polls.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Doubt {
-    /// The connection of the latest set.
+    /// The connection on which the latest set was sent.
     connection: ConnectionId,
-    /// Unanswered sets on that connection.
+    /// The number of unanswered sets on the latest set's connection.
     unanswered_here: u8,
-    /// Unanswered sets on earlier connections.
+    /// The number of unanswered sets on earlier connections.
     unanswered_earlier: u8,
     /// Whether the process that transferred the lock may have a write in flight.
     is_transferred: bool,
@@ -24,10 +24,11 @@ pub struct Doubt {
     written: bool,
     /// The latest expiry of the key, if unanswered commands are executed promptly.
     pub(super) expires_by: Instant,
-    /// The longest TTL requested so far. It is not a `Duration`, which would take twice the space for every node of
+    /// The longest TTL requested so far, in milliseconds. A `Duration` would take twice the space, for every node of
     /// every lease.
     longest_millis: u64,
-    /// Until when the owner may be in the node's queue and be handed the key, unless a reply shows that it has left.
+    /// Until when the owner may have an entry in the node's wait queue, and so may be handed the key. A reply that
+    /// shows that the owner has left the queue resets this time.
     pub(super) queued_until: Instant,
 }
 
@@ -43,7 +44,7 @@ impl Doubt {
         Self { granted: false, is_transferred: true, ..Self::known(now, ttl) }
     }
 
-    /// The same state for an owner whose key may also have been written by a hand-over.
+    /// Records that a hand-over may also have written this owner's key.
     #[must_use]
     pub fn with_reservation(self) -> Self {
         Self { granted: true, ..self }
@@ -91,7 +92,8 @@ impl Doubt {
             &mut self.unanswered_earlier
         };
         *unanswered = unanswered.saturating_sub(1);
-        // `Queued` counts too: the node may reserve the key for a queued owner at any time.
+        // A `Queued` reply also means that the key may exist: the node can reserve the key for a queued owner at any
+        // time.
         if matches!(
             reply,
             Reply::Granted
@@ -112,8 +114,8 @@ impl Doubt {
         (self.connection, self.unanswered_here)
     }
 
-    /// Marks `count` unanswered writes as executed, because a later command on their connection was answered. Their own
-    /// replies went to the waiter, so assume that they succeeded.
+    /// Marks `count` unanswered writes as executed, because a later command on their connection got a reply. The
+    /// replies to those writes went to the waiter and are unknown here, so assume that the writes succeeded.
     pub fn executed(&mut self, connection: ConnectionId, count: u8) {
         let unanswered = if connection == self.connection {
             &mut self.unanswered_here
@@ -124,8 +126,8 @@ impl Doubt {
         self.granted = true;
     }
 
-    /// The server has closed this client's connections older than `before`, so their writes are no longer in flight but
-    /// may have succeeded. Writes of another process are unaffected.
+    /// Records that the server has closed this client's connections older than `before`. Writes on those connections
+    /// are no longer in flight, but may have succeeded. Writes of another process are unaffected.
     pub fn handle_connections_closed(&mut self, before: ConnectionId) {
         if self.connection > before {
             return;
@@ -177,14 +179,14 @@ impl Doubt {
     ///
     /// A node executes one connection's commands in order, so "deleted" or "not ours" covers all writes on the same
     /// connection. An unanswered write on another connection may still arrive. In that case only "deleted" is proof,
-    /// and only if that write alone can have created the deleted key.
+    /// and only if no other write can have created the deleted key.
     pub fn is_settled_by(&self, connection: ConnectionId, reply: &Reply) -> bool {
         let elsewhere = self.unanswered_elsewhere();
         let unanswered = elsewhere.saturating_add(self.unanswered_here);
         let open = if connection == self.connection { elsewhere } else { unanswered };
         match reply {
-            // If several writes can have created the key, the deletion does not prove that the one in flight was
-            // executed.
+            // The node deleted the key. That suffices if no write is unanswered on another connection. It also suffices
+            // if the only possible creator of the key is a single unanswered write, which must then have been executed.
             Reply::Granted | Reply::HandedOver => open == 0 || (unanswered == 1 && !self.granted),
             reply if reply.denies_ownership() => open == 0,
             _ => false,

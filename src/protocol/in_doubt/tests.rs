@@ -32,7 +32,8 @@ fn cleanup(doubt: Doubt, owner: u8) -> Cleanup {
     Cleanup::new(NodeId::new(0), Key::new(*b"k"), owner, doubt, ttl(), Drift::default())
 }
 
-/// Rule 4: on the set's own connection any reply settles the cleanup; on a later one only "deleted" does.
+/// Rule 4: on the connection of an unanswered set, "deleted" and "absent" both settle the cleanup. On a later
+/// connection only "deleted" does.
 #[test]
 fn not_ours_on_another_connection_settles_nothing() {
     let doubt = unanswered_set();
@@ -70,7 +71,7 @@ fn writes_on_a_closed_connection_are_no_longer_in_flight() {
     assert!(both.is_granted(), "the set on the first connection may have been");
 }
 
-/// A cleanup knows whether all sets were answered, and whether any release was.
+/// A cleanup reports whether all sets have had a reply, and whether any release has.
 #[test]
 fn a_cleanup_tells_what_was_answered() {
     assert!(
@@ -81,7 +82,8 @@ fn a_cleanup_tells_what_was_answered() {
     assert!(heard.has_replied() && !cleanup(unanswered_set(), 1).has_replied());
 }
 
-/// Once a reply shows that the owner has left the queue, the cleanup covers only a key from a late poll.
+/// A cleanup no longer waits for the queue entry to expire once a reply shows that the owner has left the queue. It
+/// lasts only for the TTL of a reservation, which an unanswered queue poll could still create.
 #[test]
 fn leaving_the_queue_shortens_a_cleanup() {
     let mut queue = CleanupQueue::default();
@@ -130,8 +132,8 @@ fn a_release_that_found_a_waiter_owes_the_hand_over() {
     assert_eq!(left.after(C1, &Reply::Absent, at(2)), None);
 }
 
-/// Rule 4: a deleted key settles its only set, also if a waiter was found. The hand-over that follows finds no key, and ends the
-/// cleanup.
+/// Rule 4: if a release deletes the key, the only unanswered set is settled, even if the release also finds a waiter.
+/// The hand-over that follows finds no key, and ends the cleanup.
 #[test]
 fn a_deleted_key_settles_its_set_although_somebody_waits() {
     let client = ClientId::from_bytes([2; 16]);
@@ -166,8 +168,8 @@ fn an_unanswered_set_stays_pending_while_its_node_is_silent() {
     assert_eq!(queue.settled(), Settled { answered: 1, ..Settled::default() });
 }
 
-/// Rule 4: the first reply fixes the end of the cleanup, and later ones do not prolong it. Without a reply it ends
-/// after `LONGEST_SILENCE`.
+/// Rule 4: the first reply to a release determines when the cleanup ends, and later replies do not postpone that.
+/// Without any reply, the cleanup ends after `LONGEST_SILENCE`.
 #[test]
 fn the_first_reply_fixes_the_end_of_a_cleanup() {
     let mut queue = CleanupQueue::default();
@@ -201,8 +203,8 @@ fn a_cleanup_covers_the_longest_ttl_requested() {
     assert_eq!(queue.ends(id), Some(at(70_000 + 10_000 + 102 + 1_000)));
 }
 
-/// Once the server has closed the connection of an unanswered set, the next reply settles the cleanup. Without one, it
-/// ends when the key must have expired.
+/// Once the server has closed the connection of an unanswered set, the next reply settles the cleanup. If no reply
+/// comes, the cleanup ends when the key must have expired.
 #[test]
 fn the_next_reply_settles_writes_of_a_closed_connection() {
     let mut queue = CleanupQueue::default();
@@ -219,7 +221,8 @@ fn the_next_reply_settles_writes_of_a_closed_connection() {
     assert_eq!(queue.settled(), Settled { answered: 1, ..Settled::default() });
 }
 
-/// A reply that was already in flight when the connection was found closed may predate the late set.
+/// A release that was in flight when the set's connection was found closed may have been executed before the set. Its
+/// reply therefore does not settle the cleanup.
 #[test]
 fn an_answer_from_before_does_not_settle() {
     let mut queue = CleanupQueue::default();
@@ -234,7 +237,8 @@ fn an_answer_from_before_does_not_settle() {
     assert_eq!(queue.open(), 0);
 }
 
-/// A closed connection also helps cleanups added later, except for sets on newer connections or from another process.
+/// Knowing that a connection is closed also settles cleanups that are added later. It does not settle sets on newer
+/// connections, or sets from another process.
 #[test]
 fn only_writes_of_closed_connections_are_settled() {
     let mut later = unanswered_set();
@@ -268,7 +272,7 @@ fn a_process_that_is_gone_bounds_a_cleanup() {
     assert_eq!(queue.ends(CleanupId(2)), Some(at(65_000).after(LONGEST_SILENCE)));
 }
 
-/// A silent node is worth waiting for during one key lifetime, counted from the last release.
+/// `close` waits for a silent node for one key lifetime, counted from when the last cleanup was added.
 #[test]
 fn a_silent_node_is_awaited_for_one_key_lifetime() {
     let mut queue = CleanupQueue::default();
@@ -276,7 +280,7 @@ fn a_silent_node_is_awaited_for_one_key_lifetime() {
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
     queue.push(cleanup(unanswered_set(), 2), at(61_000));
     assert_eq!(queue.balance().worth_waiting, at(61_000 + 10_000 + 102 + 1_000));
-    // A node that reconnects or replies may yet settle the rest.
+    // A reconnection or a reply restarts the wait, because the node may still settle the remaining cleanups.
     queue.handle_usable(NodeId::new(0), at(70_000));
     assert_eq!(queue.balance().worth_waiting, at(70_000 + 10_000 + 102 + 1_000));
     let id = queue.poll_send(at(70_000)).unwrap().cleanup;
@@ -321,7 +325,8 @@ fn answered_set_is_settled_anywhere() {
     assert!(doubt.is_settled_by(C2, &Reply::Granted));
 }
 
-/// With a granted key and an older unanswered set, "deleted" may refer to the granted key alone.
+/// One set was granted, and an older one is unanswered. "Deleted" may then refer to the granted set's key, so the older
+/// set can still arrive.
 #[test]
 fn deleted_does_not_settle_an_older_unanswered_set() {
     let mut doubt = unanswered_set();
@@ -332,7 +337,8 @@ fn deleted_does_not_settle_an_older_unanswered_set() {
     assert!(!doubt.is_settled_by(C2, &Reply::Absent));
 }
 
-/// If the newer set is unanswered too, "deleted" on its connection may refer to its key alone.
+/// Two sets on different connections are unanswered. "Deleted" may then refer to the newer set's key, so the older set
+/// can still arrive.
 #[test]
 fn deleted_does_not_settle_an_older_set_behind_an_unanswered_one() {
     let mut doubt = unanswered_set();
@@ -357,7 +363,7 @@ fn refused_or_held_set_leaves_no_doubt() {
     assert!(!doubt.is_clear());
 }
 
-/// An owner that a node reported may remain for a TTL, with no write in flight.
+/// An owner that is known to be on a node has no write in flight, but its key may remain for a TTL.
 #[test]
 fn named_owner_may_be_there() {
     let doubt = Doubt::known(at(7), ttl());
@@ -368,7 +374,7 @@ fn named_owner_may_be_there() {
     assert_eq!(cleanup(doubt, 1).ends(), at(7 + 10_000 + 102 + 1_000));
 }
 
-/// A transferred owner may have a write in flight, which only "deleted" settles.
+/// The process that transferred an owner may still have a write in flight. Only a "deleted" reply settles that write.
 #[test]
 fn a_transferred_owner_may_have_a_write_in_flight() {
     let doubt = Doubt::transferred(at(7), ttl());
@@ -378,7 +384,7 @@ fn a_transferred_owner_may_have_a_write_in_flight() {
     assert_eq!(cleanup(doubt, 1).ends(), at(7 + 10_000 + 102 + 1_000));
 }
 
-/// Rule 4: repeated with growing pauses, and no longer than last send + TTL + margin.
+/// Rule 4: a cleanup is retried with growing pauses, until last send + TTL + margin.
 #[test]
 fn repeats_with_growing_pauses_until_its_end() {
     let mut queue = CleanupQueue::default();
@@ -460,7 +466,7 @@ fn bounds_hold() {
     }
     assert_eq!(in_flight.len(), MAX_IN_FLIGHT);
     assert_eq!(in_flight[0], CleanupId(3), "the first three were given up");
-    // A due cleanup must wait for an answer, and causes no polling meanwhile.
+    // At the in-flight limit, a due cleanup waits for a reply, and sets no timer that would cause a busy loop.
     assert!(queue.poll_timeout().is_some_and(|wake| wake > now));
     queue.handle_reply(in_flight[0], C1, &Reply::Absent, now);
     assert!(queue.poll_send(now).is_some());

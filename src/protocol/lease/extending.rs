@@ -1,4 +1,4 @@
-//! Extending a held lease, healing, and loss: rule 7.
+//! Extends a held lease, restores its key on nodes that lost it (*healing*), and detects the lock's loss: rule 7.
 
 use std::time::Duration;
 
@@ -34,8 +34,8 @@ impl Lease {
         }
     }
 
-    /// Starts a check: an extension that asks only for the remaining validity. It heals the lease or finds its loss like
-    /// any extension, but leaves the deadline as it is.
+    /// Starts a check: an extension that asks only for the remaining validity. Like any extension, it restores missing
+    /// keys and detects a lost lock, but it does not move the deadline.
     pub fn check(&mut self, now: Instant) {
         self.extend(Ttl::unchecked(Duration::ZERO), now);
     }
@@ -65,8 +65,9 @@ impl Lease {
         self.unsent = missing;
     }
 
-    /// Handles a reply that arrives after the verdict. If the extension was confirmed, a node that reports a missing
-    /// key is healed. If it was not confirmed, the reply may prove that the lock is lost.
+    /// Handles a reply that arrives after the round was decided. If the extension was confirmed and the node reports a
+    /// missing key, the key is restored there. If the extension was not confirmed, the reply may prove that the lock is
+    /// lost.
     pub(super) fn straggler(&mut self, node: NodeId, absent: bool, now: Instant) {
         if !self.validity().is_some_and(|validity| validity.holds_at(now)) {
             return;

@@ -14,7 +14,7 @@ impl Lease {
         self.fencing.as_ref().and_then(|fencing| fencing.token())
     }
 
-    /// The token that accompanies every raise, extension and healing claim.
+    /// The token to send with every command that raises the counter, extends the key or restores the key.
     pub(super) fn carry(&self) -> Option<Carry> {
         self.fencing.as_ref().map(|fencing| fencing.carry())
     }
@@ -29,7 +29,7 @@ impl Lease {
         }
     }
 
-    /// Records the counter of a grant that counts.
+    /// Records the fencing counter of a grant that counts as a vote.
     pub(super) fn note_number(&mut self, node: NodeId, call: CallId, reply: &Reply) {
         let is_collecting = self.collects_counters(call);
         if let (Reply::Fenced(number), Some(fencing)) = (reply, &mut self.fencing) {
@@ -75,8 +75,8 @@ impl Lease {
         }
     }
 
-    /// Discards a successful raise from a node that granted no claim. That node may have the key only as a queue
-    /// reservation, which expires before the lease does.
+    /// In the round that raises the fencing counters, discards the vote of a node that did not grant this acquire's
+    /// claim. That node may have the key only as a queue reservation, which expires before the lease does.
     pub(super) fn weigh_raise(&self, node: NodeId, reply: Reply) -> Reply {
         let raising = matches!(self.request, Purpose::Raise(_)) && reply.is_granted();
         match &self.fencing {
@@ -90,7 +90,8 @@ impl Lease {
         acquiring && call == self.call && self.round.verdict() == Verdict::Pending
     }
 
-    /// Whether the acquire can skip the raise round: it is unfenced, or Q nodes already have the highest counter.
+    /// Whether the acquire needs no second round to raise fencing counters: it is unfenced, or a quorum already has the
+    /// highest counter.
     pub(super) fn is_agreed(&self) -> bool {
         self.fencing.as_ref().is_none_or(|fencing| fencing.is_agreed(self.params.quorum))
     }
@@ -102,7 +103,8 @@ impl Lease {
         }
     }
 
-    /// Starts the raise round, unless too little validity is left.
+    /// Starts the second round, which raises the nodes' counters to the token. Fails the acquire if too little validity
+    /// is left.
     pub(super) fn raise(&mut self, now: Instant) {
         match self.fresh_validity(now) {
             Ok(_) => {

@@ -91,14 +91,15 @@ pub struct Options {
     pub max_hold: Option<Duration>,
     /// The nodes that may keep the key's queue, where a release must check for waiters.
     pub queues: Option<QueueNodes>,
-    /// The key has or recently had waiters, so the release starts with a hand-over instead of checking first.
+    /// Whether the key has or recently had waiters. The release then sends a hand-over directly, instead of checking
+    /// for waiters first.
     pub contended: bool,
-    /// The queue node's reservation, if this acquire is a waiter's claim. If the claim fails, the undo skips that node
-    /// so that the waiter can keep the reservation: see [`Lease::surrender`].
+    /// The queue node's reservation, if a waiter from the queue makes this acquire. If the acquire fails, the undo
+    /// skips the queue node so that the waiter can keep the reservation: see [`Lease::surrender`].
     pub reservation: Option<Reservation>,
     /// Makes the lease fenced, with a new token ([`Fence::Advance`]) or a resumed one ([`Fence::Carry`]). If the
-    /// granting nodes' counters disagree, the acquire takes a second round; validity still counts from before the
-    /// first.
+    /// granting nodes' counters disagree, the acquire takes a second round. The validity still counts from the start of
+    /// the first round.
     pub fence: Option<Fence>,
     /// Whether the first fenced attempt may use plain commands instead of a script. See
     /// [`is_near`](crate::protocol::fencing::is_near).
@@ -119,13 +120,13 @@ pub struct Resumed {
     pub before: Instant,
     /// Whether a write from the other process may still be in flight. This process will never see its reply.
     pub owed: bool,
-    /// Whether the owner came from a queue. A key may then be its reservation, so deleting the key does not prove that a
-    /// write in flight was executed.
+    /// Whether the owner came from a wait queue. If so, a key on a node may be the queue's reservation, and deleting
+    /// that key does not prove that a write in flight was executed.
     pub was_queued: bool,
 }
 
-/// The call ID of an undo. An undo has no round of its own, so that the report keeps the votes of the failed round. Its
-/// outcome is tracked by cleanups instead.
+/// The call ID of an undo. An undo has no round of its own, so that the report keeps the votes of the failed round.
+/// Cleanups track the undo's outcome instead.
 pub const UNDO: CallId = CallId(u64::MAX);
 
 /// The result of an acquire, extension or release.
@@ -149,7 +150,7 @@ pub enum Failure {
     Unavailable,
     /// A quorum granted, or still may, but too many of those nodes are in their restart delay.
     TooYoung {
-        /// When enough of them will vote; [`Instant::FAR_FUTURE`] if unknown.
+        /// When enough of the delayed nodes will vote again; [`Instant::FAR_FUTURE`] if unknown.
         until: Instant,
     },
     /// Enough nodes granted, but too late: less than the minimum validity was left.
@@ -192,19 +193,19 @@ pub enum Released {
 /// Why a lease is over.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum End {
-    /// It was never held.
+    /// The lease was never held.
     NotAcquired,
-    /// Released or abandoned.
+    /// The lease was released or abandoned.
     Released,
-    /// Its validity ended before an extension was confirmed.
+    /// The validity ended before an extension was confirmed.
     Expired,
     /// Too few nodes still have this owner.
     Lost,
     /// Too few nodes still have this owner, and most of the nodes that reported the loss have another owner.
     TakenOver,
-    /// It reached `max_hold`.
+    /// The lease reached `max_hold`.
     MaxHoldReached,
-    /// It ended without a release: it was transferred, or left to expire during a minimum hold.
+    /// The lease ended without a release: it was transferred, or left to expire during a minimum hold.
     Transferred,
 }
 
@@ -220,7 +221,7 @@ enum Purpose {
     },
     Extend {
         asked: Ttl,
-        /// `asked`, raised to cover the remaining validity.
+        /// The TTL sent to the nodes: `asked`, or more if that is needed to cover the remaining validity.
         sent: Ttl,
     },
     Heal(Ttl),
@@ -251,7 +252,7 @@ pub struct Lease {
     /// The longest TTL ever sent, which bounds how long a cleanup must be retried.
     longest_ttl: Ttl,
     doubts: PerNode<Doubt>,
-    /// The nodes whose grant counted and that, as far as the client knows, have had the key ever since.
+    /// The nodes whose grant counted as a vote, and which have had the key ever since, as far as the client knows.
     voters: NodeSet,
     event: Option<Event>,
     /// The deadline set by `max_hold`.
@@ -260,14 +261,15 @@ pub struct Lease {
     queues: Option<QueueNodes>,
     /// See [`Options::contended`].
     contended: bool,
-    /// The slowest round trip among the granting nodes, which sizes the next waiter's reservation.
+    /// The slowest round trip among the granting nodes. It determines the TTL of the next waiter's reservation.
     round_trip: Duration,
     /// The queue node that reserved the key for this claim.
     reserved_by: Option<NodeId>,
-    /// Whether that node has confirmed that the owner has no queue entry.
+    /// Whether the queue node has confirmed that the owner has no queue entry.
     has_left_queue: bool,
-    /// The connection and number of the waiter's polls that were unanswered when its claim began. The lease never sees
-    /// their replies. A reply to a claim on the same connection proves that the node has executed them.
+    /// The waiter's queue polls that were unanswered when this lease began: their connection, and how many there were.
+    /// The lease never sees their replies. But a reply to its own claim on that connection proves that the node has
+    /// executed the polls.
     unanswered_polls: (ConnectionId, u8),
     /// Whether the claim failed and the waiter has not yet taken back its reservation with [`Lease::surrender`].
     can_surrender: bool,
@@ -314,7 +316,8 @@ impl Lease {
             voters: NodeSet::EMPTY,
             event: None,
             limit: options.max_hold.map_or(Instant::FAR_FUTURE, |max_hold| now.after(max_hold)),
-            // Others may be queued behind this waiter on its node, even if that node no longer ranks first.
+            // Other waiters may be queued behind this one on the reserving node, even if that node no longer ranks
+            // first. So the release must check there too.
             queues: options.queues.map(|queues| reserved_by.map_or(queues, |node| queues.and(node))),
             contended: options.contended || options.reservation.is_some(),
             round_trip: Duration::ZERO,
@@ -336,8 +339,8 @@ impl Lease {
         lease
     }
 
-    /// Makes the acquire retry, within the same round, the nodes that refuse it. A woken waiter's claim uses this. Call
-    /// it before the first send.
+    /// Makes the acquire ask refusing nodes again within the same round. A woken waiter needs this, because the
+    /// previous holder's release may not have reached all nodes. Call it before the first send.
     pub fn retry_refusals(&mut self) {
         let started = self.round.started();
         let budget = RetryBudget::new(self.params.quorum, started, started.after(self.params.timeouts.reply));
@@ -401,9 +404,9 @@ impl Lease {
         !self.unsent.is_empty()
     }
 
-    /// Whether this is the first request to the node in a round that retries refusals. The previous holder has just
-    /// released the key, so a plain set is likely to succeed, and is cheaper than a script. If the set is refused, the
-    /// retry is a claim.
+    /// Whether to try a plain `SET NX` on this node instead of the claim script. This applies to a woken waiter's first
+    /// request to each node. The previous holder has just released the key, so the cheaper command is likely to
+    /// succeed. If the node refuses, the retry uses the script.
     fn is_expected_free(&self, node: NodeId) -> bool {
         self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
     }
@@ -441,20 +444,21 @@ impl Lease {
         }
     }
 
-    /// The reply as it counts in the current round, given the node's vote eligibility.
+    /// Returns the reply, changed to an uncounted grant if the node is not eligible to vote in the current round.
     ///
     /// A node in its restart delay cannot grant a lock. It can confirm an extension, but only if it has had the key
-    /// since a grant that counted. A key that was restored by healing does not qualify, because the node may also have
-    /// lost a grant on which another client still relies.
+    /// ever since a grant that counted as a vote. A key that this client restored does not qualify, because the node
+    /// may also have lost a grant on which another client still relies.
     pub fn weighed(&self, answer: &Answer) -> Reply {
         let reply = answer.reply.clone();
         let eligibility = answer.eligibility;
-        // A raise needs an eligible node just as a grant does.
+        // A reply that raises the fencing counter needs an eligible node, just as a new grant does.
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
-            // G5: a new primary may have received the key by replication, which does not prove that the lock never
-            // expired. Without the old deadline to check, weigh the reply like a new grant.
+            // This resume does not know the lock's original deadline, so the lock may have expired in between. A
+            // group's new primary can still have a replicated copy of the key. So count its reply only if a new grant
+            // would count (rule G5).
             Purpose::Resume { before: Instant::FAR_FUTURE }
                 if matches!(eligibility, Eligibility::Confirmed { .. }) =>
             {
@@ -470,8 +474,8 @@ impl Lease {
     /// Processes a reply to a call of this or an earlier round.
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
         let reply = self.weighed(&answer);
-        // A deferrable grant may have waited in the mailbox without waking the driver. Record the time at which it was
-        // read from the socket, so that the report shows the node's real latency.
+        // A grant that could not decide the round may have waited in the mailbox without waking the driver. Record the
+        // time at which it was read from the socket, so that the report shows the node's real latency.
         let may_have_waited =
             answer.reply.is_granted() && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let Answer { node, call, connection, creates, .. } = answer;
@@ -505,7 +509,7 @@ impl Lease {
 
     /// Call this once [`Lease::poll_timeout`] has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
-        // Checked first, because counting a refusal below can move the deadline.
+        // Check the reply deadline first, because counting a refusal below can move that deadline.
         let was_due = self.reply_deadline().is_some_and(|deadline| deadline <= now);
         if self.round.verdict() == Verdict::Pending {
             while let Some(node) =

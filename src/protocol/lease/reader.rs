@@ -19,13 +19,14 @@ impl Lease {
     pub(super) fn for_reader(&self, reader: &Reader, operation: Operation) -> Operation {
         let action = match operation {
             Operation::Set { ttl, .. } | Operation::Claim { ttl, .. } => {
-                // A healing reader already holds the lock, so it does not yield to writers.
+                // A reader that restores a lost key already holds the lock, so it does not yield to waiting writers.
                 let gate = reader.gate.clone().filter(|_| matches!(self.request, Purpose::Acquire(_)));
                 ReaderAction::Claim { ttl, gate }
             }
             Operation::Extend { ttl, .. } => ReaderAction::Extend { ttl },
             Operation::Release { asks, .. } => ReaderAction::Release { asks },
-            // Only the node knows whether this reader is the last one.
+            // Only the node knows whether this reader is the last one, so check for waiters instead of handing over
+            // directly.
             Operation::HandOver { .. } => ReaderAction::Release { asks: true },
             other => return other,
         };

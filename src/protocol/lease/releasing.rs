@@ -10,15 +10,15 @@ use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{self, QueueNodes};
 
 impl Lease {
-    /// After a failed claim, returns the [`Doubt`] for the queue node, so that the waiter can keep its reservation on
-    /// that node. Without this call, [`Lease::abandon`] releases the reservation.
+    /// After a failed claim, returns the record of this owner's writes to the queue node (its [`Doubt`]), so that the
+    /// waiter can keep its reservation there. Without this call, [`Lease::abandon`] releases the reservation.
     pub fn surrender(&mut self) -> Option<Doubt> {
         let node = self.reserved_by.filter(|_| std::mem::take(&mut self.can_surrender))?;
         self.doubts.get(node.index()).copied()
     }
 
-    /// Adds the current queue nodes before a release. The earlier ones are kept: a marker change since the acquire
-    /// alters the ranking of the nodes, so waiters may be on either set.
+    /// Adds the current queue nodes before a release. The queue nodes known at the acquire are kept: a marker change
+    /// since then alters the ranking of the nodes, so waiters may be on old or new queue nodes.
     pub fn note_queues(&mut self, queues: QueueNodes) {
         self.queues = self.queues.map(|earlier| queues.and_earlier(earlier));
     }
@@ -48,7 +48,7 @@ impl Lease {
         self.reader.iter().fold(release, |release, reader| self.for_reader(reader, release))
     }
 
-    /// Whether the release has been answered by every node whose earlier reply showed that it may have set the key.
+    /// Whether the release has a reply from each node that may have set the key, judging by that node's earlier reply.
     /// Nodes that never replied to the acquire are left out, so a hung node causes no delay.
     pub fn is_undone(&self) -> bool {
         let may_have_set = self.round.may_have_set() | self.voters;
@@ -82,7 +82,8 @@ impl Lease {
         self.event = Some(Event::Failed(failure));
     }
 
-    /// Releases on all written nodes without starting a round, so that the report keeps the failed round's votes.
+    /// Releases the key on every node that was sent a write. No new round starts, so that the report keeps the failed
+    /// round's votes.
     pub(super) fn start_undo(&mut self, end: End) {
         self.phase = Phase::Over(end);
         self.request = Purpose::Undo;

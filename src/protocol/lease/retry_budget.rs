@@ -19,11 +19,12 @@ const FIRST_PAUSE_DIVISOR: u32 = 8;
 /// About the time that a server needs for a command or two.
 const MIN_PAUSE: Duration = Duration::from_micros(50);
 
-/// How long refusals are retried, as a multiple of the time that a quorum took to reply. This allows for the first
+/// How long refusals are retried, as a multiple of the time that a quorum took to reply. This leaves time for the first
 /// request and two retries.
 const BUDGET_ROUND_TRIPS: u32 = 3;
 
-/// The smallest budget. On a busy machine, round trips vary by more than their own length.
+/// The shortest time for which refusals are retried. On a busy machine, a round trip can take more than twice as long
+/// as the previous one.
 const MIN_BUDGET: Duration = Duration::from_millis(2);
 
 /// The refusals of one round that are not final yet.
@@ -32,7 +33,7 @@ pub(super) struct RetryBudget {
     quorum: Quorum,
     started: Instant,
     answered: NodeSet,
-    /// The end of the budget. Until a quorum has replied, it is the round's deadline.
+    /// When refusals are no longer retried. Until a quorum has replied, this is the round's deadline.
     until: Instant,
     nodes: Box<[Node]>,
 }
@@ -124,7 +125,7 @@ mod tests {
         Reply::Held(Holder::UNNAMED)
     }
 
-    /// A refusing node is retried for two more round trips of the node that completes a quorum.
+    /// A refusing node is retried for two more round trips. The round trip is the time that a quorum took to reply.
     #[test]
     fn refusals_are_retried_for_two_round_trips() {
         let mut retry_budget = RetryBudget::new(Quorum::of(3).unwrap(), at(0), at(50_000));

@@ -30,7 +30,6 @@ fn lease(nodes: usize) -> Lease {
     lease_with(nodes, Options::default())
 }
 
-/// A new lease on `nodes` nodes.
 fn lease_with(nodes: usize, options: Options) -> Lease {
     Lease::acquire(params(nodes), key(), OWNER, Asking::Set, options, at(0))
 }
@@ -93,7 +92,7 @@ fn names(sends: &[ToSend]) -> Vec<(usize, &'static str)> {
     sends.iter().map(|send| (send.node.index(), send.operation.name())).collect()
 }
 
-/// Rules 1 and 6: held at the Q-th grant, valid from the start of the fan-out.
+/// Rules 1 and 6: the lock is held at the Q-th grant, and its validity counts from the start of the round.
 #[test]
 fn held_at_the_qth_grant() {
     let mut lease = lease(5);
@@ -198,7 +197,8 @@ fn extension_takes_the_longer_validity() {
     assert_eq!(validity.until(), at(9_898), "a shorter extension leaves the longer validity");
 }
 
-/// Rule 7: extensions and healing request at least the remaining validity, and no more than the longest TTL so far.
+/// Rule 7: extending or restoring a key requests at least the remaining validity, and no more than the longest TTL so
+/// far.
 #[test]
 fn nothing_asks_for_less_than_what_is_left() {
     let life = |send: &ToSend| match send.operation {
@@ -233,7 +233,7 @@ fn nothing_asks_for_less_than_what_is_left() {
     assert!(drain(&mut lease, at(52_000)).iter().all(|send| life(send) == ttl(10_000)), "little is left");
 }
 
-/// Rule 7: a node that lost the key is healed after a quorum has confirmed, even if it replies late.
+/// Rule 7: once a quorum has confirmed, the key is restored on a node that lost it, even if that node replies late.
 #[test]
 fn missing_nodes_are_healed_after_the_quorum() {
     let (mut lease, sends) = extending(5, at(100));
@@ -252,7 +252,7 @@ fn missing_nodes_are_healed_after_the_quorum() {
     assert!(lease.poll_send().is_none(), "no healing after release");
 }
 
-/// Rule 7: a failed extension destroys nothing while a quorum may still be ours.
+/// Rule 7: a failed extension keeps the old validity, as long as a quorum may still have this owner's key.
 #[test]
 fn unconfirmed_extension_keeps_the_old_validity() {
     let (mut lease, sends) = extending(3, at(100));
@@ -278,7 +278,7 @@ fn extension_confirmed_too_late_is_a_loss() {
     assert_eq!(names(&drain(&mut lease, at(9_898))), [(0, "release"), (1, "release"), (2, "release")]);
 }
 
-/// Rule 7: past its validity a lease is never extended, nor after its release.
+/// Rule 7: a lease is never extended after its validity has ended, or after its release.
 #[test]
 fn expired_lease_is_not_revived() {
     let mut lease = held_lease(3);
@@ -326,7 +326,7 @@ fn release_tells_how_it_ended() {
     }
 }
 
-/// A dropped acquire undoes what it sent, once, in any state.
+/// In any state, a dropped acquire undoes its writes exactly once.
 #[test]
 fn abandoned_lease_releases_once() {
     let mut lease = lease(3);
@@ -354,7 +354,8 @@ fn calls_to_unknown_nodes_are_ignored() {
     assert_eq!(lease.poll_timeout(), Some(at(200)));
 }
 
-/// Rule 7: a loss has its reason. It is "taken over" if most of the denying nodes have another owner, otherwise "forgotten".
+/// Rule 7: a lock is reported as "taken over" if most of the nodes without this owner have another owner, and otherwise
+/// as "forgotten".
 #[test]
 fn loss_tells_its_reason() {
     for (replies, end) in [
@@ -373,7 +374,8 @@ fn loss_tells_its_reason() {
     }
 }
 
-/// Denials that come after an extension's verdict are a loss as soon as they are a majority's.
+/// Replies that arrive after an extension has failed still end the lease, once a majority reports that the key is gone
+/// or has another owner.
 #[test]
 fn late_denials_are_a_loss() {
     let (mut lease, sends) = extending(5, at(100));
@@ -418,7 +420,7 @@ fn resumed(before: Instant, now: Instant) -> (Lease, Vec<ToSend>) {
     (lease, sends)
 }
 
-/// Rule 7: a resumed lease is held once Q nodes confirm it before its original deadline, and then heals.
+/// Rule 7: a resumed lease is held once Q nodes confirm it before its original deadline. It then restores missing keys.
 #[test]
 fn resumed_lease_is_held_when_confirmed() {
     let (mut lease, sends) = resumed(at(1_000), at(500));
@@ -433,7 +435,8 @@ fn resumed_lease_is_held_when_confirmed() {
     assert_eq!(drain(&mut lease, at(600)).len(), 3, "released everywhere, even without a command from here");
 }
 
-/// Rule 7: a resume that is late, denied or unconfirmed fails, and releases nothing.
+/// Rule 7: a resume fails if it is confirmed too late, if the nodes no longer have the owner, or if too few reply. The
+/// failure releases nothing.
 #[test]
 fn resumed_lease_is_not_revived() {
     let (mut lease, sends) = resumed(at(1_000), at(900));
@@ -455,8 +458,8 @@ fn resumed_lease_is_not_revived() {
     assert!(lease.poll_send().is_none(), "transferred, it is nobody's to release here");
 }
 
-/// A client with two lists cannot resume a lock that was taken on one of them, but must not end it either: a client
-/// with the right list still can.
+/// A client with two node lists cannot resume a lock that was taken on only one of them. It must not end the lock
+/// either, because a client with the right list can still resume it.
 #[test]
 fn a_lock_of_one_list_survives_a_client_with_two() {
     let lists = Quorum::joint(NodeSet::first(3), NodeSet::first(6) - NodeSet::first(3)).unwrap();
@@ -469,7 +472,7 @@ fn a_lock_of_one_list_survives_a_client_with_two() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)));
 }
 
-/// A lease knows whether a write is in flight, which a transfer needs.
+/// A lease knows whether one of its writes is still in flight. A transfer to another process depends on that.
 #[test]
 fn unanswered_sets_are_known() {
     let mut lease = lease(3);
@@ -481,7 +484,7 @@ fn unanswered_sets_are_known() {
     assert!(held_lease(3).is_answered());
 }
 
-/// Grants from nodes in their restart delay do not count, are undone, and yield the time at which a quorum will vote.
+/// Grants from nodes in their restart delay do not count, and are undone. The failure says when a quorum can vote.
 #[test]
 fn grants_in_the_restart_delay_do_not_count_and_are_undone() {
     let mut lease = lease(3);
@@ -510,8 +513,8 @@ fn nodes_in_the_restart_delay_confirm_extensions() {
     assert!(matches!(lease.poll_event(), Some(Event::Extended(_))));
 }
 
-/// One server behind two nodes confirms an extension once, and a replica not at all, since another client may hold the
-/// lock on the other nodes. The old validity remains.
+/// A server that is listed as two nodes confirms an extension only once, and a replica not at all. Otherwise another
+/// client could hold the lock on the remaining nodes. The failed extension keeps the old validity.
 #[test]
 fn extensions_count_each_server_once() {
     for eligibility in [Eligibility::SameAs(NodeId::new(0)), Eligibility::Replica, Eligibility::Several] {
@@ -535,8 +538,8 @@ fn extensions_count_each_server_once() {
     }
 }
 
-/// A node that lost this lock may also have lost a grant to another client whose round is still open. So after healing,
-/// it confirms extensions only once its restart delay has passed.
+/// A node that lost this lock may also have lost a grant to another client whose round is still open. So after the key
+/// is restored there, the node confirms extensions only once its restart delay has passed.
 #[test]
 fn a_healed_node_counts_when_it_is_old_enough() {
     let young = Eligibility::CountsFrom(at(5_000));
@@ -553,7 +556,7 @@ fn a_healed_node_counts_when_it_is_old_enough() {
         let sends = drain(&mut lease, at(now));
         answer(&mut lease, &sends[0], Reply::Granted, at(now));
         answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(now));
-        // Once it has counted, a late probe does not matter.
+        // Once the node's vote has counted, it confirms extensions even if its next probe is overdue.
         let eligibility = if now > 5_000 { Eligibility::UNSEEN } else { young };
         weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(now));
         let extended = matches!(lease.poll_event(), Some(Event::Extended(_)));
@@ -561,7 +564,7 @@ fn a_healed_node_counts_when_it_is_old_enough() {
     }
 }
 
-/// A reply to a release counts regardless of vote eligibility. A late reply to a set does not.
+/// A reply to a release counts even if the node is not eligible to vote. A late grant from that node does not count.
 #[test]
 fn only_releases_count_on_ineligible_nodes() {
     let young = Eligibility::CountsFrom(at(5_000));
@@ -585,7 +588,7 @@ fn only_releases_count_on_ineligible_nodes() {
     assert_eq!(weighed(true), Reply::Uncounted(Uncounted::TooYoung { until: at(5_000) }));
 }
 
-/// A list denies a lock if fewer than Q of its nodes can still have the owner.
+/// A lock is lost on a node list if fewer than Q of the list's nodes can still have the owner.
 #[test]
 fn a_list_denies_what_no_quorum_can_have() {
     let mut lease = lease(3);
@@ -596,8 +599,9 @@ fn a_list_denies_what_no_quorum_can_have() {
     assert!(lease.is_denied_by_each_list());
 }
 
-/// A failure is `TooYoung` if the delayed nodes would complete a quorum, `Contended` if the refusing ones would,
-/// `TooYoung` again if pending replies could make it so, and `Unavailable` otherwise.
+/// The first of these rules that applies classifies a failure. It is `TooYoung` if the nodes in their restart delay
+/// would complete a quorum. It is `Contended` if the nodes with another holder would complete one. It is `TooYoung` if
+/// a node is delayed and other replies are pending. Otherwise it is `Unavailable`.
 #[test]
 fn failures_are_classified_by_cause() {
     let granted = Reply::Granted;
@@ -618,7 +622,7 @@ fn failures_are_classified_by_cause() {
         assert_eq!(lease.poll_event(), Some(Event::Failed(expected)), "{replies:?}");
     }
 
-    // The pending replies could no longer complete a quorum.
+    // After the timeout no reply is pending, so the one delayed node can no longer be part of a quorum.
     let mut lease = lease(5);
     let sends = drain(&mut lease, at(0));
     answer(&mut lease, &sends[0], young(70), at(1));
@@ -626,7 +630,8 @@ fn failures_are_classified_by_cause() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)));
 }
 
-/// Exactly the minimum validity suffices. A millisecond less fails, and the error has what was left.
+/// Exactly the minimum validity suffices. With a millisecond less the acquire fails, and reports the remaining
+/// validity.
 #[test]
 fn the_minimum_validity_suffices() {
     for (answered, left) in [(8_898, 1_000), (8_899, 999)] {
@@ -644,7 +649,8 @@ fn the_minimum_validity_suffices() {
     }
 }
 
-/// Releasing a lease that sent nothing completes immediately. Otherwise each node may get a cleanup.
+/// Releasing a lease that sent nothing completes immediately. Releasing a held lease attaches a cleanup to each node's
+/// call.
 #[test]
 fn release_of_what_was_never_sent_ends_at_once() {
     let mut unsent = lease(3);
@@ -661,8 +667,8 @@ fn release_of_what_was_never_sent_ends_at_once() {
     }
 }
 
-/// After a confirmed extension, a late reply heals only a missing key. After an unconfirmed one, a single late reply
-/// proves no loss. Expiry by TTL is not reported as `max_hold`.
+/// After a confirmed extension, a late reply causes a write only if it reports a missing key. After an unconfirmed
+/// extension, one late "absent" does not prove a loss. Expiry by TTL is not reported as `max_hold`.
 #[test]
 fn late_replies_heal_but_prove_no_loss_alone() {
     let (mut lease, sends) = extending(5, at(2));

@@ -29,8 +29,9 @@ impl Lease {
         self.has_left_queue = true;
     }
 
-    /// Whether nothing can write this owner again once its key has expired: neither a command in flight, nor a
-    /// hand-over to its queue entry. Only then may a process without the old deadline resume the lease.
+    /// Whether this owner's key can never be written again once it has expired: no write is in flight, and the owner
+    /// has no queue entry that could get a hand-over. Only then may a process resume the lease without knowing its
+    /// original deadline.
     pub fn is_portable(&self) -> bool {
         self.is_answered() && self.queue_entry().is_none()
     }

@@ -27,7 +27,7 @@ pub const MAX_LONG_RECORD: usize = 8_192;
 pub enum Auxiliary {
     /// Store a record, which must not be empty.
     WriteRecord { value: Arc<[u8]>, ttl: Ttl },
-    /// Store a record unless one exists. Either way it exists afterwards, and the reply is a grant.
+    /// Store a record unless one exists. The reply is a grant in both cases.
     RestoreRecord { value: Arc<[u8]>, ttl: Ttl },
     /// Store a decimal number as a record. Neither the number nor the TTL of an existing record is ever lowered.
     RaiseCount { count: u32, ttl: Ttl },
@@ -44,7 +44,8 @@ pub enum Auxiliary {
     CountReaders,
     /// Revoke a lock: if the key has this value, prefix it with [`TOMBSTONE`], and keep the key's expiry.
     Revoke(Arc<[u8]>),
-    /// Delete the key if it is this owner's tombstone. Only that owner may ask, once it has stopped working.
+    /// Delete the key if it is this owner's tombstone. Only the revoked owner may send this, after it has stopped
+    /// working.
     ClearTombstone(Owner),
     /// Remove this owner's entry from the key's queue, if it has one, and leave the key alone.
     LeaveQueue { owner: Owner, client: ClientId },
@@ -52,7 +53,7 @@ pub enum Auxiliary {
     Probe(Arc<[Key]>),
     /// Find locks in one part of the database. The operation's key is the client's prefix.
     Scan {
-        /// What follows the prefix, with the wildcards `*` and `?`.
+        /// The pattern for the part of a key after the prefix, with the wildcards `*` and `?`.
         pattern: Arc<[u8]>,
         /// Where to continue; 0 at the start.
         cursor: u64,
@@ -62,7 +63,7 @@ pub enum Auxiliary {
 }
 
 impl Auxiliary {
-    /// Whether it stores a record.
+    /// Whether the request stores a record.
     pub fn writes_record(&self) -> bool {
         matches!(self, Self::WriteRecord { .. } | Self::RestoreRecord { .. } | Self::RaiseCount { .. })
     }
@@ -74,7 +75,8 @@ pub enum Data {
     Record(Arc<[u8]>),
     /// The remaining TTL of a record.
     Ttl(Duration),
-    /// A majority of the group has the value, but a replica is missing. The value is safe if that majority lasts this long.
+    /// A majority of the group has the value, but a replica is missing. The value is safe from a failover if the
+    /// majority still follows the primary after this duration.
     PartlyReplicated(Duration),
     Readers(u32),
     /// The key is revoked, and expires after this time.
@@ -95,9 +97,9 @@ pub enum Data {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scanned {
     pub key: Key,
-    /// Its holder and waiters.
+    /// The lock's holder and number of waiters.
     pub found: Found,
-    /// Its holder record.
+    /// The encoded metadata that a holder stored for this lock, if the node has any.
     pub record: Option<Arc<[u8]>>,
 }
 

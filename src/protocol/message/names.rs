@@ -19,7 +19,7 @@ macro_rules! helper_keys {
 helper_keys! {
     /// The sorted set that is a key's wait queue.
     QUEUE_SUFFIX = ":redquorum:line";
-    /// The hash with the last poll of each client in that queue.
+    /// The hash that stores when each client last polled a key's wait queue.
     POLLS_SUFFIX = ":redquorum:lives";
     /// A key's fencing counter.
     COUNTER_SUFFIX = ":redquorum:fence";
@@ -133,8 +133,8 @@ impl fmt::Display for Key {
     }
 }
 
-/// The random value that one attempt writes under the key: 128 bits from the operating system. Once its release has
-/// been sent, it is never written again (rule 2).
+/// The random value that one attempt writes under the key: 128 bits from the operating system. Once a release of an
+/// owner has been sent, that owner is never written again (rule 2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Owner([u8; 16]);
 

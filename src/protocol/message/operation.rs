@@ -18,7 +18,7 @@ pub enum ReaderAction {
     Extend { ttl: Ttl },
     /// Leave. The last reader deletes the key.
     Release {
-        /// As in [`Operation::Release`].
+        /// Whether to check for waiters after the deletion, as in [`Operation::Release`].
         asks: bool,
     },
 }
@@ -47,7 +47,7 @@ pub enum Operation {
         key: Key,
         owner: Owner,
         ttl: Ttl,
-        /// An atomic update of the key's fencing counter. With it, a grant is a
+        /// An atomic update of the key's fencing counter. If this is set, a grant is a
         /// [`Reply::Fenced`](super::Reply::Fenced).
         fence: Option<Fence>,
     },
@@ -101,7 +101,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether the operation can create a key, which a lost reply would leave in doubt.
+    /// Whether the operation can create a key. If its reply is lost, the client cannot know whether the key exists.
     pub fn creates(&self) -> bool {
         matches!(
             self,

@@ -113,7 +113,7 @@ impl fmt::Display for Reply {
 pub enum Uncounted {
     /// The node is in its restart delay.
     TooYoung {
-        /// When it votes again; [`Instant::FAR_FUTURE`] if unknown.
+        /// When the node votes again; [`Instant::FAR_FUTURE`] if unknown.
         until: Instant,
     },
     /// The node is a replica.
@@ -165,9 +165,9 @@ pub struct Place {
 /// The result of inspecting a key on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Found {
-    /// Who holds it, and how much longer.
+    /// Who holds the key, and its remaining TTL.
     pub holder: Option<Holder>,
-    /// How many wait in the queue.
+    /// The number of waiters in the key's queue.
     pub waiting: u32,
 }
 
@@ -216,7 +216,7 @@ impl HolderValue {
         matches!(self, Self::Foreign(value) if **value == *READERS)
     }
 
-    /// The former value, if this is a tombstone.
+    /// The value that the key had before its revocation, if this value is a tombstone.
     pub fn revoked(&self) -> Option<Self> {
         let Self::Foreign(value) = self else { return None };
         value.strip_prefix(TOMBSTONE).map(Self::read)
@@ -248,7 +248,7 @@ impl fmt::Display for HolderValue {
 pub enum NotSent {
     /// There is no connection, because of this error.
     Down(ServerMessage),
-    /// The node has stopped replying, and gets no new calls until it does.
+    /// The node has stopped replying, and gets no new calls until it replies again.
     Suspect,
     /// The node's admission limit is reached.
     Backlog,

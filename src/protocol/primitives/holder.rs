@@ -58,8 +58,8 @@ pub struct HolderRecord {
     pub acquired: u64,
     /// The text that the holder attached to the lock.
     pub metadata: String,
-    /// Whether the holder still waits for another key. Such a record has `waiting` in place of the format's version, so
-    /// that older client versions ignore it.
+    /// Whether the holder has this key but still waits for another key of the same request. The stored record then
+    /// starts with the word `waiting` instead of the version number `1`, so that older client versions ignore it.
     pub is_waiting: bool,
 }
 

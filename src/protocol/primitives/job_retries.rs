@@ -10,7 +10,7 @@ use crate::protocol::backoff::{Backoff, RetryReason};
 use crate::protocol::time::Instant;
 use crate::protocol::wait_strategy::Wait;
 
-/// This many split votes are retried even after the deadline.
+/// A request is retried after this many split votes even if its deadline has passed.
 const SPLIT_RETRIES: u32 = 8;
 
 /// Why an acquire failed.

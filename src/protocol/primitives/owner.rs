@@ -5,10 +5,11 @@
 
 use crate::protocol::message::Owner;
 
-/// `wake_readers.lua` tests this prefix. [`WRITER_BIT`] is clear in it, so a reader cannot be mistaken for a writer.
+/// The owner prefix of a queued reader, which `wake_readers.lua` tests. [`WRITER_BIT`] is clear in the prefix, so a
+/// reader cannot be mistaken for a writer.
 const READER_MARK: [u8; 2] = [0x7e, 0xad];
 
-/// `slot_queue.lua` tests this prefix, and `offer.lua` the byte after it.
+/// The owner prefix of a waiter for a permit. `slot_queue.lua` tests the prefix, and `offer.lua` the byte after it.
 const PERMIT_MARK: [u8; 2] = [0x51, 0x07];
 
 /// `reader.lua` tests this bit of a gate's owner.
@@ -26,7 +27,7 @@ pub enum OwnerKind {
     QueuedReader,
     /// A waiter for a permit.
     QueuedForPermit {
-        /// The highest slot that it accepts. Clients may disagree on the number of permits.
+        /// The highest slot number that the waiter accepts. Clients may disagree on the number of permits.
         last_slot: u8,
     },
 }

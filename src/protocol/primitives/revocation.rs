@@ -24,7 +24,7 @@ pub enum Obstacle {
     HolderChanged,
     /// The key cannot be revoked, for this reason.
     NotRevocable(&'static str),
-    /// Too few nodes replied to tell.
+    /// Too few nodes replied to tell who holds the key.
     NoQuorum,
 }
 
@@ -68,7 +68,7 @@ pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
     // During a change of nodes, the holder may know only one of the two node lists. Skip a list in which too many nodes
     // deny having the holder's key: the holder cannot extend through that list.
     let used: Vec<_> = quorum.lists().filter(|list| (*list - denied).len() >= majority(*list)).collect();
-    // The holder can restore a missing key, so only a tombstone rules a node out.
+    // The holder can restore a missing key, so only a tombstone stops it from extending on a node.
     let is_stopped = |list: &NodeSet| (*list - revoked).len() < majority(*list);
     replies.iter().filter_map(remaining).max().filter(|_| match used[..] {
         [] => quorum.lists().any(|list| is_stopped(&list)),

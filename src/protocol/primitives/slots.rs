@@ -52,7 +52,7 @@ impl Semaphore {
         Some((Self::queue_key(name), number))
     }
 
-    /// The key under which its waiters queue.
+    /// The key under which the semaphore's waiters queue.
     pub fn queue(&self) -> &Key {
         &self.queue
     }
@@ -62,7 +62,7 @@ impl Semaphore {
         Key::new([name, SLOT_INFIX, number.to_string().as_bytes()].concat())
     }
 
-    /// The numbers of its slots.
+    /// The numbers of the semaphore's slots.
     pub fn slots(&self) -> std::ops::RangeInclusive<u8> {
         0..=self.last_slot
     }

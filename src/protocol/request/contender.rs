@@ -34,8 +34,8 @@ enum Activity {
     /// Nothing is in progress here; the acquisition's current step says what comes next.
     Idle,
     Attempting,
-    /// The attempt failed, but could have reached a quorum with the suspect nodes, which may recover. They are checked
-    /// again at `check_at`.
+    /// The attempt failed, but could have reached a quorum with nodes that have stopped replying. Those nodes may
+    /// recover, so they are checked again at `check_at`.
     AwaitingNodes {
         failed: Box<Failed>,
         check_at: Instant,
@@ -179,7 +179,8 @@ impl Contender {
         }
     }
 
-    /// Replies and signals that arrive during a claim are dropped: the claim's result supersedes them.
+    /// Processes the waiter's replies and signals. Those that arrive during a claim are dropped, because the claim's
+    /// result supersedes them.
     pub(super) fn handle_queue(
         &mut self,
         replies: impl IntoIterator<Item = Answer>,
@@ -309,9 +310,9 @@ impl Contender {
         self.acquisition.handle_failure(failed, host.random(), now);
     }
 
-    /// Whether to probe for a free slot after a failed attempt. A request that will queue needs no probe. After the
-    /// deadline, only the first attempt is followed by a probe, so that a very short wait never does worse than no
-    /// wait.
+    /// Whether to ask the nodes for a free slot after a failed attempt. A request that will queue need not ask. After
+    /// the deadline, the request asks only if this was its first attempt, so that a very short wait limit never does
+    /// worse than no waiting.
     fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
         let acquisition = &self.acquisition;
         semaphore.slots().len() > 1
@@ -319,7 +320,7 @@ impl Contender {
             && (acquisition.is_first_attempt() || !acquisition.is_overdue(now))
     }
 
-    /// Enters the queue if necessary, and takes the waiter's next event. Returns whether there was one.
+    /// Enters the queue if necessary, and handles the waiter's next event. Returns whether there was an event.
     fn advance_queue(&mut self, spec: &Spec, host: &mut impl Host) -> bool {
         let role = spec.target.role(self.index);
         if self.queued.is_none() {

@@ -34,8 +34,8 @@ pub trait Host: NodeStates {
     /// A uniform random number.
     fn random(&mut self) -> u64;
 
-    /// An owner that was never sent before (rule 2). If the host returns `None`, the request stops and the host reports
-    /// why.
+    /// A fresh owner value that has never been sent to a node (rule 2). If the host returns `None`, the request stops
+    /// and the host reports why.
     fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner>;
 
     fn client(&self) -> ClientId;
@@ -68,7 +68,7 @@ pub trait Host: NodeStates {
     /// wake-ups until the lease's release is sent.
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>);
 
-    /// A lease that was started and not dropped.
+    /// The lease at `index`, if it was started and has not been dropped.
     fn lease(&self, index: usize) -> Option<&Lease>;
 
     /// Changes a lease, and sends its commands.
@@ -87,7 +87,7 @@ pub trait Host: NodeStates {
     /// Hands a waiter's command to its node.
     fn send(&mut self, send: ToSend) -> Result<ConnectionId, NotSent>;
 
-    /// Changes the client's cohorts of waiters, and delivers the signals that result.
+    /// Changes the client's cohorts (its waiters, grouped by key and queue node), and delivers the resulting signals.
     fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T;
 
     /// Asks all nodes which of these keys exist. [`Request::handle_probe`](super::Request::handle_probe) follows.
@@ -113,6 +113,6 @@ pub enum Observation<'a> {
     QueueUnavailable(&'a Key, &'a Reply),
     /// The waiter has left its queue or got the lock.
     QueueLeft,
-    /// The request checked when the restart delay lets a quorum vote.
+    /// The request checked when enough nodes will have left their restart delay to form a quorum.
     Availability(Availability),
 }

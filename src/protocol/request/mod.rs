@@ -52,7 +52,7 @@ pub struct Request {
     started: Instant,
     /// The state of each key that has been asked for so far, in key order.
     parts: Vec<Part>,
-    /// The number of leading parts that are held.
+    /// How many parts, counted from the first, are held without a gap.
     held: usize,
     /// The remaining budget of parallel attempts. See [`ATTEMPTS_PER_KEY`].
     budget: usize,
@@ -86,7 +86,7 @@ enum Part {
 #[derive(Clone, Debug)]
 enum Phase {
     Acquiring,
-    /// All keys are held, and the early ones are being extended.
+    /// All keys are held, and those that were acquired much earlier than the last are being extended.
     Refreshing,
     /// The request has failed. It reports the error only once its keys are deleted or `until` has passed, because the
     /// caller may exit the process on an error.
@@ -247,7 +247,8 @@ impl Request {
                     self.phase = Phase::Acquired;
                     return;
                 }
-                // A restart delay that has postponed this key's deadline does so for the following keys.
+                // If a restart delay has postponed the wait deadline for this key, the following keys get the later
+                // deadline too.
                 if contender.deadline() > self.spec.wait.deadline(self.started).max(host.now()) {
                     self.spec.wait = Wait::AtMost(contender.deadline().since(self.started));
                 }
@@ -329,7 +330,8 @@ impl Request {
                 if !head.is_claiming() {
                     self.truncate(index + 1, host);
                 } else if self.parts.len() == index + 1 {
-                    // The last holder has probably released the following keys too. Trying them now saves a round trip.
+                    // The previous holder of this key has probably released the following keys too. Trying them now
+                    // saves a round trip.
                     self.try_next(self.budget, host);
                 }
                 return false;
@@ -391,8 +393,8 @@ impl Request {
         if self.parts.iter().any(|part| matches!(part, Part::Held { extending: true, .. })) {
             return false;
         }
-        // Require the minimum validity of every key, but no more than the last key has left: the last key's lease has
-        // already checked the minimum.
+        // Every key needs the minimum validity, or as much as the last key has left if that is less. The last key's
+        // lease has already checked the minimum when it was granted.
         let now = host.now();
         let needed = now.after(self.spec.params.min_validity).min(valid_until(self.held - 1, host));
         match self

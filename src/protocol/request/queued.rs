@@ -1,4 +1,4 @@
-//! A request's stay in a wait queue: connects its [`Waiter`] with the client's cohorts, owners and nodes.
+//! A request's time in a wait queue: connects its [`Waiter`] with the client's other waiters, owner values and nodes.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const SLOT_QUEUE_STAY: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(super) struct Queued {
     pub(super) waiter: Waiter,
-    /// When a stay in a slot's own queue ends. `None` in any other queue.
+    /// When the waiter leaves a single slot's queue to return to the semaphore's queue. `None` in any other queue.
     slot_queue_until: Option<Instant>,
     /// Whether the release of a reservation was sent and its reply is outstanding.
     is_releasing: bool,
@@ -53,7 +53,7 @@ impl Queued {
         Some(Self { waiter, slot_queue_until: Some(host.now().after(SLOT_QUEUE_STAY)), is_releasing: false })
     }
 
-    /// Whether a stay in a slot's own queue is over.
+    /// Whether the waiter is in a single slot's queue, and is due to return to the semaphore's queue.
     pub(super) fn is_over(&self, now: Instant) -> bool {
         self.slot_queue_until.is_some_and(|until| until <= now)
     }
@@ -145,8 +145,8 @@ impl Queued {
         self.waiter.handle_timeout(host.now());
     }
 
-    /// Reports a poll's result to the client's `Cohorts`, which adds the waiter to its cohort and decides whether the
-    /// waiter leads.
+    /// Reports a poll's result to the client's `Cohorts`. That groups the waiter with the client's other waiters for
+    /// the key, and decides which of them polls for the group.
     pub(super) fn join_cohort(&mut self, place: &Place, dropped: bool, host: &mut impl Host) {
         host.observe(Observation::Queued { waiter: &self.waiter, place, dropped });
         let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();

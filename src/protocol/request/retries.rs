@@ -12,8 +12,8 @@ use crate::protocol::timeout::Timeouts;
 /// connections.
 const MAX_RETRIES: u8 = 2;
 
-/// The bounds of the pause between two checks of a suspect node. Within them, the pause is an eighth of the time
-/// waited.
+/// The bounds of the pause between two checks of a node that has stopped replying. Within these bounds, the pause is an
+/// eighth of the time since the round began.
 const MIN_RECHECK: Duration = Duration::from_millis(1);
 const MAX_RECHECK: Duration = Duration::from_millis(50);
 
@@ -23,7 +23,7 @@ pub enum Retry {
     /// Start another round now. An acquire uses a new owner for the round, so no write with an unknown outcome is
     /// repeated.
     Now,
-    /// Call [`Retries::after`] again at this time: suspect nodes may only be slow.
+    /// Call [`Retries::after`] again at this time, because the nodes that have stopped replying may only be slow.
     CheckAt(Instant),
     No,
 }
@@ -33,8 +33,9 @@ pub enum Retry {
 pub struct Retries(u8);
 
 impl Retries {
-    /// Decides whether to repeat a failed round. If a quorum needs suspect nodes, the decision is postponed for up to
-    /// `timeouts.limit` from the round's start. Fixed timeouts have no such limit, and never wait for suspect nodes.
+    /// Decides whether to repeat a failed round. If a quorum needs nodes that have stopped replying, the decision is
+    /// postponed for up to `timeouts.limit` from the round's start. Fixed timeouts have no such limit, and never wait
+    /// for those nodes.
     pub fn after(
         &mut self,
         round: &Round,

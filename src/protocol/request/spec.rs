@@ -16,7 +16,8 @@ use crate::protocol::wait_strategy::Wait;
 /// The most keys of one request. The commands for that many keys fill an eighth of a node's backlog limit.
 pub const MAX_KEYS: usize = 256;
 
-/// The lower bound of a gate's shortened TTL, in round-trip timeouts. It leaves time to renew the gate on slow links.
+/// A waiting writer's gate lock has a shortened TTL of at least this many round-trip timeouts, which leaves time to
+/// renew it on slow links.
 const GATE_ROUND_TRIPS: u32 = 6;
 
 /// A validated request.
@@ -55,7 +56,7 @@ pub enum Target {
     Permit(Semaphore),
     /// The key, shared with other readers.
     Read { key: Key, gate: Key },
-    /// The gate and then the key.
+    /// The gate, which holds back new readers, and then the key itself, exclusively.
     Write { key: Key, gate: Key },
 }
 
@@ -134,7 +135,7 @@ impl<'a> Role<'a> {
 }
 
 impl Spec {
-    /// Whether others are known or expected to wait.
+    /// Whether other waiters are known or expected for the key.
     pub(super) fn is_contended(&self, role: Role<'_>, host: &impl Host) -> bool {
         self.contended || host.is_contended(role.queue())
     }
@@ -144,8 +145,8 @@ impl Spec {
         let mut params = self.params;
         let slowest = host.slowest();
         if let Role::Gate(_) = role {
-            // Shorten the gate's TTL, so that a writer that dies while waiting blocks others no longer than a waiter
-            // that has stopped polling does.
+            // Shorten the gate's TTL. A writer that dies while waiting then blocks others only as long as any waiter
+            // that has stopped polling.
             let ttl = SILENT_AFTER.max(slowest.timeout().saturating_mul(GATE_ROUND_TRIPS));
             if ttl < params.ttl.duration() {
                 params.ttl = Ttl::unchecked(ttl);

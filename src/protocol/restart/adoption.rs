@@ -6,23 +6,24 @@ use super::MarkerSeen;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 
-/// How long after the first adoption other nodes can still be adopted (treated as new). A node that connects later may
-/// have been used and restarted in the meantime.
+/// Once the first node has been treated as new (*adopted*), other nodes can be adopted only for this long. A node that
+/// connects later may have been used and restarted in the meantime.
 const ADOPTION_WINDOW: Duration = Duration::from_secs(1);
 
-/// How to date the marker of a node that has none.
+/// Which creation time to store in the new marker of a node that has none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Adoption {
-    /// No client has used any of the nodes: date the marker from the server's start.
+    /// No client has used any of the nodes, so the marker gets the server's start time.
     Adopt,
-    /// The nodes may have been used, so this node may have lost data: date the marker now.
+    /// The nodes may have been used, so this node may have lost data. The marker gets the current time.
     Renew,
     /// Too few nodes have been probed to decide.
     Undecided,
 }
 
 impl Adoption {
-    /// How far to backdate the new marker of a server with this uptime; `None` if no marker may be set yet.
+    /// How far in the past the new marker's timestamp lies, for a server with this uptime. `None` if no marker may be
+    /// set yet.
     pub fn age(self, uptime: Duration) -> Option<Duration> {
         match self {
             Self::Adopt => Some(uptime),
@@ -32,7 +33,8 @@ impl Adoption {
     }
 }
 
-/// One client's evidence of whether any client has used its nodes before.
+/// Decides whether the configured nodes are all new, or have been used for locks before. It collects the evidence from
+/// this client's probes.
 #[derive(Clone, Copy, Debug)]
 pub struct FirstUse {
     quorum: Quorum,
@@ -53,7 +55,8 @@ impl FirstUse {
         }
     }
 
-    /// Records a probe. A marker shows earlier use, as does the canary: a no-op script that survives a flush.
+    /// Records a probe. A marker shows that a client has used the node. So does the canary, a no-op script that stays
+    /// loaded after a flush.
     pub fn handle_probe(&mut self, node: NodeId, marker: MarkerSeen, has_canary: bool) {
         if marker != MarkerSeen::Unread {
             self.probed.insert(node);
@@ -62,11 +65,11 @@ impl FirstUse {
             (has_canary || matches!(marker, MarkerSeen::Found(_))) && !self.adopted.contains(node);
     }
 
-    /// Decides how to date a node's marker.
+    /// Decides which timestamp a node's new marker gets.
     ///
-    /// A node is adopted at most once, and only after all nodes were probed: a marker on any node would show that the
-    /// others have lost theirs. If `can_wait` is false, probing a quorum is enough for a decision, but the marker is
-    /// then dated now.
+    /// A node is treated as new at most once, and only after all nodes were probed: a marker on any node would show
+    /// that the others have lost theirs. If `can_wait` is false, probing a quorum is enough for a decision, but the
+    /// marker then gets the current time.
     pub fn decide(&mut self, node: NodeId, can_wait: bool, now: Instant) -> Adoption {
         let is_late = self.first_adopted_at.is_some_and(|first| now.since(first) >= ADOPTION_WINDOW);
         if self.was_used || self.adopted.contains(node) || is_late {

@@ -19,7 +19,7 @@ const RATE_ERROR_DIVISOR: u32 = 1_000;
 /// A forward jump of a node's clock relative to the client's, between two probes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Jump {
-    /// The upper bound of its size.
+    /// The upper bound of the jump's size.
     pub by: Duration,
     /// The uncertainty from the probes' round trips: the jump may be smaller by this much.
     pub within: Duration,
@@ -77,9 +77,9 @@ impl Paused {
         self.is_certain
     }
 
-    /// Whether the pause fully explains a node's jump. If the node jumped further than the others, its own clock was
-    /// stepped as well. Clock rates that differ more than assumed look the same, but only cause an unnecessary restart
-    /// delay.
+    /// Whether the pause fully explains a node's jump. If the node jumped further than the other nodes, its own clock
+    /// was stepped as well. A clock rate that differs more than assumed looks like such a step, but only causes an
+    /// unnecessary restart delay.
     pub fn clears(self, jump: Jump) -> bool {
         let limit = self
             .smallest_jump
@@ -119,7 +119,7 @@ impl ClientClock {
         let after = same().map(|jump| jump.after).max().unwrap_or(jump.after);
         let before = same().map(|jump| jump.before).min().unwrap_or(jump.before);
         let within = same().map(|jump| jump.within).max().unwrap_or(jump.within);
-        // The uncertainty must also cover the spread between the nodes.
+        // The uncertainty must also cover the differences between the nodes' estimates.
         let shortest = same().map(|jump| jump.by.saturating_sub(jump.within)).min().unwrap_or(by);
         let within = within.max(by.saturating_sub(shortest));
         let smallest_jump = same().map(|jump| jump.by).min().unwrap_or(by);
@@ -165,7 +165,8 @@ mod tests {
         clock.handle_jump(NodeId::new(node), jump).map(Paused::by)
     }
 
-    /// Equal, simultaneous jumps on a majority are one pause of the client, as long as the largest of them.
+    /// Similar, simultaneous jumps on a majority of nodes are one pause of the client. The largest jump gives the
+    /// pause's length.
     #[test]
     fn equal_jumps_on_a_majority_are_a_client_pause() {
         let mut clock = clock(5);
@@ -196,7 +197,8 @@ mod tests {
         assert_eq!(handle(&mut alone, 0, jump(60_000, 10, 15)), None, "one node counts once");
     }
 
-    /// With one node both causes are assumed: the client's leases shorten, and the node's restart delay starts.
+    /// With one node, a jump is blamed on both clocks: the client's leases shorten, and the node's restart delay
+    /// starts.
     #[test]
     fn a_single_node_is_not_cleared_by_a_pause() {
         let mut clock = clock(1);
@@ -205,7 +207,7 @@ mod tests {
         assert!(!pause.is_certain() && !pause.clears(jump(60_000, 10, 15)));
     }
 
-    /// A long pause does not hide a step of one node's clock during it.
+    /// A long pause of the client does not hide a step of one node's clock during that pause.
     #[test]
     fn a_larger_jump_is_not_explained_by_the_pause() {
         let mut clock = clock(3);

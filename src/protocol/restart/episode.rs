@@ -17,8 +17,8 @@ pub struct Episode {
 }
 
 impl Episode {
-    /// Applies the result of a probe: the reason for a postponed vote, if any, and the resulting eligibility. Returns
-    /// whether this is a new event.
+    /// Applies the result of a probe: `cause` is why the node's vote was postponed, if it was, and `eligibility` is the
+    /// result. Returns whether the probe shows a new data loss that should be reported.
     pub fn handle(&mut self, cause: Option<Evidence>, eligibility: Eligibility, now: Instant) -> bool {
         let is_delayed = now < self.until;
         self.until = eligibility.counts_from().unwrap_or_default();
@@ -43,7 +43,8 @@ mod tests {
         Instant::default().after(Duration::from_secs(seconds))
     }
 
-    /// The follow-up signs of a loss are not reported. A second loss is, and so is any sign after the delay has ended.
+    /// Further symptoms of the same data loss are not reported. A second loss is reported, and so is any symptom after
+    /// the restart delay has ended.
     #[test]
     fn one_loss_is_reported_once() {
         let mut episode = Episode::default();

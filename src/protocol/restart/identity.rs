@@ -1,8 +1,8 @@
 //! Detects nodes that are the same server, or that inherited another node's marker through replication.
 //!
-//! Equal run IDs prove that two addresses lead to one server. Equal markers only suggest it, because a replica has its
-//! primary's marker and keeps it after promotion. Markers are therefore compared only between primaries. If one of the
-//! two is a promoted replica, it loses its vote until it has a marker of its own.
+//! Equal run IDs prove that two addresses lead to one server. Equal markers only suggest that, because a replica has
+//! its primary's marker and keeps it after promotion. Markers are therefore compared only between primaries. If one of
+//! two such primaries is a promoted replica, that one loses its vote until it has a marker of its own.
 
 use super::{Id, Role};
 
@@ -13,9 +13,9 @@ pub struct Identity {
     pub role: Option<Role>,
     pub marker: Option<Id>,
     pub replication: Option<Id>,
-    /// Its previous replication ID, which a promoted replica reports.
+    /// The node's previous replication ID, which a promoted replica reports.
     pub former: Option<Id>,
-    /// The marker that it had when it was last seen as a replica.
+    /// The marker that the node had when it was last seen as a replica.
     pub marker_as_replica: Option<Id>,
 }
 
@@ -47,7 +47,7 @@ impl Identity {
         self.marker.is_some() && self.marker == other.marker && may_own_it(self) && may_own_it(other)
     }
 
-    /// Given that both have the same marker, whether this node got it by replication.
+    /// Whether this node got its marker from `other` by replication. Call it only if both have the same marker.
     fn inherited_marker_from(&self, other: &Self) -> bool {
         let promoted = self.former.is_some() && self.former == other.replication;
         promoted || self.marker_as_replica == self.marker
@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(doubles(&nodes), [None, None, Some(Double::SameAs(0)), Some(Double::SameAs(1))]);
         let replica = |run, marker| Identity { role: Some(Role::Replica), ..primary(run, marker) };
         assert_eq!(doubles(&[replica("a", "x"), replica("a", "x")]), [None, Some(Double::SameAs(0))]);
-        // If the run may not be read, only the marker is left.
+        // If the run ID cannot be read, only the marker identifies the server.
         let unknown = Identity { marker: id("x"), ..Identity::default() };
         assert_eq!(doubles(&[unknown, unknown]), [None, Some(Double::SameAs(0))]);
         assert_eq!(doubles(&[Identity::default(), Identity::default()]), [None, None]);
@@ -112,7 +112,7 @@ mod tests {
         assert_eq!([Double::SameAs(2), Double::CopyOf(3)].map(Double::other), [2, 3]);
     }
 
-    /// A replica's marker is no evidence, in either order of the two.
+    /// A replica that has its primary's marker is not a duplicate, whichever of the two comes first in the list.
     #[test]
     fn a_replica_never_displaces_its_primary() {
         let replica = Identity { role: Some(Role::Replica), ..primary("a", "x") };
@@ -120,7 +120,8 @@ mod tests {
         assert_eq!(doubles(&[primary("b", "x"), replica]), [None, None]);
     }
 
-    /// A promoted replica loses its vote, not its former primary. Its history shows that, or it was seen as a replica.
+    /// A promoted replica with its former primary's marker loses its vote, and the former primary keeps its own. The
+    /// replica is recognised by its previous replication ID, or because the client saw it as a replica.
     #[test]
     fn a_promoted_replica_is_the_copy() {
         let primary_of_it = primary("b", "x");
@@ -129,11 +130,11 @@ mod tests {
         for promoted in [by_history, seen_as_replica] {
             assert_eq!(doubles(&[promoted, primary_of_it]), [Some(Double::CopyOf(1)), None]);
             assert_eq!(doubles(&[primary_of_it, promoted]), [None, Some(Double::CopyOf(0))]);
-            // With a marker of its own it is a node like any other.
+            // Once the promoted replica has a marker of its own, it votes like any other node.
             let renewed = Identity { marker: id("new"), ..promoted };
             assert_eq!(doubles(&[renewed, primary_of_it]), [None, None]);
         }
-        // Each was the other's replica: one of them keeps its vote.
+        // If each node has been the other's replica, one of them still keeps its vote.
         let both = [seen_as_replica, Identity { marker_as_replica: id("x"), ..primary_of_it }];
         assert_eq!(doubles(&both), [None, Some(Double::SameAs(0))]);
     }

@@ -1,40 +1,43 @@
 //! Decides when a client must check its held leases because a node may have lost their keys.
 //!
-//! The restart delay protects a lock only from rivals whose delay covers its TTL. Any other rival may start early, so
-//! the holder must heal its key or learn of the loss as soon as possible.
+//! The restart delay protects a lock only from clients whose configured delay covers the lock's TTL. Any other client
+//! may count the node's vote too early, so the holder must restore its key or learn of the loss as soon as possible.
 
 use std::time::Duration;
 
 use super::Eligibility;
 use crate::protocol::time::Instant;
 
-/// How far two confirmations of one term may disagree on the end of its delay, since each has its own reply latency.
-/// Mistaking a slow reply for a new term only costs a check.
+/// Each confirmation of a group's primary estimates when that primary may vote, and reply latency makes the estimates
+/// differ. Differences up to this size do not indicate a new primary. Mistaking a slow reply for a new primary only
+/// costs a check of the held leases.
 const CONFIRMATION_JITTER: Duration = Duration::from_millis(250);
 
-/// Watches one node's [`Eligibility`]. Every kind of data loss, and every new term, shows as a new restart delay.
+/// Watches one node's [`Eligibility`]. Every kind of data loss, and every new primary of a group, shows as a new
+/// restart delay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LossWatch {
-    /// The end of the restart delay that caused the last check.
+    /// The end of the restart delay that last caused a check of the held leases.
     checked: Instant,
     /// Whether the node's eligibility has ever been known.
     was_known: bool,
-    /// Whether the node is back from an interruption, and its eligibility has not been looked at since.
+    /// Whether the node is back from an interruption, and its eligibility has not been evaluated since.
     has_returned: bool,
     was_connected: bool,
 }
 
 impl LossWatch {
-    /// The node was unreachable for a while, so the last check may have missed it.
+    /// Records that the node was unreachable for a while, so the last check of the held leases may not have reached it.
     pub fn handle_interruption(&mut self) {
         self.checked = Instant::default();
         self.has_returned = self.was_known;
     }
 
-    /// The node accepts calls. Returns whether to check all held leases now, to give it the keys that it has missed.
+    /// Records that the node accepts calls. Returns whether to check all held leases now, which writes their keys to a
+    /// node that missed the acquires.
     ///
-    /// A client starts locking with a bare quorum, and such a lock would not survive the restart of one node. Later
-    /// connections cause no check, since a flapping node could cause ten a second.
+    /// A new client starts locking as soon as a quorum is connected, and such a lock would not survive the restart of
+    /// one node. Only a node's first connection causes a check, since a flapping node could cause ten checks a second.
     pub fn handle_connected(&mut self, has_missed_lock: bool) -> bool {
         !std::mem::replace(&mut self.was_connected, true) && has_missed_lock
     }
@@ -43,7 +46,8 @@ impl LossWatch {
     pub fn handle_eligibility(&mut self, eligibility: Eligibility, now: Instant) -> bool {
         let has_returned = std::mem::take(&mut self.has_returned);
         if eligibility == Eligibility::UNSEEN {
-            // A restarted node's new marker takes another probe to confirm. Do not wait for that.
+            // A restarted node's eligibility stays unknown until another probe confirms its new marker. Check the
+            // leases without waiting for that probe.
             return has_returned;
         }
         self.was_known = true;

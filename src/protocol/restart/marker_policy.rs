@@ -1,4 +1,4 @@
-//! When a node's marker is set or replaced, and which date it gets.
+//! When a node's marker is set or replaced, and which timestamp it gets.
 
 use std::time::Duration;
 
@@ -6,14 +6,15 @@ use super::eligibility::Eligibility;
 use super::memory::Memory;
 use super::{MarkerSeen, Reading};
 
-/// How far a marker's date may be ahead of the node's time. This tolerates small backward clock corrections.
+/// How far a marker's timestamp may be ahead of the node's time. This tolerates small backward clock corrections.
 const MAX_FUTURE_MICROS: u64 = 60_000_000;
 
-/// A replacement marker is dated this far ahead. Other clients that notice the same data loss then find it newer than
-/// their previous probe, so they do not replace it again.
+/// A replacement marker's timestamp is this far in the future. Other clients that notice the same data loss then find
+/// the marker newer than their previous probe, so they do not replace it again.
 const REPLACEMENT_LEAD_MICROS: u64 = 200_000;
 
-/// The date of a new marker for data of this `age`. `now` is the node's time, in microseconds.
+/// The timestamp of a new marker, for a node that has lost no data for `age`. `now` is the node's time, in
+/// microseconds.
 pub fn marker_date(now: u64, age: Duration, replaces: bool) -> u64 {
     let ahead = if replaces { REPLACEMENT_LEAD_MICROS } else { 0 };
     now.saturating_add(ahead).saturating_sub(u64::try_from(age.as_micros()).unwrap_or(u64::MAX))
@@ -27,7 +28,8 @@ pub fn marker_date(now: u64, age: Duration, replaces: bool) -> u64 {
 pub struct MarkerPolicy {
     /// Whether the marker exists; `None` if it cannot be read.
     is_present: Option<bool>,
-    /// The marker's date is missing or in the future, so every new client would wait for a full restart delay.
+    /// Whether the marker's timestamp is missing or in the future, so that every new client would wait for a full
+    /// restart delay.
     is_undated: bool,
     /// The server has refused to set a marker on this connection.
     is_forbidden: bool,
@@ -43,8 +45,8 @@ impl MarkerPolicy {
         self.is_forbidden = was_refused || (self.is_forbidden && !is_new_connection);
     }
 
-    /// Whether a new marker must be written: the present one is missing, undated, or older than a loss that new clients
-    /// cannot detect.
+    /// Whether a new marker must be written. That is so if the marker is missing, has no valid timestamp, or predates a
+    /// data loss that new clients cannot detect.
     ///
     /// An existing marker must be replaced atomically, because a new client might treat a node without a marker as
     /// unused.
@@ -54,9 +56,9 @@ impl MarkerPolicy {
             || (is_unusable && !self.is_forbidden && memory.eligibility() != Eligibility::Replica)
     }
 
-    /// Whether the canary script may be loaded. The canary tells new clients that the server has already been used as a
-    /// primary. On a replica it would hide a later promotion. Next to an outdated marker it would make new clients
-    /// trust that marker.
+    /// Whether the canary may be loaded: a no-op script that tells new clients that the server has already been used as
+    /// a primary. On a replica, the canary would hide a later promotion. On a node with an outdated marker, it would
+    /// make new clients trust that marker.
     pub fn may_leave_canary(&self, memory: &Memory, shares_server: bool) -> bool {
         self.is_present == Some(true)
             && memory.eligibility() != Eligibility::Replica

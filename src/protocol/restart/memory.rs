@@ -1,4 +1,4 @@
-//! Derives a node's memory age from successive probes.
+//! Derives from successive probes how long a node has certainly lost no data: its *memory age*.
 
 use std::time::Duration;
 
@@ -39,8 +39,8 @@ pub struct Memory {
     delay: Option<RestartDelay>,
     /// When the restart delay ends.
     votes_from: Instant,
-    /// When the delay for a forward clock step ends. Separate from `votes_from`, because it is withdrawn if the jump
-    /// turns out to be a pause of the client.
+    /// When the restart delay caused by a forward clock step ends. It is separate from `votes_from`, because this delay
+    /// is withdrawn if the jump turns out to be a pause of the client.
     clock_delay_until: Instant,
     lacks_marker: bool,
     run: Option<Run>,
@@ -66,17 +66,18 @@ pub struct Memory {
     /// The values of `clock_delay_until` and `pending_step` before `unexplained_jump`. They are restored if a pause of
     /// the client explains the jump.
     before_jump: (Instant, Option<(Id, Instant)>),
-    /// The last pause of the client's clock that has been applied to the fields above.
+    /// The last pause of the client's clock for which the times stored in this struct have been corrected.
     applied_pause: Option<Paused>,
-    /// A marker that predates a loss which new clients cannot detect. Replacing the marker tells them about the loss.
+    /// The ID of a marker that predates a data loss which new clients cannot detect. Replacing the marker tells them
+    /// about the loss.
     outdated_marker: Option<Id>,
-    /// The marker at the time of a forward jump, and when the jump was seen. The marker becomes outdated after
+    /// The node's marker when its clock jumped forward, and when the jump was seen. The marker becomes outdated after
     /// [`CLOCK_SETTLES`], unless a pause of the client explains the jump.
     pending_step: Option<(Id, Instant)>,
 }
 
 impl Memory {
-    /// A node that has not been probed. Without a `delay`, data loss never suspends its vote.
+    /// The state of a node that has not been probed. Without a `delay`, data loss never suspends the node's vote.
     pub fn new(delay: Option<RestartDelay>) -> Self {
         Self { delay, ..Self::default() }
     }
@@ -87,7 +88,7 @@ impl Memory {
         self.expects_failovers = true;
     }
 
-    /// Applies a probe. If it postpones the node's vote, returns the reason.
+    /// Applies a probe. If the probe postpones the node's vote, returns the reason.
     pub fn handle_reading(&mut self, reading: &Reading) -> Option<Evidence> {
         let mut bound = AgeBound { age: None, cause: Evidence::Restarted, is_hidden: false };
         let before = (self.marker, self.time.map(|(time, ..)| time));
@@ -107,8 +108,9 @@ impl Memory {
         self.postpone_vote(&bound, reading.received).or(ahead.then_some(Evidence::ClockSet))
     }
 
-    /// Applies the result of incrementing the current run's probe counter. A value that is not above the previous one
-    /// shows a rollback. If that postpones the node's vote, returns the reason.
+    /// Applies the result of incrementing the probe counter, a value on the node that every probe raises. If the result
+    /// is not above the previous one, the node's data was rolled back. Returns the reason if this postpones the node's
+    /// vote.
     pub fn handle_count(&mut self, count: u64, now: Instant) -> Option<Evidence> {
         let mut bound = AgeBound { age: None, cause: Evidence::WentBack, is_hidden: true };
         if self.probe_counter.handle_incremented(self.run.and_then(|run| run.id), count) {
@@ -163,8 +165,8 @@ impl Memory {
     /// pause fully explains a jump that was attributed to this node.
     pub fn handle_pause(&mut self, pause: Paused) -> bool {
         if self.applied_pause.replace(pause) != Some(pause) {
-            // The clock may have been advanced too far, by up to `pause.within()`. That error must not shorten a
-            // running delay.
+            // The client's clock may have been advanced too far, by up to `pause.within()`. That error must not shorten
+            // a running restart delay.
             self.votes_from = self.votes_from.after(pause.within());
             self.clock_delay_until = self.clock_delay_until.after(pause.within());
             self.before_jump.0 = self.before_jump.0.after(pause.within());
@@ -180,13 +182,15 @@ impl Memory {
         let by = pause.by();
         let cleared = pause.clears(jump);
         if cleared {
-            // Restore instead of clearing: the delay for an earlier step may still be running.
+            // Restore the state from before the jump instead of clearing it: the restart delay for an earlier clock
+            // step may still be running.
             (self.clock_delay_until, self.pending_step) = self.before_jump;
         } else {
             self.clock_delay_until = self.clock_delay_until.after(by);
             self.pending_step = self.pending_step.filter(|_| pause.is_certain());
         }
-        // The probe that showed the jump was timed on the uncorrected clock, and so was any delay that it started.
+        // The probe that showed the jump was timed on the uncorrected clock, and so was any restart delay that the
+        // probe started. Convert these times to the corrected clock.
         if self.votes_from > jump.before {
             self.votes_from = self.votes_from.after(by);
         }
@@ -206,7 +210,8 @@ impl Memory {
                 if known.is_some() {
                     bound.add(Duration::ZERO, Evidence::MarkerLost);
                 }
-                // The next marker is judged by its own date. The delay that starts here applies as well.
+                // Forget the old marker, so that the next one is judged by its own timestamp. The restart delay for the
+                // lost marker applies as well.
                 self.marker = None;
                 self.lacks_marker = true;
                 false
@@ -222,7 +227,7 @@ impl Memory {
                 false
             }
             (None, MarkerSeen::Found(marker)) => {
-                // After a backward clock step the marker's date is in the future. Its age is then zero.
+                // After a backward clock step the marker's timestamp is in the future. The marker's age is then zero.
                 let age = reading.time.unwrap_or(0).saturating_sub(marker.since);
                 bound.add(Duration::from_micros(age), Evidence::MarkedLately);
                 self.marker = Some(marker);
@@ -273,8 +278,8 @@ impl Memory {
             bound.add(Duration::ZERO, Evidence::WentBack);
             bound.is_hidden |= !restarted;
         }
-        // The replication ID also changes on a restart and when the first replica connects. Only a change that comes
-        // with a previous ID indicates a promotion.
+        // The replication ID also changes on a restart and when the first replica connects. A change indicates a
+        // promotion only if the server also reports a previous replication ID.
         let other_history =
             changed(self.replication, reading.replication) && reading.former.is_some() && !is_durable_restart;
         let other_role = self.role.is_some() && reading.role.is_some() && self.role != reading.role;
@@ -308,8 +313,9 @@ impl Memory {
     /// Whether the new run is a different server rather than a restart. That is so if it was already running at the
     /// last probe, or if it reports a previous replication ID, as a promoted replica does.
     ///
-    /// The previous ID is not compared with the known one, which may have changed since the last probe. A matching
-    /// marker or probe counter proves nothing, because a replica has copies of both.
+    /// The reported previous replication ID is not compared with the ID from the last probe, because the old server's
+    /// ID may have changed since. A matching marker or probe counter proves nothing, because a replica has copies of
+    /// both.
     fn is_replaced(&self, run: Run, reading: &Reading) -> bool {
         let ran_before = run.uptime.is_some()
             && self.last_probe_sent.is_some_and(|probed| run.latest_start(reading.received) < probed);
@@ -407,8 +413,9 @@ impl Memory {
     }
 }
 
-/// Whether the node looks like a promoted replica: it has a marker and a previous replication ID, but no canary. A
-/// restarted primary that had replicas looks the same, and waits unnecessarily.
+/// Whether the node looks like a promoted replica: it has a marker and a previous replication ID, but not the canary
+/// script, which is not replicated. A restarted primary that had replicas looks the same, and gets an unnecessary
+/// restart delay.
 fn looks_promoted(reading: &Reading) -> bool {
     reading.role != Some(Role::Replica)
         && reading.former.is_some()
@@ -416,11 +423,12 @@ fn looks_promoted(reading: &Reading) -> bool {
         && matches!(reading.marker, MarkerSeen::Found(_))
 }
 
-/// How long the node has kept its data, according to one probe: the minimum over all checks, and which check gave it.
+/// How long the node has kept its data, according to one probe. `age` is the minimum over all kinds of evidence, and
+/// `cause` is the evidence that gave the minimum.
 struct AgeBound {
     age: Option<Duration>,
     cause: Evidence,
-    /// The loss is invisible to a client that did not know the node before.
+    /// Whether the data loss is invisible to a client that did not know the node before.
     is_hidden: bool,
 }
 

@@ -43,7 +43,7 @@ pub use self::memory::{CLOCK_SETTLES, Memory};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 
-/// The memory age from which a node's grants count: delay × (1 + drift) + 2 ms.
+/// How long a node must have lost no data before its grants count: delay × (1 + drift) + 2 ms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RestartDelay {
     min_age: Duration,
@@ -56,7 +56,7 @@ impl RestartDelay {
         Self { min_age: delay.duration().saturating_add(drift.allowance(delay)), drift }
     }
 
-    /// The delay including its drift allowance.
+    /// The restart delay including its drift allowance.
     pub fn min_age(self) -> Duration {
         self.min_age
     }
@@ -83,16 +83,16 @@ impl Id {
 /// A server's replication role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It accepts writes.
+    /// The server accepts writes.
     Primary,
-    /// It follows another server, which may have newer data.
+    /// The server follows another server, which may have newer data.
     Replica,
 }
 
 /// A key that identifies a node's data set and records since when none of the data has been lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Marker {
-    /// Random, so that a recreated marker differs from the old one.
+    /// A random ID, so that a recreated marker differs from the old one.
     pub id: Id,
     /// The node's time, in microseconds, since which no data was lost.
     pub since: u64,
@@ -103,7 +103,7 @@ pub struct Marker {
 pub enum MarkerSeen {
     /// The client is not permitted to read or write the marker, so only the other evidence applies.
     Unread,
-    /// The marker does not exist. The memory age is unknown until a client creates one.
+    /// The marker does not exist. Until a client creates one, it is unknown when the node last lost data.
     Absent,
     Found(Marker),
 }
@@ -117,16 +117,17 @@ pub struct Reading {
     pub received: Instant,
     /// The node's time, in microseconds.
     pub time: Option<u64>,
-    /// Its replication ID (`master_replid`).
+    /// The node's replication ID (`master_replid`).
     pub replication: Option<Id>,
     pub role: Option<Role>,
     pub marker: MarkerSeen,
     /// The server process. It is read on a new connection, and on an existing one if the server may have been replaced
     /// behind a proxy.
     pub run: Option<Run>,
-    /// Its previous replication ID (`master_replid2`), which a promoted replica reports.
+    /// The node's previous replication ID (`master_replid2`), which a promoted replica reports.
     pub former: Option<Id>,
-    /// The node's probe counter for the run that the client saw last: see [`Memory::handle_count`].
+    /// The counter that probes increment to detect rollbacks. The node has one per run ID, and this is the one for the
+    /// run ID that the client saw last. See [`Memory::handle_count`].
     pub probe_count: Option<u64>,
     /// Whether the canary script is loaded, which shows that clients have used this process as a primary.
     pub has_served: Option<bool>,
@@ -139,9 +140,9 @@ pub const UPTIME_ROUNDING: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Run {
     pub id: Option<Id>,
-    /// Its reported uptime.
+    /// The uptime that the server reported.
     pub uptime: Option<Duration>,
-    /// Whether its configuration shows that it fsyncs every write before replying.
+    /// Whether the server's configuration shows that it fsyncs every write before replying.
     pub durable: bool,
 }
 
@@ -173,25 +174,25 @@ impl Reading {
 /// Why a node's restart delay began.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Evidence {
-    /// Its uptime is shorter than the delay.
+    /// The node's uptime is shorter than the restart delay.
     Young,
-    /// Its marker is more recent than the delay.
+    /// The node's marker is younger than the restart delay.
     MarkedLately,
-    /// It restarted and may have lost writes.
+    /// The node restarted, and may have lost writes.
     Restarted,
-    /// Its probe counter decreased: the data was rolled back.
+    /// The node's probe counter decreased, so its data was rolled back.
     WentBack,
     /// The address leads to a different server.
     Replaced,
-    /// It reports no uptime, so a restart cannot be ruled out.
+    /// The node reports no uptime, so a restart cannot be ruled out.
     Undated,
-    /// Its role or its replication history changed.
+    /// The node's role changed, or its replication IDs show a promotion.
     RoleChanged,
-    /// Its marker was deleted.
+    /// The node's marker was deleted.
     MarkerLost,
-    /// Its marker was replaced.
+    /// The node's marker was replaced.
     MarkerChanged,
-    /// Its clock was stepped, which makes keys expire early or late.
+    /// The node's clock was stepped, which makes keys expire early or late.
     ClockSet,
 }
 

@@ -8,7 +8,7 @@
 
 use super::Id;
 
-/// The last counter value that this client wrote, and its run.
+/// The last counter value that this client wrote, and the run ID of the server process that it belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct ProbeCounter {
     run: Option<Id>,
@@ -25,8 +25,8 @@ pub(super) enum State {
 }
 
 impl ProbeCounter {
-    /// Compares `stored`, the node's counter for the remembered run, with the remembered value. `run` is the current
-    /// run.
+    /// Compares the remembered value with `stored`, the node's counter for the remembered run ID. `run` is the server's
+    /// current run ID.
     pub(super) fn handle_read(&mut self, run: Option<Id>, stored: Option<u64>) -> State {
         let state = match (self.run, stored) {
             (Some(_), Some(stored)) if stored < self.count => {

@@ -29,7 +29,7 @@ fn marker(id: &[u8], since: Duration) -> MarkerSeen {
     MarkerSeen::Found(Marker { id: Id::of(id), since: since.as_micros() as u64 })
 }
 
-/// The same on a new connection.
+/// A probe on a new connection, which also reports the server's run ID, uptime and durability.
 fn connect(millis: u64, run: &[u8], uptime: Duration, durable: bool) -> Reading {
     Reading { run: Some(Run { id: Some(Id::of(run)), uptime: Some(uptime), durable }), ..probe(millis) }
 }
@@ -45,7 +45,7 @@ fn known(durable: bool) -> Memory {
 /// The probe counter of the node that `known` returns.
 const COUNTER: u64 = 5;
 
-/// A durable node, one second after a restart, with its probe counter intact.
+/// A node that fsyncs every write, one second after a restart, with its probe counter intact.
 fn durable_restart(millis: u64) -> Reading {
     let replication = Some(Id::of(b"another"));
     Reading {
@@ -59,7 +59,7 @@ fn young(until: Instant) -> Option<Uncounted> {
     Some(Uncounted::TooYoung { until })
 }
 
-/// The required memory age is delay × (1 + drift) + 2 ms, and the bound is inclusive.
+/// A node must have lost no data for delay × (1 + drift) + 2 ms. Its grants count from exactly that moment.
 #[test]
 fn the_delay_includes_the_drift_allowance() {
     assert_eq!(delay().min_age(), MIN_AGE);
@@ -68,7 +68,7 @@ fn the_delay_includes_the_drift_allowance() {
     assert_eq!(eligibility.objection(at(10)), None);
 }
 
-/// The remaining time is reported only for a running delay with a known end.
+/// The remaining time is reported only for a running restart delay with a known end.
 #[test]
 fn the_remaining_delay_is_reported() {
     let from = Eligibility::CountsFrom(at(10));
@@ -82,7 +82,7 @@ fn the_remaining_delay_is_reported() {
     }
 }
 
-/// One second is deducted from the uptime, because servers round it.
+/// Uptime counts towards the restart delay, less one second because servers round their uptime.
 #[test]
 fn uptime_counts_towards_the_delay() {
     let mut memory = Memory::new(Some(delay()));
@@ -90,26 +90,29 @@ fn uptime_counts_towards_the_delay() {
 
     assert_eq!(memory.handle_reading(&young), Some(Evidence::Young));
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(10_102 - 3_000)));
-    // Later probes do not restart the delay.
+    // Later probes do not start the restart delay again.
     assert_eq!(memory.handle_reading(&probe(5_000)), None);
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
-/// A round that began before a reconnect counts if the node was old enough then, and only then.
+/// A node votes in a round that began before a reconnection, but only if its restart delay had ended by the round's
+/// start.
 #[test]
 fn a_reconnect_does_not_delay_an_old_node() {
     let mut memory = known(false);
     assert_eq!(memory.handle_reading(&connect(20_000, b"run", DAY + Duration::from_secs(20), false)), None);
     assert_eq!(memory.eligibility().objection(at(19_000)), None);
 
-    // 13 s less the rounding are 1,898 ms more than the delay, of which 1 % may be drift.
+    // An uptime of 13 s, less 1 s for rounding, exceeds the restart delay by 1,898 ms. Of that excess, 1 % may be
+    // drift.
     let mut memory = Memory::new(Some(delay()));
     assert_eq!(memory.handle_reading(&connect(5_000, b"run", Duration::from_secs(13), false)), None);
     assert_eq!(memory.eligibility().objection(at(5_000 - 1_879)), None);
     assert!(memory.eligibility().objection(at(5_000 - 1_880)).is_some());
 }
 
-/// A recent marker shows a loss while the server ran. A marker from the future starts one full delay.
+/// A recent marker shows that the running server lost data, and the restart delay counts from the marker's timestamp. A
+/// timestamp in the future starts one full restart delay.
 #[test]
 fn the_marker_dates_the_memory() {
     for (since, from) in [(DAY - Duration::from_secs(4), 6_102), (2 * DAY, 10_102)] {
@@ -124,7 +127,7 @@ fn the_marker_dates_the_memory() {
     }
 }
 
-/// Every sign of data loss starts the delay at the time of its detection.
+/// Every sign of data loss starts the restart delay at the time of its detection.
 #[test]
 fn signs_of_data_loss_start_the_delay() {
     let with = |change: fn(&mut Reading)| {
@@ -156,12 +159,13 @@ fn signs_of_data_loss_start_the_delay() {
     assert_eq!(memory.handle_reading(&connect(20_000, b"run", DAY, false)), None, "the same run again");
     let first_replica = with(|probe| probe.replication = Some(Id::of(b"other")));
     assert_eq!(known(false).handle_reading(&first_replica), None, "its first replica connected");
-    // 1.19 s in 20 s is within the threshold plus drift.
+    // A clock that gains 1.19 s in 20 s is within the step threshold plus drift.
     let drifted = with(|probe| probe.time = probe.time.map(|time| time + 1_190_000));
     assert_eq!(known(false).handle_reading(&drifted), None);
 }
 
-/// A node without a marker does not vote until it has one, whose date then applies.
+/// A node without a marker does not vote until it has one. The restart delay then counts from the new marker's
+/// timestamp.
 #[test]
 fn an_unmarked_node_waits_for_its_marker() {
     let mut memory = Memory::new(Some(delay()));
@@ -177,38 +181,39 @@ fn an_unmarked_node_waits_for_its_marker() {
     assert_eq!(memory.handle_reading(&now), Some(Evidence::MarkedLately));
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(10_103)));
 
-    // No marker may be set: only the other evidence counts.
+    // If the client is not permitted to use the marker, only the other evidence counts.
     let mut memory = Memory::new(Some(delay()));
     memory.handle_reading(&Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", DAY, false) });
     memory.handle_reading(&Reading { marker: MarkerSeen::Unread, ..probe(1) });
     assert_eq!(memory.eligibility().objection(at(1)), None);
 }
 
-/// A restart starts no delay if both runs are durable and the marker survived.
+/// A restart causes no restart delay if the server fsyncs every write before and after it, and the marker survived.
 #[test]
 fn a_durable_restart_starts_no_delay() {
     let young = Duration::from_secs(1);
     let restarted = durable_restart(20_000);
     assert_eq!(known(true).handle_reading(&restarted), None);
 
-    // A new client relies on the uptime.
+    // A new client has not seen the previous run, so it relies on the uptime.
     let mut fresh = Memory::new(Some(delay()));
     assert_eq!(fresh.handle_reading(&connect(0, b"run", young, true)), Some(Evidence::Young));
 
-    // It does start one if the marker is lost, or if either run is not durable.
+    // The restart delay does start if the marker is lost, or if either run does not fsync every write.
     let mut lost = restarted;
     lost.marker = MarkerSeen::Absent;
     assert_eq!(known(true).handle_reading(&lost), Some(Evidence::MarkerLost));
     assert_eq!(known(false).handle_reading(&restarted), Some(Evidence::Restarted));
     let lax = connect(20_000, b"other", young, false);
     assert_eq!(known(true).handle_reading(&lax), Some(Evidence::Restarted));
-    // Durability does not excuse a promotion.
+    // A promotion starts the restart delay even on a server that fsyncs every write.
     let mut promoted = known(true);
     promoted.handle_reading(&Reading { role: Some(Role::Replica), ..probe(10_000) });
     assert_eq!(promoted.handle_reading(&probe(20_000)), Some(Evidence::RoleChanged));
 }
 
-/// A lower probe counter shows a rollback, with or without a restart. An unreadable one leaves a restart untrusted.
+/// A lower probe counter shows a rollback, with or without a restart. If the counter cannot be read, a restart counts
+/// as data loss.
 #[test]
 fn a_rollback_starts_the_delay() {
     let with = |probe_count| Reading { probe_count, ..durable_restart(20_000) };
@@ -236,8 +241,8 @@ fn a_rollback_starts_the_delay() {
     assert_eq!(memory.handle_reading(&older), None, "the node did not count since");
 }
 
-/// A run that began before the last probe, or has a previous replication ID, is another server. Uptimes are accurate to
-/// one second.
+/// A process that started before the last probe, or reports a previous replication ID, is another server and not a
+/// restart. Uptimes are accurate to one second.
 #[test]
 fn another_server_in_its_place_is_no_restart() {
     let up = |uptime| {
@@ -255,14 +260,15 @@ fn another_server_in_its_place_is_no_restart() {
     assert_eq!(known(15_000).handle_reading(&up(7)), Some(Evidence::Replaced));
     assert_eq!(known(15_000).handle_reading(&up(1_000)), Some(Evidence::Replaced));
 
-    // The known history may have ended when the first replica connected, after the last probe.
+    // Any previous replication ID counts. The old server's ID may have changed after the last probe, when its first
+    // replica connected.
     for former in [&b"history"[..], b"some other"] {
         let promoted = Reading { former: Some(Id::of(former)), ..durable_restart(20_000) };
         assert_eq!(known(15_000).handle_reading(&promoted), Some(Evidence::Replaced));
     }
 }
 
-/// A new client recognises a promoted replica by its previous replication ID and its missing canary.
+/// A new client recognises a promoted replica: it reports a previous replication ID, and lacks the canary script.
 #[test]
 fn a_new_client_detects_a_promoted_replica() {
     let first = |change: fn(&mut Reading)| {
@@ -301,7 +307,8 @@ fn a_restart_long_after_the_last_probe_is_not_trusted() {
     assert!(memory.handle_reading(&undated).is_some(), "it may have begun a moment ago");
 }
 
-/// A returning run ID shows alternating servers, which do not vote until it has been stable for a minute.
+/// If an earlier run ID reappears, several servers take turns behind one address. That node does not vote until its run
+/// ID has stayed the same for a minute.
 #[test]
 fn runs_that_alternate_are_several_servers() {
     let mut memory = known(false);
@@ -317,7 +324,7 @@ fn runs_that_alternate_are_several_servers() {
     assert_eq!(memory.eligibility().objection(at(70_000)), None);
 }
 
-/// A marker that reappears does not make a restart trusted.
+/// If a marker disappears and is back after a restart, the restart still counts as data loss.
 #[test]
 fn a_reappearing_marker_is_not_trusted() {
     let mut memory = known(true);
@@ -327,7 +334,7 @@ fn a_reappearing_marker_is_not_trusted() {
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(10_000).after(MIN_AGE)));
 }
 
-/// Alternation is detected among up to eight earlier runs.
+/// A reappearing run ID is recognised if it is among the last eight.
 #[test]
 fn many_runs_are_remembered() {
     for (others, noticed) in [(1, true), (2, true), (8, true), (9, false)] {
@@ -341,7 +348,8 @@ fn many_runs_are_remembered() {
     }
 }
 
-/// A pause of the client withdraws the nodes' clock delays. Delays for other reasons continue.
+/// Once clock jumps turn out to be a pause of the client, the restart delays that they caused are withdrawn. Restart
+/// delays with other causes continue.
 #[test]
 fn a_client_pause_starts_no_delay() {
     let minute = Duration::from_secs(60);
@@ -367,7 +375,7 @@ fn a_client_pause_starts_no_delay() {
         let lost = if node == 0 { Some(()) } else { None };
         let objection = memory.eligibility().objection(at(6_000));
         assert_eq!(objection.map(|_| ()), lost, "{objection:?}");
-        // The rest of an earlier delay keeps its length.
+        // The correction of the client's clock does not shorten the rest of an earlier restart delay.
         assert_eq!(memory.eligibility().objection(at(11_000 + 60_000)).map(|_| ()), lost);
         // The next probe is timed on the corrected clock.
         let next = Reading { time: ahead(10_000).time, ..probe(10_000 + pause.by().as_millis() as u64) };
@@ -375,7 +383,8 @@ fn a_client_pause_starts_no_delay() {
     }
 }
 
-/// A pause of the client does not cancel the delay or the marker replacement for an earlier clock step.
+/// An earlier step of a node's clock causes a restart delay and a new marker. A later pause of the client cancels
+/// neither.
 #[test]
 fn a_pause_of_the_client_excuses_no_earlier_jump() {
     let ahead = |millis: u64, by: u64| {
@@ -414,7 +423,7 @@ fn a_pause_of_the_client_excuses_no_earlier_jump() {
     }
 }
 
-/// A replica does not vote, and its delay starts when its promotion is detected.
+/// A replica does not vote, and its restart delay starts when its promotion is detected.
 #[test]
 fn replicas_do_not_count() {
     let mut memory = known(false);
@@ -437,7 +446,7 @@ fn without_a_delay_primaries_vote_at_once() {
     assert_eq!(memory.eligibility().objection(at(1)), Some(Uncounted::Replica));
 }
 
-/// Only grants are discounted. The holder that a node reports is useful either way.
+/// A node's ineligibility affects only its grants. A reply that names another holder is passed on unchanged.
 #[test]
 fn only_grants_are_weighed() {
     let eligibility = Eligibility::CountsFrom(at(1));
@@ -467,7 +476,8 @@ fn clocks_may_be_off_by_a_second_and_their_drift() {
     }
 }
 
-/// A missing uptime and an inherited replication history each start the delay.
+/// The restart delay starts if a node reports no uptime. It also starts if the node reports a new replication ID
+/// together with a previous one, as a promoted replica does.
 #[test]
 fn missing_uptime_or_inherited_history_starts_the_delay() {
     let run = Some(Run { id: Some(Id::of(b"run")), uptime: None, durable: false });
@@ -490,7 +500,8 @@ fn repeated_evidence_is_reported_once() {
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
-/// A probe supports grants for two intervals. The exclusion of a replica does not expire.
+/// A node's grants count for two probe intervals after its last probe. A replica stays excluded however old the probe
+/// is.
 #[test]
 fn a_probe_goes_out_of_date() {
     let late = at(10_000).after(Duration::from_nanos(1));
@@ -500,7 +511,8 @@ fn a_probe_goes_out_of_date() {
     assert_eq!(Eligibility::UNSEEN.objection(late), young(Instant::FAR_FUTURE));
 }
 
-/// A loss that new clients cannot detect outdates the marker, unless another client has already replaced it.
+/// The marker is flagged for replacement after a data loss that new clients cannot detect, unless another client has
+/// already replaced it.
 #[test]
 fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
     let other = |since| marker(b"other", DAY + Duration::from_millis(since));
@@ -531,7 +543,7 @@ fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
     assert!(memory.is_marker_outdated(), "a count that did not rise");
 }
 
-/// Each loss outdates the current marker once, however recent that marker is.
+/// Each data loss flags the current marker for replacement once, however recent that marker is.
 #[test]
 fn each_loss_outdates_one_marker() {
     let mut memory = known(true);
@@ -549,7 +561,8 @@ fn each_loss_outdates_one_marker() {
     }
 }
 
-/// A forward step inflates the marker's age. The marker is replaced once a pause of the client is ruled out.
+/// A forward step of the node's clock makes the marker look older than it is. The marker is replaced once a pause of
+/// the client is ruled out.
 #[test]
 fn a_confirmed_clock_step_outdates_the_marker() {
     let ahead = |millis| Reading { time: probe(millis + 20_000).time, ..probe(millis) };

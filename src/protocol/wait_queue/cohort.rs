@@ -5,9 +5,9 @@
 //! the client's heartbeat. A leader that misses a poll is replaced, since the application may have stopped driving its
 //! future.
 //!
-//! If the leader fails over to a worse node, the others follow. When a better node recovers, the leader moves first,
-//! and the others follow once it has an entry there. They move at the rate of the
-//! [`pacer`](crate::protocol::wait_queue::pacer).
+//! If the leader fails over to a lower-ranked node, the other members follow. When a higher-ranked node recovers, the
+//! leader moves first, and the others follow once it has an entry there. The
+//! [`pacer`](crate::protocol::wait_queue::pacer) limits the rate at which they move.
 //!
 //! Nothing here affects safety, and a lost signal is repaired by the next poll.
 
@@ -40,15 +40,16 @@ const MAX_RETIRED_OWNERS: usize = 16_384;
 /// The rate limit for wake-ups from one node. Wake-ups that the client expects are exempt.
 const MAX_WAKE_UPS_PER_SECOND: u32 = 4_096;
 
-/// The least time between two readings used to tell whether a node's clock has stopped. Just under the poll interval.
+/// The least time between the two readings of a node's clock that show whether the clock has stopped. It is just under
+/// the poll interval.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 
-/// A leader is replaced this long after it should have polled or claimed.
+/// The waiter that polls for a cohort is replaced if its poll, or its claim after a wake-up, is this late.
 const LEADER_GRACE: Duration = Duration::from_millis(400);
 
-/// The most consecutive times that a release may wake this client's next waiter directly, with no wake-up from the
-/// queue node in between. Without a limit, the client would never notice that the node has reserved the key for a
-/// waiter that re-entered further ahead.
+/// A client's release can wake that client's next waiter directly. This is the most consecutive times that it may do so
+/// without any wake-up from the queue node. Without a limit, the client would never notice that the node has reserved
+/// the key for a waiter that re-entered further ahead.
 const MAX_UNCONFIRMED_HAND_OVERS: u8 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,7 +62,7 @@ pub struct PollResult {
     pub time: u64,
     /// The nodes that currently accept calls.
     pub usable: NodeSet,
-    /// The owner after whose release it is this waiter's turn.
+    /// The owner directly ahead of this waiter: the previous entry in the queue, or the holder if this waiter is first.
     pub predecessor: Option<Owner>,
 }
 
@@ -89,11 +90,11 @@ pub struct Cohorts {
     owners: HashMap<Owner, OwnerState>,
     /// The non-empty cohorts, ordered so that the same events produce the same signals.
     cohorts: BTreeMap<CohortName, Cohort>,
-    /// A pacer for each node on which this client has had a waiter.
+    /// The rate limiter for entering queues, for each node on which this client has had a waiter.
     pacers: BTreeMap<NodeId, EnqueuePacer>,
     burst: u32,
     clocks: BTreeMap<NodeId, NodeClock>,
-    /// A lower bound on when any leader becomes overdue.
+    /// The earliest time at which a cohort's leader (the waiter that polls) can be overdue for replacement.
     overdue_from: Instant,
     signals: VecDeque<(Owner, Signal)>,
     retired: Retired,
@@ -109,11 +110,11 @@ type CohortName = (NodeId, Key);
 struct OwnerState {
     /// The key that the owner waits for. `None` once the owner's last release has been handed to the nodes.
     listens: Option<Key>,
-    /// When it was last woken.
+    /// When the last wake-up for this owner was accepted.
     woken: Option<Instant>,
-    /// Its cohort and score. A replaced leader keeps them, although it is no longer a member.
+    /// The owner's cohort and queue position. A replaced leader keeps both, although it is no longer a member.
     cohort: Option<(CohortName, u64)>,
-    /// Whether the node may have dropped the owner's entry, so that it has to poll.
+    /// Whether the node may have dropped the owner's queue entry, so that the waiter has to poll.
     unconfirmed: bool,
     /// See [`PollResult::predecessor`].
     predecessor: Option<Owner>,
@@ -125,18 +126,18 @@ struct OwnerState {
 #[derive(Clone, Debug, Default)]
 struct Retired {
     owners: HashMap<Owner, Former>,
-    /// The owners in order of expiry.
+    /// The owners, in the order in which they are to be forgotten.
     ends: VecDeque<(Instant, Owner)>,
 }
 
 #[derive(Clone, Debug)]
 struct Former {
     key: Key,
-    /// When each node's reservation for this owner was last passed on.
+    /// For each node: when its reservation for this owner was last passed on to the next waiter.
     passed_on: BTreeMap<NodeId, Instant>,
     /// See [`OwnerState::woken_early`].
     woken_early: bool,
-    /// Whether its lease ended without a release, so that its key must stay.
+    /// Whether the owner's lease ended without a release, so that its key must not be deleted.
     keeps_key: bool,
 }
 
@@ -189,15 +190,16 @@ struct NodeClock {
 
 #[derive(Clone, Debug, Default)]
 struct Cohort {
-    /// Ordered by score.
+    /// The waiters' queue positions and owners. The first member is the leader, which polls for all of them.
     members: BTreeSet<(u64, Owner)>,
     /// When the leader polls next.
     poll: Instant,
-    /// When a member last sent a heartbeat.
+    /// When a member last sent a poll, which tells the node that this client is alive.
     heartbeat: Option<Instant>,
-    /// When the leader was woken, if it has not claimed yet.
+    /// When the cohort's first waiter (its leader) was told that the key is ready for it. `None` without such a
+    /// wake-up, and again once that waiter has polled or started to acquire the key.
     woken: Option<Instant>,
-    /// The nodes that rank better for this key.
+    /// The nodes that rank above the cohort's node as hosts of this key's queue.
     better: NodeSet,
     /// The node to which the members are moving.
     follows: Option<NodeId>,
@@ -211,7 +213,7 @@ impl Cohort {
         self.members.first().map(|(_, owner)| *owner)
     }
 
-    /// When the leader is replaced; `None` if there is nobody to replace it.
+    /// When the leader is replaced unless it polls or claims first. `None` if the cohort has no other member.
     fn overdue(&self) -> Option<Instant> {
         let acts = self.woken.map_or(self.poll, |woken| woken.min(self.poll));
         (self.members.len() > 1).then(|| acts.after(LEADER_GRACE))
@@ -264,8 +266,11 @@ impl Cohorts {
         }
     }
 
-    /// Unregisters the owner of a lease that is over. If the lease was not released, another process or a minimum hold
-    /// relies on its key. A late wake-up must then not be answered with a release.
+    /// Unregisters the owner of a lease that is over.
+    ///
+    /// A late wake-up for a former owner normally makes the client release the key for the next waiter. That must not
+    /// happen if the lease ended without a release. Its key is then still needed, by the process that the lock was
+    /// transferred to or until a minimum hold ends.
     pub fn forget_lease(&mut self, lease: &Lease, now: Instant) {
         self.forget(lease.owner(), now);
         if let Some(former) = self.retired.owners.get_mut(&lease.owner()) {
@@ -339,7 +344,8 @@ impl Cohorts {
             && (is_one_of_many || state.woken_early || state.cohort.as_ref().is_some_and(leads))
     }
 
-    /// Signals a waiter. If the waiter leads its cohort, it must claim within [`LEADER_GRACE`] or is replaced.
+    /// Signals a waiter. If the waiter leads its cohort, it is replaced as leader unless it claims within
+    /// [`LEADER_GRACE`].
     fn wake(&mut self, owner: Owner, signal: Signal, now: Instant) {
         if let Some((name, _)) = self.owners.get(&owner).and_then(|state| state.cohort.clone())
             && let Some(cohort) = self.cohorts.get_mut(&name)
@@ -375,7 +381,8 @@ impl Cohorts {
         self.dropped
     }
 
-    /// Records a poll that found `waiter` in the queue: adds it to its cohort, and tells it whether it leads.
+    /// Records a poll that found `waiter` in the queue. Adds the waiter to its cohort, and tells it whether it is the
+    /// leader, which polls for the whole cohort.
     ///
     /// The poll can also make this client's waiters for the key move or poll:
     ///
@@ -436,8 +443,8 @@ impl Cohorts {
         clock.is_stopped
     }
 
-    /// Call this when one of this client's waiters is queued on `node`. Its waiters for `key` on that node stop moving
-    /// away, and those on lower-ranked nodes are told to move there.
+    /// Call this when one of this client's waiters is queued on `node`. The client's other waiters for `key` then
+    /// gather on that node: those already there stop moving away, and those on lower-ranked nodes are told to move.
     fn gather_cohorts(&mut self, (node, key): &CohortName, now: Instant) {
         if let Some(cohort) = self.cohorts.get_mut(&(*node, key.clone())) {
             cohort.follows = None;
@@ -460,7 +467,7 @@ impl Cohorts {
         }
     }
 
-    /// Queues a paced request for each member of a cohort, except `but`.
+    /// Queues a rate-limited request for each member of a cohort, except `but`.
     fn send(&mut self, name: &CohortName, but: Option<Owner>, request: (NodeId, QueueRequest), now: Instant) {
         let members = self.cohorts.get(name).into_iter().flat_map(|cohort| &cohort.members);
         let burst = self.burst;
@@ -472,8 +479,8 @@ impl Cohorts {
         self.run_pacers(now);
     }
 
-    /// Whether the [registered](Cohorts::listen) `owner` may enter this node's queue immediately. If not, it gets a
-    /// signal when it may.
+    /// Whether the [registered](Cohorts::listen) `owner` may enter this node's queue immediately. If the rate limit
+    /// forbids that, the owner gets a signal later.
     pub fn enter(&mut self, owner: Owner, node: NodeId, now: Instant) -> bool {
         let Some(key) = self.owners.get(&owner).and_then(|state| state.listens.clone()) else { return true };
         let pacer = self.pacer(node);
@@ -495,7 +502,8 @@ impl Cohorts {
         }
     }
 
-    /// A decaying maximum of the polls' round trips, which sizes reservations. An outlier fades after about twenty polls.
+    /// A decaying maximum of the polls' round trips, from which the TTL of reservations is derived. An outlier fades
+    /// after about twenty polls.
     pub fn slowest_poll(&self) -> Duration {
         self.slowest_poll
     }
@@ -506,13 +514,13 @@ impl Cohorts {
         self.took(node, took);
     }
 
-    /// Tells the node's pacer how long a poll took, or how long it has gone unanswered.
+    /// Tells the node's rate limiter how long a poll took, or how long the poll has gone unanswered.
     pub fn took(&mut self, node: NodeId, took: Duration) {
         self.pacer(node).took(took);
     }
 
-    /// Signals the waiters whose paced requests are due. Obsolete requests are skipped, and do not count against the
-    /// rate.
+    /// Signals the waiters whose rate-limited requests are due. Obsolete requests are skipped, and do not count against
+    /// the rate.
     fn run_pacers(&mut self, now: Instant) {
         for (node, pacer) in &mut self.pacers {
             while let Some((owner, request)) = pacer.pop(now) {
@@ -533,7 +541,7 @@ impl Cohorts {
         }
     }
 
-    /// Adds or updates a member, and returns whether it leads.
+    /// Adds or updates a cohort's member, and returns whether that member is the leader.
     fn upsert_member(
         &mut self,
         name: &CohortName,
@@ -565,11 +573,11 @@ impl Cohorts {
         leads
     }
 
-    /// Records that the waiter of `owner` continues with a new owner on the node `to`. If it was the leader and `to`
-    /// ranks worse, its cohort follows.
+    /// Records that the waiter of `owner` continues with a new owner on the node `to`. If the waiter led its cohort and
+    /// `to` ranks lower than its current node, the other members follow.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
-        // A leader that was already replaced counts too: a leader that waits for a silent node always becomes overdue
-        // before it moves on.
+        // The cohort also follows a leader that was already replaced. A leader that waits for a silent node is always
+        // replaced before it moves to the next node.
         if let Some((name, score)) = self.owners.get(&owner).and_then(|state| state.cohort.clone())
             && name.0 != to
             && let Some(cohort) = self.cohorts.get(&name)
@@ -581,7 +589,8 @@ impl Cohorts {
         self.leave(owner, now);
     }
 
-    /// Removes `owner` from its cohort, because it claims or gives up. If it led, the next member takes over.
+    /// Removes `owner` from its cohort, because it claims the key or gives up. If it was the leader, the next member
+    /// takes over the polling.
     pub fn leave(&mut self, owner: Owner, now: Instant) {
         let Some(state) = self.owners.get_mut(&owner) else { return };
         let Some((name, score)) = state.cohort.take() else { return };
@@ -619,8 +628,8 @@ impl Cohorts {
         self.update_overdue(name);
     }
 
-    /// Replaces overdue leaders and runs the pacers. A replaced leader is out of its cohort until it polls again, and
-    /// its successor polls at once.
+    /// Replaces overdue leaders, and signals the waiters whose rate-limited requests are due. A replaced leader is out
+    /// of its cohort until it polls again. The new leader polls at once.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.overdue_from <= now {
             self.replace_leaders(now);
@@ -644,7 +653,7 @@ impl Cohorts {
         }
     }
 
-    /// When a leader may be overdue, or the next paced request is due.
+    /// When a cohort's leader may be overdue, or the next rate-limited request is due.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let turns = self.pacers.values().filter_map(EnqueuePacer::due);
         turns.chain([self.overdue_from]).min().filter(|due| *due != Instant::FAR_FUTURE)

@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(as_hint(CallId(1), &Reply::Absent), &Reply::Absent);
     }
 
-    /// If the waiters moved to another node, that node counts.
+    /// If a key's waiters have moved to another node, only that node's "no waiters" reply clears the hint.
     #[test]
     fn the_last_node_counts() {
         let mut contended_keys = ContendedKeys::default();
@@ -127,7 +127,7 @@ mod tests {
         assert_eq!(contended_keys.len(), 0);
     }
 
-    /// Rule 10: bounded.
+    /// Rule 10: the number of remembered keys is bounded.
     #[test]
     fn hints_are_bounded() {
         let mut contended_keys = ContendedKeys::default();

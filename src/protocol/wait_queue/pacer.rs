@@ -1,4 +1,4 @@
-//! Paces a client's requests to enter one node's queues.
+//! Limits the rate at which a client's waiters enter one node's queues.
 //!
 //! After a failover, all of a client's waiters move to another node. If they entered at once, that node would be busy
 //! for long enough to delay the extensions of held locks.
@@ -18,8 +18,8 @@ const TARGET_IN_FLIGHT: u32 = 16;
 /// After an idle period, `MAX_BURST` + 1 requests may be sent immediately, so a client with few waiters is never paced.
 pub const MAX_BURST: u32 = 32;
 
-/// After this many requests without any reply, the pace drops to its minimum. Either the node is stalled, or the client
-/// is too busy to read replies.
+/// After this many requests without any reply, requests are sent at the lowest rate. Either the node is stalled, or the
+/// client is too busy to read replies.
 const MAX_UNANSWERED: u32 = 2 * MAX_BURST;
 
 /// The initial interval between two requests, and its bounds.
@@ -30,15 +30,15 @@ const MAX_INTERVAL: Duration = Duration::from_millis(10);
 /// Why a waiter needs to send a request to the queue node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum QueueRequest {
-    /// To enter for the first time.
+    /// The waiter enters the queue for the first time.
     Enter,
-    /// To follow its cohort, which moves here from another node.
+    /// The waiter follows the client's other waiters for the key, which move here from another node.
     Follow,
-    /// To poll, because its entry may have been dropped.
+    /// The waiter polls, because the node may have dropped its entry.
     Poll,
 }
 
-/// The paced requests to one node. Keys are served round-robin, and each key's requests in order.
+/// Rate-limits the queue requests to one node. Keys are served round-robin, and each key's requests in order.
 #[derive(Clone, Debug)]
 pub struct EnqueuePacer {
     /// The keys with requests, in round-robin order.
@@ -47,7 +47,7 @@ pub struct EnqueuePacer {
     next: Instant,
     interval: Duration,
     burst: u32,
-    /// Requests since the last reply.
+    /// The number of requests sent since the last reply.
     unanswered: u32,
 }
 
@@ -158,7 +158,8 @@ mod tests {
         assert!(pacer.enter_at_once(at(60)) && !pacer.enter_at_once(at(60)));
     }
 
-    /// On a slow client the waiters arrive further apart than the pace, and no reply is read until all have.
+    /// On a slow client, waiters arrive below the rate limit, but no reply is read until all have arrived. The missing
+    /// replies lower the rate.
     #[test]
     fn a_crowd_slows_down_without_replies() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
@@ -166,7 +167,7 @@ mod tests {
         assert!((64..100).contains(&entered), "{entered} in 300 ms");
     }
 
-    /// A waiter that comes while others wait for their turn waits behind them.
+    /// A new request is not sent ahead of requests that the rate limit holds back.
     #[test]
     fn nobody_overtakes_a_crowd() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
@@ -189,7 +190,7 @@ mod tests {
         assert_eq!(order, [1, 4, 2, 5, 3].map(owner));
     }
 
-    /// One slow reply slows the pace immediately; many quick ones restore it.
+    /// One slow reply lowers the request rate immediately. It takes many quick replies to restore the rate.
     #[test]
     fn a_slow_answer_counts_at_once() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);

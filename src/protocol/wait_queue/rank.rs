@@ -58,8 +58,8 @@ fn mix(mut hash: u64) -> u64 {
 /// Ranks the nodes for `key` by the hash of key and node name (rendezvous hashing), so that a change of nodes moves few
 /// queues.
 ///
-/// Only the top N − Q + 1 of the N nodes are returned, where Q is the quorum size: whenever a quorum is up, at least
-/// one of them is up. Nodes whose name is unknown are appended, since they could belong to the top ones.
+/// Only the top N − Q + 1 of the N nodes are returned, where Q is the quorum size. Whenever a quorum is up, at least
+/// one of these nodes is up. Nodes whose name is unknown are appended, since they could rank among the top nodes.
 ///
 /// During a change of nodes, `quorum` has two node lists. The first list's nodes rank first, so that clients with only
 /// that list use the same queue. The other list's top nodes follow, because a release must hand over there too.
@@ -157,13 +157,13 @@ pub struct QueueNodes {
     pub client: ClientId,
     /// The nodes that may keep a queue for the key.
     pub nodes: NodeSet,
-    /// The best of them.
+    /// The best-ranked of `nodes`.
     pub best: NodeId,
     /// The nodes on which a release always checks for waiters. They include the best node of each node list, where
     /// waiters queue while that node is healthy.
     pub asked: NodeSet,
-    /// The nodes that form a quorum together with `best`. They get the release first, so that the woken waiter finds
-    /// the key free on them.
+    /// The nodes that form a quorum together with `best`. They get the release before `best` does, so that the woken
+    /// waiter finds the key free on them.
     pub early: NodeSet,
 }
 
@@ -234,7 +234,8 @@ mod tests {
         }
     }
 
-    /// The queues are spread over the nodes. If a quorum is up, a node that may keep the queue is up.
+    /// The queues of different keys are spread evenly over the nodes. Each key has enough possible queue nodes that one
+    /// is up whenever a quorum is up.
     #[test]
     fn queues_spread_and_one_is_always_up() {
         let names = names(5);
@@ -257,7 +258,7 @@ mod tests {
         assert_eq!((ranks.len(), ranks[3]), (4, best));
     }
 
-    /// A quorum that ends with the best node comes first, for every N.
+    /// For any number of nodes, a release goes first to a quorum, and the best-ranked node is the last of that quorum.
     #[test]
     fn a_quorum_that_ends_with_the_best_is_told_first() {
         for nodes in 1..=7 {
@@ -317,7 +318,7 @@ mod tests {
         assert_eq!((name.to_bits(), NodeName::from_bits(0).to_bits()), (mix(fnv(b"marker-1")), 1));
     }
 
-    /// Only the best nodes may keep a queue.
+    /// Only the top-ranked nodes may keep a key's queue.
     #[test]
     fn queues_are_kept_at_the_best() {
         let quorum = Quorum::of(5).unwrap();

@@ -18,7 +18,7 @@ pub enum Signal {
     Usable(NodeId),
     /// This node's clock has stopped, so it cannot keep a queue.
     Useless(NodeId),
-    /// The pacer lets the waiter enter this node's queue.
+    /// The rate limit now allows the waiter to enter this node's queue.
     Enter(NodeId),
 }
 

@@ -32,8 +32,8 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::rank::{QUEUE_TTL, Ranks};
 
-/// The poll interval of a cohort's leader. Up to 40 ms of jitter is subtracted. The polls also serve as the client's
-/// heartbeat.
+/// How often one waiter polls for all of its client's waiters on a key. Up to 40 ms of jitter is subtracted. The polls
+/// also tell the node that the client is alive.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(1_050);
 
 /// The poll interval of the first waiter if it gets no wake-ups. The n-th waiter uses n times this interval, with n
@@ -51,11 +51,13 @@ const FOREIGN_HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// takes about 300 ms.
 const FAILOVER_GRACE: Duration = Duration::from_millis(400);
 
-/// After this long on a lower-ranked node, a waiter retries a better node that is usable. A timer is needed because the
-/// waiter may have left over a few lost replies, and no event reports that the node replies again.
+/// After this long on a lower-ranked node, a waiter retries a higher-ranked node that is usable. This needs a timer:
+/// the waiter may have left that node because a few replies were lost, and no event reports that the node replies
+/// again.
 const RETURN_AFTER: Duration = Duration::from_secs(2);
 
-/// The interval at which the first waiter claims while the holder's key has no TTL.
+/// While the holder's key has no TTL, the first waiter tries to acquire the lock at this interval. Such a key may exist
+/// on a minority of the nodes only.
 const NO_TTL_CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +85,8 @@ pub struct ToSend {
     pub leaves: bool,
 }
 
-/// A queue node's short hold on the key for a waiter, which now tries to acquire (claim) it on a quorum.
+/// A short-lived key that the queue node has written for a waiter. The waiter must now acquire (*claim*) the key on a
+/// quorum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reservation {
     /// The queue node that reserved the key.
@@ -106,14 +109,14 @@ pub enum Event {
         /// Whether the node had dropped the entry, and this poll restored it.
         dropped: bool,
     },
-    /// No queue is usable, so the waiter has left. Fall back to retries.
+    /// No queue is usable, so the waiter has left. The caller falls back to retries with backoff.
     Unable(Reply),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum State {
-    /// Waiting for the pacer's permission to enter the queue. There is no timeout, because all delayed waiters would
-    /// then enter at once.
+    /// The client's rate limit has not yet allowed the waiter to enter the queue. This state has no timeout, because
+    /// all delayed waiters would then enter at once.
     Entering,
     /// A poll is in flight.
     Polling {
@@ -121,7 +124,7 @@ enum State {
         until: Instant,
         renaming: Option<Entry>,
     },
-    /// In the queue; polls again at this time.
+    /// The waiter is in the queue, and polls again at this time.
     Queued {
         poll: Instant,
     },
@@ -142,9 +145,9 @@ enum State {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Want {
-    /// To enter the queue on the node of this rank.
+    /// The new owner enters the queue on the node of this rank.
     Enter(usize),
-    /// To take over the current owner's entry and reservation.
+    /// The new owner takes over the current owner's queue entry and reservation.
     Rename,
 }
 
@@ -167,40 +170,42 @@ pub struct Waiter {
     key: Key,
     settings: WaiterSettings,
     ranks: Ranks,
-    /// The rank of the node on which it queues.
+    /// The index in `ranks` of the node on which the waiter queues.
     rank: usize,
-    /// When it moved to that node.
+    /// When the waiter moved to its current node.
     since: Instant,
     own: Entry,
-    /// The sort key of its queue entry, which is its arrival time. The waiter reuses the score on other nodes, so that
-    /// earlier waiters stay ahead.
+    /// The sort key of the waiter's queue entry, which is its arrival time. The waiter reuses the score on other nodes,
+    /// so that earlier waiters stay ahead.
     score: Option<u64>,
-    /// Whether it has had an entry on this node.
+    /// Whether the waiter has had a queue entry on its current node.
     had_entry: bool,
-    /// Whether the pacer has already let it enter its next queue.
+    /// Whether the client's rate limit has already allowed the waiter to enter the queue on the node that it is moving
+    /// to.
     passed_pacer: bool,
     /// A node that did not reply in time, and how long the waiter waited; kept for [`Waiter::poll_missed`].
     missed: Option<(NodeId, Duration)>,
-    /// While the holder's key has no TTL: when that was first seen, or when the waiter last claimed.
+    /// Set while the holder's key has no TTL: when the waiter first saw that, or last tried to claim the key.
     no_ttl_since: Option<Instant>,
-    /// Whether the last claim failed on keys without a TTL.
+    /// Whether the last claim failed because of keys without a TTL.
     blocked_by_no_ttl: bool,
     /// Whether the client gets no wake-ups from this node, so that the waiter relies on polling.
     polls: bool,
-    /// Whether it leads its cohort, and so polls for all its client's waiters.
+    /// Whether this waiter polls for all of its client's waiters on this key and node.
     leads: bool,
     state: State,
-    /// When it last polled.
+    /// When the waiter last polled.
     asked: Instant,
     call: CallId,
     /// The ID of the current owner's first call. Lower IDs belong to earlier owners.
     first_call: CallId,
     misses: u32,
     failed_claims: u32,
-    /// The consecutive failed claims that showed no holder.
+    /// The number of consecutive failed claims in which no other client seemed to have a majority.
     claims_without_holder: u32,
     jitter: u64,
-    /// Whether it gave up its reservation but may still have a queue entry, which it must remove before it re-enters.
+    /// Whether the waiter gave up its reservation but may still have a queue entry, which it must remove before it
+    /// re-enters.
     must_leave: bool,
     /// See [`Waiter::wait_for_turns`].
     waits_for_turns: bool,
@@ -251,7 +256,7 @@ impl Waiter {
         Self { score, ..self }
     }
 
-    /// Its position, once a node has assigned one.
+    /// The waiter's position in the queue, once a node has assigned one.
     pub fn score(&self) -> Option<u64> {
         self.score
     }
@@ -287,7 +292,7 @@ impl Waiter {
         exists
     }
 
-    /// Whether it keeps a reservation after a failed claim.
+    /// Whether the waiter still has its reservation after a failed claim.
     pub fn keeps_reservation(&self) -> bool {
         matches!(
             self.state,
@@ -295,12 +300,12 @@ impl Waiter {
         )
     }
 
-    /// Whether it needs an owner that was never sent before.
+    /// Whether the waiter needs a fresh owner value to enter a queue, or to replace the owner of a failed claim.
     pub fn wants_owner(&self) -> bool {
         matches!(self.state, State::Wanting(_))
     }
 
-    /// The node on which it queues, or is about to.
+    /// The node on which the waiter queues, or is about to queue.
     pub fn node(&self) -> NodeId {
         let rank = match self.state {
             State::Wanting(Want::Enter(rank)) => rank,
@@ -309,7 +314,7 @@ impl Waiter {
         self.ranks.as_slice().get(rank).copied().unwrap_or(NodeId::new(0))
     }
 
-    /// The nodes that rank better than its own.
+    /// The nodes that rank above the waiter's current node.
     pub fn better(&self) -> NodeSet {
         self.ranks.as_slice().iter().take(self.rank).copied().collect()
     }
@@ -331,22 +336,22 @@ impl Waiter {
     }
 
     /// Sets whether the waiter must rely on polling because the client gets no wake-ups from the node. This can change
-    /// during a wait, with the client's ACL permissions.
+    /// during a wait if the client's ACL permissions change.
     pub fn set_polls(&mut self, polls: bool) {
         self.polls = polls;
     }
 
-    /// Sets the reply timeout for its next requests, since round trips may have changed during a long wait.
+    /// Sets the reply timeout for the waiter's next requests, since round trips may have changed during a long wait.
     pub fn set_reply_timeout(&mut self, reply_timeout: Duration) {
         self.settings.reply_timeout = reply_timeout;
     }
 
-    /// Whether it has been on a lower-ranked node long enough to retry a better one.
+    /// Whether the waiter has been on a lower-ranked node long enough to retry a higher-ranked one.
     pub fn wants_back(&self, now: Instant) -> bool {
         self.rank > 0 && now.since(self.since) >= RETURN_AFTER
     }
 
-    /// When it last polled.
+    /// When the waiter last polled.
     pub fn asked(&self) -> Instant {
         self.asked
     }
@@ -364,7 +369,7 @@ impl Waiter {
         self.own.doubt
     }
 
-    /// Whether it is about to enter a queue, and must go through the pacer.
+    /// Whether the waiter is about to enter a queue, and still needs permission from the client's rate limiter.
     pub fn wants_turn(&self) -> bool {
         matches!(self.state, State::Wanting(Want::Enter(_))) && !self.passed_pacer
     }
@@ -397,8 +402,8 @@ impl Waiter {
         }
     }
 
-    /// If a poll has timed out since the last call, returns the node and how long the waiter waited. The pacer counts
-    /// that time as a round trip.
+    /// If a poll has timed out since the last call, returns the node and how long the waiter waited. The client's rate
+    /// limiter counts that time as a round trip.
     pub fn poll_missed(&mut self) -> Option<(NodeId, Duration)> {
         self.missed.take()
     }
@@ -480,7 +485,8 @@ impl Waiter {
                 }
             }
             Reply::NotSent(NotSent::Backlog) => {
-                // The backlog clears within a few round trips. Only clients with thousands of waiters get here.
+                // The node's send backlog is full, but drains within a few round trips. Only clients with thousands of
+                // waiters get here.
                 self.release_renamed(renaming);
                 self.state = State::Queued { poll: now.after(self.poll_interval() / 8) };
             }
@@ -537,7 +543,8 @@ impl Waiter {
 
     pub fn poll_event(&mut self) -> Option<Event> {
         match self.event.take() {
-            // The reply to an earlier poll may have updated the doubt since.
+            // A reply to an earlier poll may have arrived since the event was created, so use the latest record of the
+            // owner's writes.
             Some(Event::Claim(reservation)) => {
                 Some(Event::Claim(Reservation { doubt: self.own.doubt, ..reservation }))
             }
@@ -576,8 +583,8 @@ impl Waiter {
         self.score = Some(place.score);
         self.had_entry = true;
         if self.semaphore().is_some() {
-            // Reset the backoff: the semaphore's queue delays offers of a failed slot itself, and may offer another one
-            // next.
+            // Reset the backoff. The semaphore's queue itself waits before it offers a failed slot again, and its next
+            // offer may be another slot.
             self.failed_claims = 0;
         }
         let mut pause = if self.polls {
@@ -629,8 +636,8 @@ impl Waiter {
         self.release_renamed(renaming);
         if self.misses == 1 && self.had_entry {
             if loses_reservation {
-                // A rename failed. Releasing both the old and the new owner loses the reservation, but the score
-                // restores the waiter's position when it re-enters.
+                // The poll that should move the queue entry to a new owner failed. Releasing both the old and the new
+                // owner loses the reservation, but the score restores the waiter's position when it re-enters.
                 self.leave();
                 self.state = State::BackingOff { until: now.after(FAILOVER_GRACE) };
             } else {

@@ -10,7 +10,7 @@ pub enum Availability {
     /// A quorum can vote now, or too few nodes are connected to tell. If too few are connected, the next attempt
     /// reports the outage.
     Open,
-    /// A quorum can vote from this time on. All nodes are connected, so it cannot be sooner.
+    /// A quorum can vote from this time on. All nodes are connected, so no other node can complete a quorum sooner.
     Surely(Instant),
     /// A quorum can vote later, at a time that depends on disconnected or unconfirmed nodes.
     Perhaps,

@@ -26,8 +26,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(1);
 /// the availability before the delay ends.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// After a queue has refused a waiter permanently, it is tried again after this long: ACL permissions may change, and a
-/// full queue may drain.
+/// After a queue node has refused a waiter permanently, the queue is tried again after this long: ACL permissions may
+/// change, and a full queue may drain.
 const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long an acquisition may wait for the lock.
@@ -35,10 +35,10 @@ const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 pub enum Wait {
     /// One round, no waiting.
     No,
-    /// At most this long.
+    /// Wait at most this long.
     AtMost(Duration),
-    /// At most `limit`, counted from the end of a restart delay if the acquisition meets one. Delays add at most
-    /// `for_delays` in all, so that nodes that keep restarting cause an error at last.
+    /// Wait at most `limit`. If the acquisition meets a restart delay, `limit` counts from the end of that delay.
+    /// Restart delays add at most `for_delays` in all, so that nodes that keep restarting eventually cause an error.
     AfterDelay {
         limit: Duration,
         for_delays: Duration,
@@ -56,7 +56,7 @@ impl Wait {
         }
     }
 
-    /// The same, given that a restart delay is known to end at `delay_end`.
+    /// When a wait that began at `started` ends, given that a restart delay is known to end at `delay_end`.
     pub fn deadline_after(self, started: Instant, delay_end: Instant) -> Instant {
         match self {
             Self::AfterDelay { for_delays, .. } if delay_end != Instant::FAR_FUTURE => {
@@ -110,7 +110,7 @@ pub struct End {
     /// The last failure. If the acquisition only ever waited in the queue, this is `Failure::Contended` with an empty
     /// round.
     pub last: Box<Failed>,
-    /// The time waited, if the wait limit ended it.
+    /// The time waited, if the acquisition gave up because it reached its wait limit.
     pub waited: Option<Duration>,
     /// The holder, as the queue node last reported it.
     pub holder: Option<(NodeId, Holder)>,
@@ -304,7 +304,8 @@ impl Acquisition {
     }
 
     /// Decides how to wait out a restart delay. Until a quorum can vote, the acquisition makes no attempts and only
-    /// rechecks the availability. It fails immediately if the first check shows that the delay will outlast the wait.
+    /// rechecks the availability. It fails immediately if the first check shows that the restart delay ends after the
+    /// wait limit.
     pub fn handle_availability(&mut self, availability: Availability, random: u64, now: Instant) {
         let State::CheckingAvailability { again, queued } = self.state else { return };
         if let Availability::Surely(until) = availability {
@@ -380,7 +381,7 @@ impl Acquisition {
         }
     }
 
-    /// Backs off. The last pause ends at the deadline, and one more attempt follows it.
+    /// Backs off before the next attempt. The last pause is cut off at the deadline, and one more attempt follows it.
     fn pause(&mut self, random: u64, now: Instant) {
         let cause = self.last.as_ref().map_or(RetryReason::Held(None), |last| last.cause());
         let pause = self.backoff.next(cause, random).max(MIN_PAUSE);

@@ -9,7 +9,7 @@ fn three() -> Quorum {
     Quorum::of(3).unwrap()
 }
 
-/// Five seconds of waiting in the queue, with pauses from 20 to 250 ms.
+/// Rules that allow the queue, with a wait limit of five seconds and a backoff from 20 to 250 ms.
 fn rules() -> Rules {
     Rules {
         quorum: three(),
@@ -20,7 +20,7 @@ fn rules() -> Rules {
     }
 }
 
-/// The same rules without a queue.
+/// The default test rules, with the queue disabled.
 fn alone() -> Rules {
     Rules { queues: false, ..rules() }
 }
@@ -46,7 +46,7 @@ fn failed(failure: Failure, replies: &[Reply]) -> Failed {
     Failed { failure, round, at: at(1_002) }
 }
 
-/// One holder has two nodes.
+/// A failed attempt in which one other holder has two of the three nodes.
 fn contended() -> Failed {
     failed(Failure::Contended, &[held(1), held(1)])
 }
@@ -72,7 +72,7 @@ const QUEUE: Step = Step::Queue { until: Instant::from_nanos(6_000_000_000) };
 const FOREVER: Step = Step::Queue { until: Instant::FAR_FUTURE };
 const SET: Step = Step::Attempt(Asking::Set);
 
-/// How long it sleeps from `now` on.
+/// How long the acquisition sleeps, counted from `now`.
 fn slept(acquisition: &Acquisition, now: Instant) -> Duration {
     let Step::Sleep(until) = acquisition.step() else { panic!("{:?}", acquisition.step()) };
     until.since(now)
@@ -86,7 +86,7 @@ fn queueing() -> Acquisition {
     acquisition
 }
 
-/// The fast path first; contention leads into the queue, with no pause before.
+/// The first attempt is a plain set. If it finds the key held, the acquisition enters the queue without a pause.
 #[test]
 fn contention_leads_into_the_queue() {
     let acquisition = begun(rules());
@@ -94,7 +94,7 @@ fn contention_leads_into_the_queue() {
     queueing();
 }
 
-/// A key that is known to be contended is queued for directly, unless the request may not wait.
+/// If a key is known to be contended, the acquisition enters the queue directly, unless it may not wait or queue.
 #[test]
 fn a_contended_key_is_queued_for_at_once() {
     let hinted = Rules { contended: true, ..rules() };
@@ -132,7 +132,8 @@ fn without_a_queue_later_attempts_are_claims() {
     assert_eq!(acquisition.step(), Step::Attempt(Asking::Claim));
 }
 
-/// A pause is bounded by the holder's TTL, is short after a split vote, and is never below the minimum.
+/// A backoff pause never exceeds the holder's remaining TTL, is short after a split vote, and is never below the
+/// minimum.
 #[test]
 fn pauses_follow_the_cause() {
     let ends_soon = || Reply::Held(holder(1, Some(ms(3))));
@@ -149,7 +150,8 @@ fn pauses_follow_the_cause() {
     }
 }
 
-/// The last pause ends with the wait, the last attempt follows it at once, and its failure ends the wait.
+/// The last backoff pause ends at the wait deadline. One more attempt follows at once, and its failure ends the
+/// acquisition.
 #[test]
 fn the_last_pause_ends_with_the_wait() {
     let mut acquisition = begun(Rules { wait: Wait::AtMost(ms(15)), ..alone() });
@@ -186,7 +188,7 @@ fn a_failure_at_the_deadline_ends_the_wait() {
     }
 }
 
-/// `Wait::No` reports the cause itself, whereas a zero wait reports a timeout.
+/// `Wait::No` reports the attempt's own failure, whereas a wait limit of zero reports a timeout.
 #[test]
 fn without_waiting_makes_one_attempt() {
     let mut acquisition = begun(Rules { wait: Wait::No, ..rules() });
@@ -199,7 +201,8 @@ fn without_waiting_makes_one_attempt() {
     assert_eq!(acquisition.into_end().waited, Some(ms(2)));
 }
 
-/// If no token is left, waiting does not help: neither after an attempt nor after a claim from the queue.
+/// If the fencing counters are exhausted, the acquisition fails at once, after a direct attempt or a claim from the
+/// queue.
 #[test]
 fn exhausted_tokens_are_final() {
     assert!(spent().is_final() && spent().tokens_exhausted() && !unavailable().is_final());
@@ -218,7 +221,7 @@ fn exhausted_tokens_are_final() {
     }
 }
 
-/// Any other failed claim leaves the waiter in the queue.
+/// A failed claim leaves the waiter in the queue if the cause is contention or an outage.
 #[test]
 fn a_failed_claim_stays_in_the_queue() {
     let mut acquisition = queueing();
@@ -228,8 +231,8 @@ fn a_failed_claim_stays_in_the_queue() {
     }
 }
 
-/// If a queue could not be reached, or refused for now, it is tried again at the next contention. After another refusal it
-/// is tried again 10 s later, and attempts are claims until then.
+/// If the queue node was unreachable or refused temporarily, the queue is tried again when an attempt next finds the
+/// key held. After any other refusal it is tried again 10 s later. Until then, attempts use the claim script.
 #[test]
 fn a_refused_queue_is_tried_again_later() {
     for (reply, again) in [
@@ -299,7 +302,8 @@ fn without_any_failure_the_pause_is_for_a_holder() {
     assert!(pause > ms(19) && pause <= ms(20), "{pause:?}");
 }
 
-/// The end has the last failure and, after contention, the holder that the queue node reported.
+/// An acquisition that gives up reports its last failure. After contention, it also reports the holder that the queue
+/// node named.
 #[test]
 fn the_end_tells_the_holder_that_the_queue_knew() {
     let told = |last: Option<Failed>, holder: Option<Holder>| {
@@ -322,7 +326,7 @@ fn the_end_tells_the_holder_that_the_queue_knew() {
     assert_eq!((never_asked.last.at, never_asked.last.round.started()), (at(1_000), at(1_000)));
 }
 
-/// The holder from a queue that was left is no longer reported, nor one from a queue that the acquisition is not in.
+/// The holder that a queue node named is not reported once the acquisition has left that queue.
 #[test]
 fn a_queue_that_was_left_tells_nothing() {
     let mut acquisition = queueing();
@@ -334,7 +338,7 @@ fn a_queue_that_was_left_tells_nothing() {
     assert_eq!(acquisition.into_end().holder, None);
 }
 
-/// An acquisition that failed on the restart delay, and is about to check availability.
+/// An acquisition whose attempt failed because of a restart delay. Its next step is to check when a quorum can vote.
 fn looking() -> Acquisition {
     let mut acquisition = begun(rules());
     acquisition.handle_failure(young(), 0, at(1_002));
@@ -342,7 +346,8 @@ fn looking() -> Acquisition {
     acquisition
 }
 
-/// A wait that ends before the restart delay fails immediately; one that ends with it does not.
+/// An acquisition fails immediately if the restart delay ends after its wait limit. If both end at the same moment, it
+/// waits.
 #[test]
 fn a_restart_delay_that_outlasts_the_wait_fails_at_once() {
     let mut acquisition = looking();
@@ -372,7 +377,8 @@ fn the_default_wait_counts_from_the_end_of_a_restart_delay() {
     assert_eq!(wait.deadline_after(at(0), Instant::FAR_FUTURE), at(5_000), "its end is not known");
 }
 
-/// During the restart delay, availability is rechecked at least every 250 ms. Only the first check can fail early.
+/// During the restart delay, availability is rechecked at least every 250 ms. Only the first check can fail the
+/// acquisition before its wait limit.
 #[test]
 fn availability_is_rechecked_during_the_restart_delay() {
     let mut acquisition = looking();
@@ -392,7 +398,7 @@ fn availability_is_rechecked_during_the_restart_delay() {
     assert_eq!(acquisition.step(), SET);
 }
 
-/// A wait that ends during the restart delay makes one last attempt.
+/// If the wait limit is reached during the restart delay, the acquisition makes one last attempt.
 #[test]
 fn a_wait_in_the_restart_delay_ends_with_an_attempt() {
     let mut acquisition = looking();
@@ -403,8 +409,8 @@ fn a_wait_in_the_restart_delay_ends_with_an_attempt() {
     assert_eq!(acquisition.step(), SET);
 }
 
-/// A claim from the queue that failed by the restart delay: nothing is claimed until the delay is over, and then the queue is
-/// entered again. If the wait ends before, it fails at once.
+/// If a claim from the queue fails because of a restart delay, the acquisition sleeps until the delay ends and then
+/// re-enters the queue. If its wait limit comes first, it fails at once.
 #[test]
 fn a_claim_that_failed_by_the_delay_waits_for_its_end() {
     let claimed = || {
@@ -455,7 +461,7 @@ fn events_of_other_steps_change_nothing() {
     assert_eq!(acquisition.step(), QUEUE);
 }
 
-/// Availability on three nodes is decided by the second one to vote.
+/// A quorum of three nodes is available from the time at which the second node can vote.
 #[test]
 fn the_availability_is_that_of_a_quorum() {
     let from = |millis: u64| Eligibility::CountsFrom(at(millis));

@@ -43,7 +43,8 @@ fn fences(sends: &[ToSend]) -> Vec<Option<Fence>> {
     sends.iter().map(fence).collect()
 }
 
-/// Usually all nodes return the candidate, and the acquire ends after one round, without the third node.
+/// Usually all nodes return the proposed token. The acquire then ends after one round, without waiting for the third
+/// node.
 #[test]
 fn agreed_numbers_need_one_round() {
     let mut lease = fenced(3);
@@ -60,7 +61,7 @@ fn agreed_numbers_need_one_round() {
     assert!(drain(&mut lease, at(11)).is_empty());
 }
 
-/// With clocks close together, the first attempt uses fenced sets instead of claims.
+/// If the client's and the nodes' clocks are close, the first attempt uses plain commands instead of the claim script.
 #[test]
 fn plain_commands_serve_for_the_first_attempt() {
     for (near, asking, name) in
@@ -72,7 +73,7 @@ fn plain_commands_serve_for_the_first_attempt() {
     }
 }
 
-/// A raise counts only on an eligible node, even if that node granted the lock before.
+/// In the round that raises the counters, only an eligible node votes, even if that node granted the lock before.
 #[test]
 fn a_node_without_a_vote_raises_no_token() {
     let mut lease = claimed([100, 120, 100]);
@@ -85,8 +86,8 @@ fn a_node_without_a_vote_raises_no_token() {
     assert_eq!(lease.weighed(&answer), Reply::Uncounted(Uncounted::TooYoung { until: at(5_000) }));
 }
 
-/// Differing counters are raised on all nodes, and the lock is held once Q have the highest. Validity counts from
-/// before the first round.
+/// If the counters differ, a second round raises them on all nodes. The lock is held once Q nodes have the highest
+/// value, and its validity counts from before the first round.
 #[test]
 fn numbers_that_differ_are_raised() {
     let mut lease = claimed([100, 120, 100]);
@@ -108,8 +109,8 @@ fn numbers_that_differ_are_raised() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(120)));
 }
 
-/// A raise counts only on a node that granted a claim. Elsewhere the key may be a reservation of the queue, which
-/// expires long before the validity ends.
+/// Raising the counter is a vote only on a node that granted the claim. On other nodes the key may be a queue
+/// reservation, which expires long before the validity ends.
 #[test]
 fn raises_count_only_where_a_claim_was_granted() {
     let mut lease = fenced(3);
@@ -127,7 +128,8 @@ fn raises_count_only_where_a_claim_was_granted() {
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
 }
 
-/// A node on which the lock is no longer this owner's does not count, whatever its counter. The attempt is undone then.
+/// A node that no longer has this owner's key does not vote in the second round, whatever its counter. Without a
+/// quorum, the attempt is undone.
 #[test]
 fn raise_counts_only_where_the_lock_is_ours() {
     let mut lease = claimed([100, 120, 100]);
@@ -141,7 +143,7 @@ fn raise_counts_only_where_the_lock_is_ours() {
     assert_eq!(names(&drain(&mut lease, at(20))), [(0, "release"), (1, "release"), (2, "release")]);
 }
 
-/// A raise that is not answered ends with its reply timeout, and is undone.
+/// If the round that raises the counters gets no replies, it times out and the acquire is undone.
 #[test]
 fn silent_raise_is_undone() {
     let mut lease = claimed([100, 120, 100]);
@@ -153,7 +155,7 @@ fn silent_raise_is_undone() {
     assert_eq!(drain(&mut lease, at(210)).len(), 3);
 }
 
-/// Rule 1: a raise that uses up the validity fails the acquire.
+/// Rule 1: if raising the counters uses up the validity, the acquire fails.
 #[test]
 fn late_raise_is_exhausted() {
     let mut lease = claimed([100, 120, 100]);
@@ -164,7 +166,7 @@ fn late_raise_is_exhausted() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Exhausted { remaining })));
 }
 
-/// Rules 3 and 8: an acquire that is dropped during its raise is released everywhere.
+/// Rules 3 and 8: an acquire that is dropped while it raises the counters is released on all nodes.
 #[test]
 fn dropped_raise_is_released() {
     let mut lease = claimed([100, 120, 100]);
@@ -173,7 +175,7 @@ fn dropped_raise_is_released() {
     assert_eq!(names(&drain(&mut lease, at(11))), [(0, "release"), (1, "release"), (2, "release")]);
 }
 
-/// Extending and healing carry the token along.
+/// The commands that extend a key, or restore a missing key, include the fencing token.
 #[test]
 fn extension_and_healing_carry_the_token() {
     let mut lease = claimed([100, 120, 120]);
@@ -222,8 +224,8 @@ fn exhausted_counters_are_not_contention() {
     assert!(lease.round().tokens_exhausted());
 }
 
-/// An ineligible node may have a higher counter than the eligible ones, which are then raised to it. It counts neither
-/// for the claim nor for the raise.
+/// A node that is not eligible to vote may have the highest counter. The other nodes' counters are then raised to that
+/// value, but the node itself votes in neither round.
 #[test]
 fn uncounted_grants_raise_the_token() {
     let mut lease = fenced(3);
@@ -273,7 +275,8 @@ fn an_implausible_counter_is_not_a_vote() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(100)));
 }
 
-/// Two implausible counters corroborate the lower one, because the clocks may be what is wrong.
+/// If two nodes report implausibly high counters, the lower of the two is accepted, because the clocks may be wrong
+/// instead.
 #[test]
 fn two_nodes_corroborate_an_implausible_counter() {
     let mut lease = careful(3);
@@ -295,7 +298,8 @@ fn two_nodes_corroborate_an_implausible_counter() {
     }
 }
 
-/// The attempt fails once no node is left to corroborate the counter, or on timeout, and the report says why.
+/// The attempt fails on timeout, or once no node is left that could corroborate an implausible counter. The report
+/// names the cause.
 #[test]
 fn an_uncorroborated_counter_fails_the_attempt() {
     let told = |lease: &Lease| lease.round().vote(NodeId::new(0)).and_then(|vote| vote.reply.cloned());
@@ -330,7 +334,7 @@ fn few_nodes_are_believed() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(FAR)));
 }
 
-/// An ineligible node can corroborate a counter, and its own is checked like any other.
+/// A node that is not eligible to vote can still corroborate a counter. Its own counter is checked like any other.
 #[test]
 fn uncounted_grants_corroborate_and_are_checked() {
     let young = Eligibility::CountsFrom(at(60_000));

@@ -3,7 +3,7 @@
 use super::*;
 use crate::protocol::fencing::{FencingToken, Retention};
 
-/// Three present nodes, of which the third stays, and two new ones.
+/// The present list has nodes 0 to 2. The next list keeps node 2, and adds nodes 3 and 4.
 fn changing() -> Quorum {
     let list = |nodes: [usize; 3]| nodes.into_iter().map(NodeId::new).collect();
     Quorum::joint(list([0, 1, 2]), list([2, 3, 4])).unwrap()
@@ -41,7 +41,8 @@ fn one_list_out_of_reach_is_a_failure() {
     assert_eq!(drain(&mut lease, at(2)).len(), 5, "undone on all of them");
 }
 
-/// One list whose majority denies the owner is a loss: a client that knows only that list may hold the lock.
+/// The lock is lost if a majority of one list no longer has the owner: a client that knows only that list may hold the
+/// lock.
 #[test]
 fn one_list_that_denies_is_a_loss() {
     let (mut lease, sends) = acquire(Options::default());

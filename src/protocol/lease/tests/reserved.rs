@@ -1,4 +1,4 @@
-//! Tests of a waiter's claim, which has a reservation on the queue node (the voter).
+//! Tests of a waiter's claim, which has a reservation on the queue node (`VOTER`).
 
 use super::*;
 use crate::protocol::message::{ClientId, HolderValue};
@@ -17,7 +17,7 @@ fn client() -> ClientId {
     ClientId::from_bytes([3; 16])
 }
 
-/// The first three of five nodes may keep the queue, and the voter ranks first.
+/// The first three of five nodes may keep the queue, and `VOTER` ranks first.
 fn lines() -> QueueNodes {
     QueueNodes {
         client: client(),
@@ -28,7 +28,7 @@ fn lines() -> QueueNodes {
     }
 }
 
-/// The doubt of a waiter that queued on the voter and got its reservation.
+/// The write record of a waiter that queued on `VOTER` and got a reservation there.
 fn doubt() -> Doubt {
     let mut doubt = Doubt::default();
     doubt.polled(C1, at(0), ttl(500), Duration::from_secs(60));
@@ -36,7 +36,7 @@ fn doubt() -> Doubt {
     doubt
 }
 
-/// A claim on five nodes, with the reservation.
+/// A claim on five nodes, with a reservation on the queue node.
 fn claim(retries_refusals: bool) -> Lease {
     claim_with(Some(Reservation { node: NodeId::new(VOTER), doubt: doubt(), retries_refusals }))
 }
@@ -47,8 +47,9 @@ fn claim_with(reservation: Option<Reservation>) -> Lease {
     Lease::acquire(params(5), key(), OWNER, Asking::Claim, options, at(0))
 }
 
-/// A wake-up can overtake the reply to a poll. A reply to the claim on the same connection proves that the poll was
-/// executed, although its key may remain if the claim was refused. Another connection, or no reply, proves nothing.
+/// A wake-up can overtake the reply to a queue poll. A reply to the claim on the same connection proves that the poll
+/// was executed. The poll's reservation may remain even if the claim was refused. A reply on another connection, or no
+/// reply, proves nothing.
 #[test]
 fn a_reply_to_the_claim_proves_earlier_polls_executed() {
     let mut looking = Doubt::default();
@@ -82,8 +83,8 @@ fn other() -> Reply {
     Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes([9; 16])), remaining: None })
 }
 
-/// Claims go out in the order of releases, starting with a quorum that ends with the voter. A claim with
-/// `retries_refusals` sends plain sets to all nodes but the voter; any other sends claims everywhere.
+/// A waiter's claim visits the nodes in the same order as a release: first a quorum that ends with the queue node. With
+/// `retries_refusals`, all nodes except the queue node get a plain set. Without it, every node gets the claim script.
 #[test]
 fn claims_go_in_the_order_of_releases() {
     let sends = drain(&mut claim(true), at(0));
@@ -121,7 +122,7 @@ fn refusals_are_not_final_for_a_patient_claim() {
     assert_eq!(straggler, Some(other()));
 }
 
-/// A node that refuses until the budget ends counts as refusing.
+/// If a node still refuses when the retry budget ends, its refusal counts as its vote.
 #[test]
 fn retry_budget_ends() {
     let mut lease = claim(true);
@@ -132,8 +133,8 @@ fn retry_budget_ends() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Contended)));
 }
 
-/// The undo of a failed claim skips the voter, whose doubt the waiter takes back exactly once. If the lease is dropped
-/// first, it releases there too.
+/// The undo of a failed claim skips the queue node, so that the waiter can take its reservation back, exactly once. If
+/// the lease is dropped before that, it releases the key on the queue node too.
 #[test]
 fn a_failed_claim_hands_the_vote_back() {
     for taken in [true, false] {
@@ -164,7 +165,8 @@ fn a_failed_claim_hands_the_vote_back() {
     }
 }
 
-/// A hand-over allows for the slowest node that granted, not for one that refused.
+/// The TTL of the next waiter's reservation is derived from the slowest round trip among the granting nodes. Nodes that
+/// refused are ignored.
 #[test]
 fn a_hand_over_allows_for_the_slowest_grant() {
     let mut lease = lease_with(5, Options { queues: Some(lines()), contended: true, ..Options::default() });
@@ -190,7 +192,8 @@ fn a_hand_over_allows_for_the_slowest_grant() {
     assert_eq!(hand_overs, [rank::hand_over(Duration::from_millis(191), ttl(10_000)); 3]);
 }
 
-/// Each node's release operation, and whether it checks for waiters, for a lease that these nodes granted.
+/// Ends a lease that the `granted` nodes granted. Returns each node's release operation, and whether that operation
+/// checks for waiters.
 fn released(options: Options, asking: Asking, granted: &[usize]) -> Vec<(usize, &'static str, bool)> {
     let options = Options { queues: Some(lines()), ..options };
     let mut lease = Lease::acquire(params(5), key(), OWNER, asking, options, at(0));
@@ -209,8 +212,8 @@ fn released(options: Options, asking: Asking, granted: &[usize]) -> Vec<(usize, 
     sends
 }
 
-/// Without known waiters, a release checks the best-ranked queue node or, if that did not grant, all of them. With
-/// known waiters, and in an undo, it hands over directly.
+/// If no waiters are known, a release checks for waiters on the best-ranked queue node. If that node did not grant the
+/// lock, the release checks all queue nodes. With known waiters, and in an undo, a hand-over is sent directly.
 #[test]
 fn a_release_asks_unless_a_waiter_is_known() {
     let asking =
@@ -230,8 +233,8 @@ fn a_release_asks_unless_a_waiter_is_known() {
     );
 }
 
-/// The nodes that a release checks for waiters if only `refused` did not grant, and the queue nodes changed from
-/// `before` to `now`.
+/// The nodes on which a release checks for waiters. All nodes except `refused` granted the lock, and the queue nodes
+/// have changed from `before` to `now` since the acquire.
 fn asked(before: QueueNodes, refused: usize, now: QueueNodes) -> NodeSet {
     let mut lease = lease_with(5, Options { queues: Some(before), ..Options::default() });
     for send in drain(&mut lease, at(0)) {
@@ -252,7 +255,8 @@ fn one(node: usize) -> QueueNodes {
     QueueNodes { nodes: kept, best, asked: kept, early: nodes(&[]), ..lines() }
 }
 
-/// The best-ranked node may have refused because of a waiter's reservation, or because the queue has moved elsewhere.
+/// If the best-ranked node refused the lock, the release checks all queue nodes for waiters. The refusal may come from
+/// a waiter's reservation, or the queue may have moved to another node.
 #[test]
 fn a_release_asks_where_waiters_may_be() {
     assert_eq!(asked(lines(), 4, lines()), nodes(&[VOTER]));
@@ -274,7 +278,7 @@ fn a_release_hands_over_in_old_and_new_queues() {
     assert_eq!(handed_over.map(|send| send.node).collect::<NodeSet>(), nodes(&[VOTER, 3, 4]));
 }
 
-/// A node that found a waiter has deleted the key: it confirms the release.
+/// A reply that reports a waiter also means that the key was deleted, so it confirms the release.
 #[test]
 fn a_release_that_finds_a_waiter_is_confirmed() {
     let mut lease = lease_with(1, Options { queues: Some(lines()), ..Options::default() });

@@ -20,13 +20,14 @@ pub struct Run {
     pub period: Vec<u8>,
     /// The number of this attempt within the period, from 1.
     pub attempt: u32,
-    /// A description of the caller that ran it.
+    /// A description of the caller that ran this attempt.
     pub runner: String,
     /// The UTC offset in seconds of the time zone that the period is named in, if the caller gave it.
     pub utc_offset: Option<i32>,
-    /// In milliseconds since 1970, on the runner's clock.
+    /// When the attempt started, in milliseconds since 1970 on the runner's clock.
     pub started: u64,
-    /// When it ended, in the same unit, and its result with the reason for a failure. `None` while it runs.
+    /// When the attempt ended, in milliseconds since 1970, and its result with the reason for a failure. `None` while
+    /// the attempt runs.
     pub ended: Option<(u64, Result<(), String>)>,
 }
 
@@ -79,7 +80,7 @@ fn field(text: &str) -> String {
 pub struct History(Vec<Run>);
 
 impl History {
-    /// Merges the nodes' copies, since any of them may have missed a write.
+    /// Merges the nodes' copies of the history, since any node may have missed a write.
     pub fn merge(replies: &[Reply]) -> Self {
         let lines = replies.iter().filter_map(stored).flat_map(|copy| copy.split(|byte| *byte == b'\n'));
         Self::of(lines.filter_map(Run::decode).collect())

@@ -4,9 +4,9 @@
 //! the next holder sees it: that holder reads from a quorum later, and any two quorums share a node. Two facts may also
 //! be read without the lock, because they are final: that the period has succeeded, and that its attempts are used up.
 //!
-//! A replicated group confirms a write only once its replicas have it. Before a limited start is written there, they must
-//! also have the lock. Otherwise a primary that is being replaced could cost an attempt whose work never starts, or is
-//! stopped at the first renewal.
+//! A replicated group confirms a write only once its replicas have it. If attempts are limited, the replicas must also
+//! have the lock before an attempt is counted there. Otherwise a primary that is being replaced could use up an attempt
+//! whose work never starts, or is stopped at the first renewal.
 
 mod history;
 mod records;
@@ -28,20 +28,21 @@ use crate::protocol::validity::Ttl;
 /// The pause before a record is read or written again.
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The pause between two checks of a group whose replicas are settling.
+/// The pause between two checks whether a group with a missing replica has kept a record long enough.
 const SETTLING_PAUSE: Duration = Duration::from_millis(200);
 
-/// How much longer than the lock's validity a success is retried on groups, so that it reaches a successor.
+/// With replicated groups, writing the success record is retried for this long beyond the lock's validity, so that the
+/// record reaches the new primary after a failover.
 const FAILOVER_ALLOWANCE: Duration = Duration::from_secs(10);
 
-/// How often a caller acquires the lock again because a failover kept its start from being recorded.
+/// How many times a caller acquires the lock again because a failover kept its attempt from being counted.
 const MAX_RELOCKS: u32 = 2;
 
 /// The settings for running one period of a job.
 #[derive(Clone, Debug)]
 pub struct Params {
     pub period: Vec<u8>,
-    /// How long its records are kept.
+    /// How long the period's records are kept.
     pub retention: Ttl,
     /// The most attempts in the period; `None` for no limit.
     pub max_attempts: Option<u32>,
@@ -64,7 +65,7 @@ pub struct Context {
     pub now: Instant,
     /// Milliseconds since 1970, for the history.
     pub wall: u64,
-    /// The lock's remaining validity; zero without one.
+    /// The lock's remaining validity; zero while no lock is held.
     pub validity: Duration,
 }
 
@@ -90,7 +91,7 @@ pub struct Batch {
     /// The pause before sending.
     pub delay: Duration,
     pub calls: Vec<Call>,
-    /// How long to wait for their replies.
+    /// How long to wait for the replies to the calls.
     pub until: Until,
 }
 
@@ -104,7 +105,7 @@ pub enum Until {
     /// Until all nodes have replied, so that the process may exit afterwards. Once a quorum has replied, the other
     /// nodes get only the reply timeout.
     Replied,
-    /// Like `Replied`, but every node gets the full timeout of a round.
+    /// Until all nodes have replied, with the full timeout of a round for every node.
     Exhaustive,
 }
 
@@ -119,12 +120,13 @@ pub enum End {
     Exhausted {
         /// How many attempts were made.
         attempts: u32,
-        /// The last of them, if the history has it.
+        /// The last attempt, if the history has it.
         last: Option<Run>,
     },
     /// Too few nodes replied to tell whether the period is due. These are their replies.
     Unknown(Vec<Reply>),
-    /// The start was not recorded: too few of these replies confirm it, or they came after the lock had ended.
+    /// The attempt was not counted, so the work did not start. Too few of these replies confirm the write, or they came
+    /// after the lock had ended.
     StartUnrecorded(Vec<Reply>),
     /// The work has ended.
     Finished {
@@ -148,7 +150,7 @@ pub struct Job {
     met_failover: bool,
     /// When the current read was sent.
     sent: Instant,
-    /// Until when the start or the success is retried.
+    /// Until when writing the attempt count or the success record is retried.
     deadline: Instant,
     history: History,
     /// When the records that were read under the lock expire. Later writes never shorten their TTL.
@@ -164,7 +166,7 @@ enum State {
     Reading {
         is_retry: bool,
     },
-    /// Writing the count of a limited start.
+    /// Writing the attempt count before the work starts, for a job with an attempt limit.
     Starting,
     /// Writing the success record.
     Recording,
@@ -210,8 +212,8 @@ impl Job {
         self.run.attempt
     }
 
-    /// Whether the work succeeded under a valid lock, and a group then failed to take the record at once. The lock may not
-    /// outlive such a failover, but that loss no longer concerns the work.
+    /// Whether the work succeeded under a valid lock, but writing the success record to a replicated group had to be
+    /// retried. This suggests a failover. The lock may be lost in that failover, but the work had already ended.
     pub fn met_failover(&self) -> bool {
         self.met_failover
     }
@@ -354,7 +356,8 @@ impl Job {
         }
     }
 
-    /// Begins a limited start. If it depends on groups, their replicas must first have the lock.
+    /// Begins counting an attempt of a job with an attempt limit. If the quorum depends on replicated groups, their
+    /// replicas must first have the lock.
     fn prepare_start(&mut self, delay: Duration, context: Context) -> Step {
         let granted = vec![Reply::Granted; context.quorum.places()];
         match Replication::after_write(&self.keys.lock, &self.owner, &granted, context) {
@@ -419,7 +422,8 @@ impl Job {
         }
     }
 
-    /// Gives up a start under this lock. After a failover, the successor may grant the lock anew with the attempt unused.
+    /// Acquires the lock again because the attempt could not be counted, or gives up. After a failover, the new primary
+    /// may grant the lock and still have the attempt unused.
     fn relock(&mut self, replies: &[Reply], context: Context) -> Step {
         if context.groups.is_empty() || self.relocks == MAX_RELOCKS {
             return Step::End(End::StartUnrecorded(replies.to_vec()));
@@ -459,7 +463,8 @@ impl Job {
         Step::Send(Batch { delay: Duration::ZERO, calls, until })
     }
 
-    /// Returns the calls only while the lock is valid. After that, they could overwrite the next holder's records.
+    /// Returns the calls only while the lock is valid. Once it has ended, they could overwrite the next holder's
+    /// records.
     fn under_lock(&self, calls: impl IntoIterator<Item = Call>, context: Context) -> Vec<Call> {
         calls.into_iter().filter(|_| !context.validity.is_zero()).collect()
     }
@@ -481,8 +486,8 @@ impl Job {
         self.write(&self.keys.history, &self.history.encode_with(&self.run), context)
     }
 
-    /// The call that writes a record. It lasts at least as long as its earlier version and as the period's count, so a
-    /// period that is repeated with a shorter retention keeps that of its first attempt.
+    /// The call that writes a record. The record lasts at least as long as its earlier version, and as the period's
+    /// attempt count. So a period that is repeated with a shorter retention keeps the retention of its first attempt.
     fn write(&self, key: &Key, value: &str, context: Context) -> Call {
         let expiries =
             self.expiries.iter().filter(|(record, _)| [key, &self.keys.attempts].contains(&record));

@@ -77,7 +77,7 @@ impl Keys {
 pub enum Period {
     /// A node has the record. Only a finished job writes one, so one copy is proof.
     Done {
-        /// The nodes that lack it.
+        /// The nodes that lack the success record.
         missing: NodeSet,
     },
     /// A quorum has no record.
@@ -131,7 +131,7 @@ pub(super) struct Reading<'a> {
     count_ttls: &'a [Reply],
     histories: &'a [Reply],
     history_ttls: &'a [Reply],
-    /// The time since the read was sent, by which the TTLs may have shrunk.
+    /// The time since the read was sent. The reported TTLs may have shrunk by this much.
     age: Duration,
 }
 
@@ -169,7 +169,7 @@ impl<'a> Reading<'a> {
             .collect()
     }
 
-    /// Copies the success to the nodes that lack it.
+    /// The call that copies the success record to the nodes that lack it.
     pub(super) fn repair_success(&self, keys: &Keys, nodes: NodeSet) -> Option<Call> {
         let copies = self.done.iter().zip(self.done_ttls);
         let (value, ttl) = copies
@@ -179,7 +179,7 @@ impl<'a> Reading<'a> {
         (!nodes.is_empty()).then(|| Call { nodes, key: keys.done.clone(), request })
     }
 
-    /// Copies the count to the nodes that have a lower one.
+    /// The call that copies the highest attempt count to the nodes that have a lower one.
     pub(super) fn repair_count(&self, keys: &Keys) -> Option<Call> {
         let highest = self.attempts();
         let nodes = nodes_where(self.counts, |reply| count(reply).is_some_and(|count| count < highest));

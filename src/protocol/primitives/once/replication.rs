@@ -1,9 +1,9 @@
 //! When a job's record on a replicated group is safe from a failover.
 //!
-//! It is safe once every replica has it. A missing replica may be down, or it may just have been promoted: the primary
-//! cannot tell which, and in a planned failover it keeps its other replicas for a while. So with a replica missing, a
-//! record counts only if a majority still follows the primary after a *settling time*, by which a failover would have
-//! taken that majority away.
+//! A record is safe once every replica has it. A missing replica may be down, or it may just have been promoted. The
+//! primary cannot tell which, and in a planned failover it keeps its other replicas for a while. So with a replica
+//! missing, a record counts only if a majority still follows the primary after a *settling time*. A failover would have
+//! taken that majority away by then.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,11 +15,12 @@ use crate::protocol::primitives::nodes_where;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 
-/// The settling time with one replica missing. Sentinel moves the next replica about a second after a promotion.
+/// How long a majority must keep following the primary if one replica is missing. Sentinel reconfigures the next
+/// replica about a second after a promotion.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 
-/// What each further missing replica adds. Sentinel moves the replicas one at a time, and Redis delays the full
-/// synchronisation of each by 5 s.
+/// The additional settling time for each further missing replica. Sentinel reconfigures the replicas one at a time, and
+/// Redis delays each replica's full synchronisation by 5 s.
 const SETTLING_TIME_PER_REPLICA: Duration = Duration::from_secs(8);
 
 /// What a primary reports about its replicas after a `WAIT`.
@@ -27,9 +28,9 @@ const SETTLING_TIME_PER_REPLICA: Duration = Duration::from_secs(8);
 pub struct Acks {
     /// How many replicas have everything that this connection wrote.
     pub acks: u64,
-    /// How many have finished their synchronisation, whether or not they still respond.
+    /// How many replicas have finished their synchronisation, whether or not they still respond.
     pub replicas: u64,
-    /// How many synchronisations the server has begun. Each replica that connects raises it.
+    /// How many synchronisations the server has begun. The count rises whenever a replica connects.
     pub syncs: u64,
 }
 
@@ -37,7 +38,7 @@ pub struct Acks {
 #[derive(Clone, Copy, Debug)]
 pub struct Followers {
     confirm: u64,
-    /// The last report, and since when it has been the same.
+    /// The last report, and since when the reports have been unchanged.
     last: Option<(Acks, Instant)>,
 }
 
@@ -72,7 +73,7 @@ impl Followers {
 pub(super) enum Progress {
     /// The value is safe on a quorum.
     Safe,
-    /// It will be after a settling time, unless a failover is under way.
+    /// The value will be safe on a quorum after a settling time, unless a failover is under way.
     Settling,
     Failed,
 }
@@ -84,14 +85,15 @@ pub(super) struct Replication {
     value: Arc<[u8]>,
     /// The groups on which the value is not safe yet.
     pending: NodeSet,
-    /// Since when a majority of each has had the value.
+    /// For each group with a missing replica: since when a majority of the group has had the value.
     settling_since: BTreeMap<usize, Instant>,
     /// Each node's latest reply. A grant means that the value is safe there.
     pub(super) replies: Vec<Reply>,
 }
 
 impl Replication {
-    /// `replies` are those to the write. `None` if the independent nodes among them are a quorum.
+    /// Starts the wait for replicas, given the `replies` to a write. Returns `None` if the independent servers that
+    /// confirmed the write already form a quorum.
     pub(super) fn after_write(key: &Key, value: &[u8], replies: &[Reply], context: Context) -> Option<Self> {
         let is_safe = context.quorum.is_reached_by(nodes_where(replies, Reply::is_granted) - context.groups);
         (!is_safe).then(|| Self {
@@ -108,7 +110,7 @@ impl Replication {
         Call { nodes: self.pending, key: self.key.clone(), request }
     }
 
-    /// Applies the replies to [`Replication::call`], which was `sent` at that time or later.
+    /// Processes the replies to [`Replication::call`]. The call was sent no earlier than `sent`.
     pub(super) fn handle_replies(&mut self, replies: &[Reply], sent: Instant, context: Context) -> Progress {
         let mut settling = NodeSet::EMPTY;
         for (index, (latest, reply)) in self.replies.iter_mut().zip(replies).enumerate() {

@@ -23,7 +23,7 @@ fn ranks() -> Ranks {
     rank(b"k", &names, Quorum::of(3).unwrap())
 }
 
-/// A waiter that is about to enter.
+/// A waiter that is about to enter the queue.
 fn waiter() -> Waiter {
     let settings = WaiterSettings {
         client: client(),
@@ -61,7 +61,7 @@ fn queued(number: u8, score: u64, now: Instant) -> Waiter {
     waiter
 }
 
-/// A waiter that is queued on the second node, because the best is silent.
+/// A waiter that is queued on the second-ranked node, because the best-ranked node is silent.
 fn at_the_second(number: u8, score: u64, now: Instant) -> Waiter {
     let mut waiter = waiter();
     waiter.supply(owner(number), false, true, now);
@@ -86,19 +86,19 @@ fn signals(cohorts: &mut Cohorts) -> Vec<(Owner, Signal)> {
     std::iter::from_fn(|| cohorts.poll_signal()).collect()
 }
 
-/// When the next leader is overdue, after an early timeout has refreshed the estimate.
+/// When the next leader is overdue. The timer is only a lower bound, so it is fired once to make it exact.
 fn overdue(cohorts: &mut Cohorts) -> Option<Instant> {
     cohorts.handle_timeout(cohorts.poll_timeout()?);
     assert!(signals(cohorts).is_empty());
     cohorts.poll_timeout()
 }
 
-/// Whether the waiter leads, and so has a timer.
+/// Whether the waiter leads its cohort. Only a leader has a poll timer.
 fn leads(waiter: &Waiter) -> bool {
     waiter.poll_timeout().is_some()
 }
 
-/// A wake-up goes to the waiter that it names. If that one has left, a cleanup hands the key over.
+/// A wake-up goes to the waiter that it names. If that waiter has left, a cleanup hands the key to the next waiter.
 #[test]
 fn a_wake_up_belongs_to_its_owner_or_is_passed_on() {
     let mut cohorts = cohorts();
@@ -119,8 +119,8 @@ fn a_wake_up_belongs_to_its_owner_or_is_passed_on() {
     assert!(cleanup.ends() > at(5).after(QUEUE_TTL));
 }
 
-/// Invariant: a wake-up counts only for an owner of this client, for its own key, and for a short time after its release.
-/// Otherwise a user that may publish could make a client delete other clients' keys.
+/// A wake-up is accepted only if it names an owner of this client and that owner's key. For a released owner, it is
+/// accepted only for a short time. Otherwise a user that may publish could make a client delete other clients' keys.
 #[test]
 fn wake_ups_of_others_are_dropped() {
     let mut cohorts = cohorts();
@@ -142,7 +142,7 @@ fn wake_ups_of_others_are_dropped() {
     assert!(cohorts.retired.owners.is_empty() && cohorts.retired.ends.is_empty());
 }
 
-/// A flood of wake-ups is limited to one per owner and node in 100 ms, and to a fixed number per node and second.
+/// Wake-ups are limited to one per owner and node in 100 ms. Each node also has a fixed limit per second.
 #[test]
 fn floods_of_wake_ups_are_dropped() {
     let mut cohorts = cohorts();
@@ -202,7 +202,8 @@ fn an_unregistered_owner_leaves_no_state() {
     assert!(cohorts.owners.is_empty());
 }
 
-/// The member nearest the front leads, whenever it joins. The previous leader is told, and the others have no timer.
+/// The waiter nearest the front of the queue leads its cohort, even if it joins last. The previous leader is told, and
+/// the other members have no poll timer.
 #[test]
 fn the_best_placed_leads() {
     let mut cohorts = cohorts();
@@ -246,7 +247,8 @@ fn the_lead_passes_on_with_its_poll() {
     assert!(signals(&mut cohorts).is_empty() && cohorts.cohorts.is_empty());
 }
 
-/// A leader is replaced 400 ms after a missed poll, and its successor polls immediately. It leads again once it polls.
+/// A cohort's leader is replaced 400 ms after a missed poll, and its successor polls immediately. The replaced waiter
+/// leads again once it polls.
 #[test]
 fn an_overdue_leader_loses_the_lead() {
     let mut cohorts = cohorts();
@@ -275,7 +277,7 @@ fn an_overdue_leader_loses_the_lead() {
     assert_eq!(signals(&mut cohorts), [(owner(3), Signal::Leads(None))]);
 }
 
-/// A woken leader that does not claim is replaced after 400 ms.
+/// A cohort's leader is replaced if it has not claimed the key 400 ms after its wake-up.
 #[test]
 fn a_woken_leader_that_does_not_claim_loses_the_lead() {
     for claims in [true, false] {
@@ -304,7 +306,7 @@ fn a_woken_leader_that_does_not_claim_loses_the_lead() {
     }
 }
 
-/// A new leader's due poll is overdue counting from the hand-over.
+/// If a new leader inherits a poll that is already due, its 400 ms of grace start when it becomes the leader.
 #[test]
 fn a_new_leader_is_overdue_by_its_own_poll() {
     let mut cohorts = cohorts();
@@ -317,7 +319,7 @@ fn a_new_leader_is_overdue_by_its_own_poll() {
     assert_eq!(overdue(&mut cohorts), Some(at(1_200).after(LEADER_GRACE)));
 }
 
-/// A waiter whose score changes remains a single member.
+/// A waiter whose queue position changes appears only once in its cohort.
 #[test]
 fn a_new_score_replaces_the_old_one() {
     let mut cohorts = cohorts();
@@ -332,7 +334,8 @@ fn a_new_score_replaces_the_old_one() {
     assert_eq!(cohorts.cohorts.values().next().map(|cohort| cohort.members.len()), Some(2));
 }
 
-/// If the leader's entry was dropped, all others poll in turn. If another member's was, none does.
+/// If the node dropped the leader's queue entry, the other members poll in turn. If it dropped another member's entry,
+/// nobody polls.
 #[test]
 fn a_dropped_leader_makes_the_others_poll() {
     let mut cohorts = cohorts();
@@ -345,7 +348,7 @@ fn a_dropped_leader_makes_the_others_poll() {
     assert_eq!(signals(&mut cohorts), [(owner(2), Signal::Nudged)]);
 }
 
-/// Members 1 to `count`, in order, with a pacer that releases one at a time.
+/// Queues waiters 1 to `count`, in order. The rate limiter allows no burst, so it signals one waiter at a time.
 fn members(cohorts: &mut Cohorts, count: u8) -> Vec<Waiter> {
     cohorts.set_burst(0);
     let member = |number: u8| {
@@ -391,7 +394,8 @@ fn the_next_leader_polls_after_a_claim_without_a_wake_up() {
     }
 }
 
-/// After some time on a worse node, only the leader retries a better one, and only if that is usable.
+/// After some time on a lower-ranked node, the leader retries a higher-ranked node if that node is usable. The other
+/// members do not.
 #[test]
 fn a_leader_tries_a_better_node() {
     let mut cohorts = cohorts();
@@ -412,7 +416,8 @@ fn a_leader_tries_a_better_node() {
     assert_eq!(signals(&mut cohorts), [(owner(1), Signal::Usable(best))]);
 }
 
-/// When a node recovers, its leader polls and the leaders on worse nodes move there. Nobody else is signalled.
+/// When a node recovers, the cohort leader on that node polls, and leaders on lower-ranked nodes move there. No other
+/// waiter is signalled.
 #[test]
 fn a_recovered_node_is_signalled_to_leaders() {
     let mut cohorts = cohorts();
@@ -442,7 +447,8 @@ fn a_recovered_node_is_signalled_to_leaders() {
     assert_eq!(told(&mut cohorts, second_best), [owner(3)]);
 }
 
-/// Once one member has an entry, those on worse nodes follow in order, once.
+/// Once one waiter has an entry on a higher-ranked node, the client's waiters on lower-ranked nodes are told to follow.
+/// They are told in queue order, and only once.
 #[test]
 fn those_at_worse_nodes_follow() {
     let best = ranks().as_slice()[0];
@@ -464,8 +470,8 @@ fn those_at_worse_nodes_follow() {
     assert!(signals(&mut cohorts).is_empty(), "they were told");
 }
 
-/// Waiters leave a node whose clock has stopped, until it runs again. A clock that is read late or drifts does not
-/// count as stopped.
+/// Waiters leave a node whose clock has stopped, and return when the clock runs again. A clock that is read late or
+/// drifts does not count as stopped.
 #[test]
 fn a_node_whose_clock_stands_still_is_left() {
     let best = ranks().as_slice()[0];
@@ -493,8 +499,8 @@ fn a_node_whose_clock_stands_still_is_left() {
     assert_eq!(came_back, [(owner(2), Signal::Enter(best))]);
 }
 
-/// A crowd follows its leader in order, at the pace of the node's replies, and a stalled member delays nobody. If the
-/// old node recovers, those who have not moved stay.
+/// Many waiters follow their leader to another node in queue order, at the pace of that node's replies. A stalled
+/// member delays nobody. If the old node recovers, the waiters that have not moved stay there.
 #[test]
 fn a_crowd_follows_one_after_the_other() {
     let best = ranks().as_slice()[0];
@@ -526,7 +532,8 @@ fn a_crowd_follows_one_after_the_other() {
     assert!(follows(&mut cohorts).is_empty());
 }
 
-/// A new waiter is paced behind a crowd, and loses its turn if it leaves.
+/// A new waiter enters the queue after those that the rate limit already holds back. It is skipped if it gives up
+/// meanwhile.
 #[test]
 fn a_new_waiter_is_paced_behind_a_crowd() {
     let node = NodeId::new(0);
@@ -544,7 +551,8 @@ fn a_new_waiter_is_paced_behind_a_crowd() {
     assert_eq!(cohorts.poll_timeout(), None);
 }
 
-/// A cohort follows its leader to a worse node, but not to a new owner on the same node. Either way the lead passes on.
+/// A cohort follows its leader to a lower-ranked node, but stays if the leader only changes its owner on the same node.
+/// In both cases the next member becomes the leader.
 #[test]
 fn a_leader_that_moves_on_is_followed() {
     let best = ranks().as_slice()[0];
@@ -576,7 +584,7 @@ fn a_leader_that_moves_on_is_followed() {
     assert!(signals(&mut cohorts).is_empty(), "it did not lead");
 }
 
-/// Signals coalesce: each kind counts once, the latest lead wins, and together they cause one poll.
+/// Pending signals are merged: each kind is kept once, and the latest change of leadership wins.
 #[test]
 fn signals_coalesce() {
     let mut marks = Signals::default();
@@ -598,7 +606,7 @@ fn signals_coalesce() {
     assert_eq!((marks.leads, marks.enters), (Some(None), Some(NodeId::new(1))));
 }
 
-/// A wake-up makes a waiter claim, a nudge makes it poll, and a change of lead sets or clears its timer.
+/// `Woken` makes a waiter claim the key, `Nudged` makes it poll, and `Leads` sets or clears its poll timer.
 #[test]
 fn a_waiter_follows_its_signals() {
     let signalled = |signal: Signal| {
@@ -618,7 +626,7 @@ fn a_waiter_follows_its_signals() {
     assert!(signalled(Signal::Usable(ranks().as_slice()[0])).poll_send().is_none(), "another's to look");
 }
 
-/// A leader that became overdue while it waited for a silent node still takes its cohort to the next node.
+/// A leader that was replaced while it waited for a silent node still takes its cohort to the next node.
 #[test]
 fn a_cohort_follows_its_replaced_leader() {
     let mut cohorts = cohorts();

@@ -10,11 +10,13 @@ use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-/// The TTL of a reservation that must outlast [`NO_TTL_CLAIM_INTERVAL`].
+/// The TTL of a reservation while the holder's key has no TTL. It must outlast the pause between two claims,
+/// [`NO_TTL_CLAIM_INTERVAL`].
 const NO_TTL_RESERVATION: Duration = Duration::from_millis(2_500);
 
-/// After this many consecutive failed claims that show no holder, the waiter considers giving up its reservation. The
-/// reservation may be what blocks the first waiter of another node's queue, or a waiter that can reach more nodes.
+/// After this many consecutive failed claims in which no other client has a majority, the waiter may give up its
+/// reservation. The reservation could be blocking the first waiter of another node's queue, or a waiter that can reach
+/// more nodes.
 const MAX_CLAIMS_WITHOUT_HOLDER: u32 = 8;
 
 /// The bounds of the backoff between failed claims.

@@ -42,7 +42,7 @@ impl Waiter {
         }
     }
 
-    /// Releases the previous owner of a rename whose outcome is unknown.
+    /// Releases the previous owner, if it is unknown whether the queue entry has moved from that owner to the new one.
     pub(super) fn release_renamed(&mut self, renaming: Option<Entry>) {
         if let Some(earlier) = renaming {
             self.release(earlier);

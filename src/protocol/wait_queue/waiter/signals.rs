@@ -18,8 +18,9 @@ impl Waiter {
             self.claim(true);
         }
         match signals.leads {
-            // If the cohort's poll is overdue, send it now instead of skipping it. The poll is the client's heartbeat,
-            // and with quick hand-overs no leader would stay long enough to send the next one.
+            // If the poll that this new leader inherits is overdue, send it now instead of skipping it. The poll tells
+            // the node that the client is alive. With quick hand-overs, no leader would stay long enough to send the
+            // next one.
             Some(Some(poll)) => self.set_leads(true, poll.max(now)),
             Some(None) => self.set_leads(false, now),
             None => {}
@@ -80,7 +81,8 @@ impl Waiter {
         }
     }
 
-    /// The pacer lets the waiter enter this node's queue, for the first time or to follow its cohort.
+    /// Enters this node's queue now that the rate limit allows it, either for the first time or to follow the client's
+    /// other waiters.
     fn handle_turn(&mut self, node: NodeId, now: Instant) {
         let Some(rank) = self.ranks.as_slice().iter().position(|ranked| *ranked == node) else { return };
         match self.state {

@@ -17,7 +17,7 @@ fn held_by_one() -> ClaimFailure {
     ClaimFailure { best: true, refused: true, holder: true, remaining: None, endless: false }
 }
 
-/// A waiter on three nodes that has polled the best one, as owner 1.
+/// A waiter on three nodes whose first poll, with owner 1, is ready to be sent to the best-ranked node.
 fn asking() -> Waiter {
     let names = [Some(NodeName::of(b"a")), Some(NodeName::of(b"b")), Some(NodeName::of(b"c"))];
     let settings = WaiterSettings {
@@ -40,7 +40,7 @@ fn voted() -> Waiter {
     waiter
 }
 
-/// Takes all sends, each admitted on this connection, and names them.
+/// Takes all sends, admits each on this connection, and returns their call IDs and operations.
 fn drain(waiter: &mut Waiter, connection: ConnectionId, now: Instant) -> Vec<(CallId, Operation)> {
     let mut sent = Vec::new();
     while let Some(send) = waiter.poll_send() {
@@ -50,15 +50,15 @@ fn drain(waiter: &mut Waiter, connection: ConnectionId, now: Instant) -> Vec<(Ca
     sent
 }
 
-/// Whether the waiter wants to claim now and, if so, whether patiently.
+/// If the waiter wants to claim the key now, returns whether that claim retries refusing nodes.
 fn claimed(waiter: &mut Waiter) -> Option<bool> {
     let Some(Event::Claim(vote)) = waiter.poll_event() else { return None };
     assert_eq!((vote.node, vote.doubt), (waiter.node(), waiter.doubt()));
     Some(vote.retries_refusals)
 }
 
-/// Rule 2: after a failed claim, a new owner takes over the entry and the reservation, and the old one is never sent
-/// again. On the same connection this settles the old owner.
+/// Rule 2: after a failed claim, a new owner takes over the queue entry and the reservation. The old owner is never set
+/// again. If the connection is unchanged, the old owner needs no release on the queue node.
 #[test]
 fn failed_claim_is_followed_by_a_new_owner() {
     let mut waiter = voted();
@@ -96,7 +96,8 @@ fn a_late_client_does_not_blame_the_node() {
     );
 }
 
-/// A new leader sends a due poll at once, because it is the heartbeat of the whole client.
+/// A waiter that takes over the polling for its client sends a due poll at once, because the poll shows that the client
+/// is alive.
 #[test]
 fn a_new_leader_sends_a_due_poll_at_once() {
     for polls in [false, true] {
@@ -128,7 +129,7 @@ fn a_new_leader_sends_a_due_poll_at_once() {
     }
 }
 
-/// The pauses between failed claims grow, but stay well within the reservation.
+/// The pauses between failed claims grow, but never exceed half the reservation's TTL.
 #[test]
 fn the_first_waiter_claims_again_within_its_reservation() {
     for hand_over in [100, 500] {
@@ -151,7 +152,7 @@ fn the_first_waiter_claims_again_within_its_reservation() {
     }
 }
 
-/// Rule 4: if the connection changed before the rename, the old owner is released with a cleanup.
+/// Rule 4: if the queue entry moves to a new owner on another connection, the old owner is released with a cleanup.
 #[test]
 fn take_over_on_another_connection_leaves_a_cleanup() {
     let mut waiter = voted();
@@ -166,7 +167,8 @@ fn take_over_on_another_connection_leaves_a_cleanup() {
     assert!(send.operation.releases() && send.cleanup.is_some());
 }
 
-/// A waiter leaves a silent node for the next in rank, and releases its possible entry there.
+/// If the queue node is silent, the waiter releases any entry that it may have there, and moves to the next node in the
+/// ranking.
 #[test]
 fn silent_node_is_left_for_the_next() {
     let mut waiter = asking();
@@ -205,8 +207,8 @@ fn giving_up_releases_once() {
     assert!(claiming.poll_send().is_none());
 }
 
-/// A first waiter whose claims never show a holder gives up its reservation at random and keeps its position, so that
-/// two of them cannot block each other forever.
+/// If a first waiter's claims keep failing although no client has a majority, it gives up its reservation at random and
+/// keeps its position. So the first waiters of two queues cannot block each other forever.
 #[test]
 fn futile_claims_give_up_the_reservation() {
     for refused in [true, false] {
@@ -256,7 +258,7 @@ fn queued_waiter(polls: bool, place: Place) -> Waiter {
     waiter
 }
 
-/// A waiter that has been queued on the second node since 500 ms, because the best one is silent.
+/// A waiter that has been queued on the second-ranked node since 500 ms, because the best-ranked node is silent.
 fn at_the_second() -> Waiter {
     let mut waiter = asking();
     drain(&mut waiter, C1, at(0));
@@ -298,8 +300,8 @@ fn nodes_that_connect_later_are_ranked() {
     assert!(waiter.wants_owner() && waiter.node() == best);
 }
 
-/// A follower never polls, so it gets a new ranking only when its claim fails. If the new best node replied to the
-/// claim, the waiter must leave its queue rather than keep the reservation forever.
+/// A waiter that does not lead its cohort never polls, so it gets a new ranking only when its claim fails. If the new
+/// best-ranked node replied to the claim, the waiter must leave its queue rather than keep the reservation forever.
 #[test]
 fn a_claim_is_judged_by_the_present_ranks() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
@@ -338,8 +340,8 @@ fn a_node_that_is_no_longer_among_the_best_is_left() {
     assert!(waiter.wants_back(at(60_000)));
 }
 
-/// A waiter polls once a second or, without wake-ups, every 50 ms times its position. The first two also poll 1 ms
-/// after the key expires, and the first behind another library polls every 100 ms.
+/// A waiter polls once a second. Without wake-ups, the n-th waiter polls every n × 50 ms. The first two waiters also
+/// poll 1 ms after the key expires. If another library holds the key, the first waiter polls every 100 ms.
 #[test]
 fn polls_follow_place_and_holder() {
     let ours = || HolderValue::Owner(owner(8));
@@ -406,8 +408,8 @@ fn the_first_waiter_claims_despite_a_key_without_a_ttl() {
     }
 }
 
-/// If other nodes have a key without a TTL, the first waiter keeps its reservation between claims, so that the next one
-/// does not claim too.
+/// If other nodes have a key without a TTL, the first waiter keeps its reservation between claims, so that the next
+/// waiter does not claim too.
 #[test]
 fn the_reservation_is_kept_while_a_key_has_no_ttl() {
     let mut waiter = voted();
@@ -433,7 +435,7 @@ fn the_reservation_is_kept_while_a_key_has_no_ttl() {
     assert!(waiter.poll_timeout() <= Some(at(5_250)), "a holder with an end is asked for as usual");
 }
 
-/// A claim starts with the latest doubt, since the reply to a poll may come after the wake-up.
+/// A claim starts with the latest record of unanswered writes, since the reply to a poll may come after the wake-up.
 #[test]
 fn a_claim_starts_with_the_latest_doubt() {
     for answered in [false, true] {
@@ -448,7 +450,7 @@ fn a_claim_starts_with_the_latest_doubt() {
     }
 }
 
-/// Only a leader has a poll timer, and a waiter leads until it is told otherwise.
+/// Only the leader of a cohort has a poll timer. A waiter acts as leader until it is told otherwise.
 #[test]
 fn only_a_leader_has_a_timer() {
     let mut waiter = queued_waiter(false, place(3, None));
@@ -539,7 +541,8 @@ fn a_worse_node_is_left_in_time() {
     assert!(!second.wants_back(at(2_499)) && second.wants_back(at(2_500)));
 }
 
-/// When a node is usable again, waiters on worse nodes move there, its own leader polls, and others ignore it.
+/// When a node is usable again, waiters on lower-ranked nodes move there, and the cohort leader on that node polls.
+/// Other waiters ignore the news.
 #[test]
 fn a_recovered_node_matters_by_its_rank() {
     let ranks = asking().ranks;
@@ -574,7 +577,8 @@ fn polls_are_made_at_their_time() {
     assert!(asks(&mut waiter));
 }
 
-/// The first unanswered poll is retried after a grace period. After the second, the waiter fails over.
+/// After one unanswered poll, the waiter retries the node after a grace period. After a second one, it moves to the
+/// next node.
 #[test]
 fn one_lost_answer_costs_no_place() {
     let mut waiter = queued_waiter(true, place(0, None));
@@ -591,7 +595,7 @@ fn one_lost_answer_costs_no_place() {
     assert_eq!(waiter.node(), waiter.ranks.as_slice()[1]);
 }
 
-/// A temporary refusal is treated like silence. A permanent one is reported.
+/// A temporary refusal by the queue node is treated like a timeout. A permanent refusal is reported to the caller.
 #[test]
 fn a_node_that_refuses_for_now_is_left_like_a_silent_one() {
     let refusals = [
@@ -622,7 +626,7 @@ fn a_node_that_refuses_for_now_is_left_like_a_silent_one() {
     }
 }
 
-/// A waiter sends nothing until the pacer lets it enter, on its node or on another.
+/// A waiter sends nothing until the rate limiter lets it enter a queue, on its current node or on another.
 #[test]
 fn a_paced_waiter_sends_nothing() {
     let entering = || {
@@ -681,7 +685,7 @@ fn the_last_release_leaves_the_queue() {
     assert!(waiter.poll_send().is_some_and(|release| release.leaves));
 }
 
-/// A node with a stopped clock is left immediately, unless it is the last.
+/// A waiter leaves a node with a stopped clock immediately, unless that node is the last in the ranking.
 #[test]
 fn a_useless_node_is_left() {
     let useless = |waiter: &mut Waiter, node| {
@@ -700,7 +704,7 @@ fn a_useless_node_is_left() {
     assert!(!waiter.wants_owner());
 }
 
-/// A timeout is reported once, and a refusal not at all.
+/// `poll_missed` reports a timed-out poll once, with the timeout that applied.
 #[test]
 fn a_timeout_is_reported_once() {
     let mut waiter = queued_waiter(true, place(0, None));
@@ -713,7 +717,7 @@ fn a_timeout_is_reported_once() {
     assert_eq!(waiter.poll_missed(), None);
 }
 
-/// After a backlog, the same node is polled again after an eighth of the poll interval.
+/// If a node's send backlog is full, the waiter polls that node again after an eighth of the poll interval.
 #[test]
 fn a_full_node_is_asked_again_soon() {
     let mut waiter = queued_waiter(true, place(0, None));
@@ -737,14 +741,14 @@ fn answers_to_earlier_owners_are_ignored() {
     assert_eq!(waiter.poll_event(), None);
     assert!(!waiter.doubt().is_answered(), "{calls:?}");
 
-    // So is the late admission of such a call.
+    // The late admission of an earlier owner's call is ignored too.
     let before = waiter.doubt();
     waiter.handle_sent(early, Ok(C2), at(302));
     assert_eq!(waiter.doubt(), before);
 }
 
-/// A failed round tells whether a better node replied, whether any refused, whether there is one holder, and the
-/// shortest TTL.
+/// The summary of a failed claim says whether a higher-ranked node replied, whether any node refused, and whether one
+/// holder may have a majority. It also has the shortest remaining TTL.
 #[test]
 fn a_claim_failure_summarizes_the_round() {
     let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
@@ -767,7 +771,7 @@ fn a_claim_failure_summarizes_the_round() {
     assert!(first.claim_failure(&round).best, "no node is better than the best");
 }
 
-/// A waiter that gives up its reservation backs off for its pause, plus up to 40 ms.
+/// A waiter that gives up its reservation re-enters after its retry pause, plus up to 40 ms of jitter.
 #[test]
 fn giving_up_a_reservation_backs_off() {
     let mut waiter = voted();
@@ -781,7 +785,8 @@ fn giving_up_a_reservation_backs_off() {
     );
 }
 
-/// The pause after `failures` failed claims, the last of which showed the remaining TTL `left`.
+/// The retry pause after `failures` failed claims. `left` is the holder's remaining TTL in the last of them, in
+/// milliseconds.
 fn paused(failures: u8, left: Option<u64>) -> Duration {
     let mut waiter = asking();
     waiter.settings.hand_over = Ttl::unchecked(Duration::from_secs(60));
@@ -800,7 +805,7 @@ fn paused(failures: u8, left: Option<u64>) -> Duration {
     waiter.poll_timeout().expect("a pause").since(at(0))
 }
 
-/// Pauses double, but are lowered so as not to outlast the holder's key.
+/// The pause between failed claims doubles, but is shortened so that it does not exceed the holder's remaining TTL.
 #[test]
 fn pauses_do_not_outlast_the_key() {
     let first = paused(1, None);
@@ -827,7 +832,8 @@ fn jitter_varies_within_its_limit() {
     assert!((30..=70).contains(&odd), "a choice of two is one: {odd}");
 }
 
-/// Rule 3: after an unanswered rename, both owners are released with cleanups.
+/// Rule 3: if the command that moves a queue entry to a new owner gets no reply, both owners are released with
+/// cleanups.
 #[test]
 fn a_take_over_without_an_answer_releases_both_owners() {
     let mut waiter = voted();
