@@ -100,7 +100,7 @@ mod tests {
 
     /// An event on the hidden thread wakes the caller.
     #[test]
-    fn waits_for_what_the_hidden_thread_does() {
+    fn a_task_on_the_background_thread_wakes_the_blocked_caller() {
         let runtime = Runtime::start().expect("a thread");
         let name = runtime.wait(async {
             let task = tokio::spawn(async {
@@ -114,7 +114,7 @@ mod tests {
 
     /// Waiting does not consume the caller's `thread::park` token.
     #[test]
-    fn leaves_the_token_of_the_thread_alone() {
+    fn waiting_does_not_consume_the_threads_park_token() {
         let runtime = Runtime::start().expect("a thread");
         thread::current().unpark();
         runtime.wait(tokio::task::yield_now());
@@ -137,7 +137,7 @@ mod tests {
 
     /// Dropping a runtime waits for its tasks, but for a limited time.
     #[test]
-    fn the_end_is_waited_for_a_second_at_most() {
+    fn dropping_the_runtime_waits_for_its_tasks_only_until_a_timeout() {
         let runtime = Runtime::start().expect("a thread");
         runtime.handle.spawn(std::future::pending::<()>());
         let before = Instant::now();

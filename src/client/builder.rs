@@ -454,7 +454,7 @@ mod tests {
 
     /// `docs/defaults.md` agrees with the constants in the code.
     #[test]
-    fn the_table_names_every_default() {
+    fn the_documented_defaults_match_the_constants() {
         let seconds = |duration: Duration| format!("{} s", duration.as_secs());
         let millis = |duration: Duration| format!("{} ms", duration.as_millis());
         let ttl = seconds(DEFAULT_TTL);

@@ -140,7 +140,7 @@ mod tests {
 
     /// A node in both lists is asked once, and counts in each.
     #[test]
-    fn a_node_in_both_lists_is_one_node() {
+    fn a_node_in_both_lists_is_stored_once_and_counts_in_each() {
         let found =
             lists(&["redis://a", "redis://b", "redis://c"], &["redis://C:6379", "redis://d"]).unwrap();
         let names: Vec<_> = found.addresses.iter().map(|address| address.name().to_string()).collect();
@@ -151,7 +151,7 @@ mod tests {
 
     /// Without a next list, or with the same one, there is one.
     #[test]
-    fn one_list_is_one_list() {
+    fn an_empty_or_identical_next_list_gives_a_plain_quorum() {
         let nodes = ["redis://a", "redis://b", "redis://c"];
         for next in [&[][..], &nodes] {
             assert_eq!(lists(&nodes, next).unwrap().quorum, Quorum::of(3).unwrap());
@@ -160,7 +160,7 @@ mod tests {
 
     /// Two databases of one server have different keys: a lock in one is not seen in the other.
     #[test]
-    fn another_database_is_no_shared_node() {
+    fn one_server_with_different_databases_in_the_two_lists_is_refused() {
         let refused = lists(&["redis://a/1"], &["redis://a/2"]).unwrap_err();
         assert!(matches!(refused, BuildError::OtherDatabase { .. }), "{refused}");
         assert!(lists(&["redis://a/1"], &["redis://user:secret@a/1"]).is_ok(), "the user does not matter");
@@ -168,7 +168,7 @@ mod tests {
 
     /// Configurations are compatible if they share a list, in any order and with any credentials.
     #[test]
-    fn neighbours_have_a_list_in_common() {
+    fn configurations_are_compatible_if_they_share_a_node_list() {
         let [one, other] = [["redis://a", "redis://b"], ["redis://b", "redis://c"]];
         let [old, both, new] = [(&one[..], &[][..]), (&one, &other), (&other, &[])]
             .map(|(present, next)| lists(present, next).unwrap());
@@ -197,7 +197,7 @@ mod tests {
 
     /// Both lists get the validation of a single list.
     #[test]
-    fn each_list_is_checked() {
+    fn both_node_lists_are_validated() {
         assert!(matches!(lists(&[], &["redis://a"]), Err(BuildError::NoNodes)));
         let twice = lists(&["redis://a"], &["redis://b", "redis://c", "redis://b"]);
         assert!(matches!(twice, Err(BuildError::DuplicateNode { first: 1, second: 3, .. })));

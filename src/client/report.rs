@@ -538,7 +538,7 @@ mod tests {
 
     /// A report uses the verb of its operation.
     #[test]
-    fn a_report_names_what_was_done() {
+    fn a_report_uses_the_verb_of_its_operation() {
         let node = NodeReport {
             address: "node".into(),
             outcome: Outcome::Granted,
@@ -559,7 +559,7 @@ mod tests {
 
     /// A report distinguishes the holder's remaining TTL from the node's reply time.
     #[test]
-    fn a_report_says_what_took_how_long() {
+    fn a_report_distinguishes_the_remaining_ttl_from_the_reply_time() {
         let held = Outcome::Held { holder: None, remaining: Some(Duration::from_secs(9)) };
         let node = NodeReport { address: "node".into(), outcome: held, elapsed: Duration::from_millis(2) };
         assert_eq!(node.to_string(), "node held by another client (9.0s left), answered after 2.0ms");

@@ -16,7 +16,7 @@ fn in_millis(millis: u64) -> Instant {
 
 /// A correction applies to all clones, and the clock keeps pace with the machine's afterwards.
 #[tokio::test]
-async fn put_forward_is_for_all_clones() {
+async fn advancing_the_clock_affects_all_its_clones() {
     let clock = Clock::system(Handle::current());
     let clone = clock.clone();
     let before = clone.now();
@@ -49,7 +49,7 @@ fn a_forked_process_has_its_own_timer() {
 
 /// Sleeps end in order and never early, with and without a kernel timer. A dropped one leaves no entry.
 #[test]
-fn sleeps_end_in_their_order() {
+fn sleeps_end_in_deadline_order_and_never_early() {
     for alarm in [Alarm::new(), Alarm::default()] {
         let timer: &Timer = Box::leak(Box::new(Timer::new(alarm)));
         assert_eq!(timer.sleep_until(in_millis(3_600_000)).now_or_never(), None);
@@ -70,7 +70,7 @@ fn sleeps_end_in_their_order() {
 
 /// A waker that panics or drops another sleep does not keep the others from being woken.
 #[test]
-fn foreign_wakers_do_not_stop_the_timer() {
+fn a_panicking_waker_does_not_stop_the_timer() {
     struct Faulty(Mutex<Option<Sleep<'static>>>);
     impl Wake for Faulty {
         fn wake(self: Arc<Self>) {

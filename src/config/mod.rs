@@ -322,7 +322,7 @@ mod tests {
 
     /// Settings that contradict each other are refused, with both numbers.
     #[test]
-    fn contradictions_quote_both_numbers() {
+    fn contradictory_settings_are_refused_with_both_values() {
         let config = Config { reply_timeout: Some(ms(2_000)), ttl: ms(1_000), ..Config::default() };
         let error = config.check(three()).unwrap_err();
         assert!(matches!(error, InvalidRequest::ReplyTimeoutTooLong { .. }));
@@ -372,7 +372,7 @@ mod tests {
 
     /// A key is any bytes, unless it is empty, too long or reserved.
     #[test]
-    fn key_policy() {
+    fn a_key_may_be_any_bytes_unless_empty_or_too_long() {
         let config = Config { prefix: b"app:".to_vec(), ..Config::default() };
         assert_eq!(config.key(b"k").unwrap().as_bytes(), b"app:k");
         assert_eq!(config.key(b"\x00\xff\r\n").unwrap().as_bytes(), b"app:\x00\xff\r\n");

@@ -74,7 +74,7 @@ mod tests {
 
     /// While the lock is held, the backoff grows up to its cap, but a pause ends when the holder's key expires.
     #[test]
-    fn held_grows_up_to_the_cap_and_ends_with_the_holder() {
+    fn backoff_for_a_held_lock_is_capped_and_ends_when_the_key_expires() {
         let mut backoff = Backoff::new(ms(20), ms(250));
         let pauses: Vec<_> = (0..8).map(|_| backoff.next(RetryReason::Held(None), u64::MAX)).collect();
 
@@ -87,7 +87,7 @@ mod tests {
 
     /// During an outage, each pause lies in the upper half of a bound that doubles.
     #[test]
-    fn unavailable_grows_from_half_the_bound() {
+    fn outage_backoff_stays_in_the_upper_half_of_a_doubling_bound() {
         let mut shortest = Backoff::new(ms(20), ms(250));
         let mut longest = Backoff::new(ms(20), ms(250));
         for upper in [20, 40, 80, 160, 250, 250].map(ms) {
@@ -99,7 +99,7 @@ mod tests {
 
     /// After a split vote, pauses are short and start from zero, so that one contender is clearly first.
     #[test]
-    fn split_is_short() {
+    fn backoff_after_a_split_vote_is_short() {
         let mut backoff = Backoff::new(ms(20), ms(250));
         assert!(backoff.next(RetryReason::Split, u64::MAX) <= ms(5));
         assert_eq!(backoff.next(RetryReason::Split, 0), Duration::ZERO);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_limits_do_not_wrap() {
+    fn extreme_backoff_limits_do_not_overflow() {
         let mut backoff = Backoff::new(Duration::MAX, Duration::ZERO);
         for _ in 0..100 {
             backoff.next(RetryReason::Held(None), u64::MAX);

@@ -398,7 +398,7 @@ mod tests {
     /// The highest plausible counter is the second-highest clock, plus the 10 s by which a proposed token may lead the
     /// node clocks, plus 1 s of slack.
     #[test]
-    fn clocks_explain_numbers_up_to_eleven_seconds_ahead() {
+    fn counters_up_to_eleven_seconds_ahead_of_the_clocks_are_plausible() {
         let three = Quorum::of(3).unwrap();
         let bound = Some(NOW + 11_000_000);
         assert_eq!(max_plausible(NOW, [5, NOW, 7], three), bound);
@@ -413,7 +413,7 @@ mod tests {
 
     /// A counter's TTL is the retention, plus an eighth of it, plus two seconds.
     #[test]
-    fn a_counter_gets_more_than_its_retention() {
+    fn a_counters_ttl_exceeds_its_retention() {
         let retention = Retention::new(Duration::from_secs(8));
         assert_eq!((retention.least_millis(), retention.given_millis()), (9_000, 11_000));
     }
@@ -432,7 +432,7 @@ mod tests {
     /// A fenced set never lowers a counter. It yields a token only if it raised the counter, and the counter's TTL
     /// covers the retention.
     #[test]
-    fn a_fenced_set_takes_its_candidate_or_none() {
+    fn a_fenced_set_yields_a_token_only_if_it_raises_a_counter_with_enough_ttl() {
         let met = |stored, candidate| Counter::after_fenced_set(stored, candidate, WEEK, NOW);
         let lives = |number, life| Some(Counter { number, expires: NOW / 1_000 + life });
         let (new, taken) = met(None, NOW);
@@ -446,7 +446,7 @@ mod tests {
 
     /// A fenced set is allowed only if a node clock is known, and none is more than a second behind the proposed token.
     #[test]
-    fn one_slow_clock_makes_a_candidate_far() {
+    fn one_lagging_node_clock_rules_out_a_fenced_set() {
         assert!(is_near(NOW, [NOW - 1_000_000, NOW + 7]));
         assert!(!is_near(NOW, [NOW - 1_000_001, NOW + 7]));
         assert!(!is_near(NOW, []));
@@ -456,7 +456,7 @@ mod tests {
     /// The proposed token is the client's clock, capped at 10 s beyond the most advanced node clock. If no node clock
     /// is known, there is no cap.
     #[test]
-    fn the_foremost_node_caps_the_candidate() {
+    fn the_most_advanced_node_clock_caps_the_proposed_token() {
         let decade = 10 * 365 * 86_400 * 1_000_000;
         assert_eq!(candidate(NOW, []), NOW);
         assert_eq!(candidate(NOW, [NOW - decade, NOW - 10_000_000, 0]), NOW, "one that is right is enough");
@@ -471,7 +471,7 @@ mod tests {
 
     /// Restoring a lost key raises the node's counter to the token, and never lowers the counter.
     #[test]
-    fn healing_carries_the_counter_along() {
+    fn restoring_a_key_raises_the_counter_to_the_token() {
         assert_eq!(number(None, carry(NOW)), NOW);
         assert_eq!(number(stored(NOW - 1), carry(NOW)), NOW);
         assert_eq!(number(stored(NOW + 1), carry(NOW)), NOW + 1);
@@ -480,7 +480,7 @@ mod tests {
     /// A counter's value is a timestamp. Its TTL exceeds the retention, and starts at that timestamp or at the node's
     /// current time, whichever is later.
     #[test]
-    fn counters_outlive_the_time_that_they_denote() {
+    fn a_counters_ttl_starts_at_its_timestamp_value_if_that_is_in_the_future() {
         let expires = |fence| Counter::claimed(stored(1), fence, NOW).unwrap().expires;
         let life = WEEK.given_millis();
         assert!(life > WEEK.least_millis() && WEEK.least_millis() > WEEK.as_millis());
@@ -491,7 +491,7 @@ mod tests {
 
     /// Counters end close to 2^53, because scripts do not count exactly beyond that.
     #[test]
-    fn counters_end_before_they_are_inexact() {
+    fn counters_are_exhausted_before_lua_numbers_lose_precision() {
         assert_eq!(number(stored(END - 2), advance(0)), END - 1);
         assert_eq!(Counter::claimed(stored(END - 1), advance(0), NOW), None);
         assert_eq!(Counter::claimed(stored(1), carry(END), NOW), None);
@@ -527,7 +527,7 @@ mod tests {
 
     /// A token converts to its number. A retention is rounded down to milliseconds, and capped at a hundred years.
     #[test]
-    fn tokens_and_retentions_are_what_they_say() {
+    fn tokens_convert_to_numbers_and_retentions_are_rounded_and_capped() {
         assert_eq!((FencingToken::new(4711).as_u64(), u64::from(FencingToken::new(4711))), (4711, 4711));
         assert_eq!(Retention::new(Duration::from_micros(10_999)).as_millis(), 10);
         assert_eq!(Retention::new(Duration::MAX).as_millis(), 3_153_600_000_000);

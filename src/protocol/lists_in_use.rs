@@ -378,7 +378,7 @@ mod tests {
 
     /// Clients exclude each other if every majority of one has a node in common with every majority of the other.
     #[test]
-    fn lists_exclude_each_other_if_majorities_meet() {
+    fn node_lists_are_compatible_if_all_their_majorities_overlap() {
         for (mine, theirs, expected) in [
             (("abc", ""), ("abc", ""), true),
             (("abc", ""), ("cba", ""), true),
@@ -405,7 +405,7 @@ mod tests {
     /// Nodes match by name or by address, so neither a different spelling nor a node that reports inconsistent names
     /// creates a conflict.
     #[test]
-    fn spelling_does_not_matter() {
+    fn nodes_match_by_name_or_by_address() {
         let mine = lists("abc", "");
         assert!(mine.exclude(&written_as("abc", "", ".example")));
         assert!(!mine.exclude(&written_as("abd", "", ".example")));
@@ -416,7 +416,7 @@ mod tests {
 
     /// Entries round-trip, and malformed ones are skipped.
     #[test]
-    fn entries_are_read_as_they_are_written() {
+    fn entries_round_trip_and_malformed_ones_are_skipped() {
         let all = [lists("abc", ""), lists("abC", "cde"), written_as("a", "", "[::1]")];
         for lists in &all {
             assert_eq!(NodeLists::read(&lists.write()).as_ref(), Some(lists));
@@ -448,7 +448,7 @@ mod tests {
 
     /// Oversized lists are compared in bounded time, and never cause a conflict.
     #[test]
-    fn too_many_nodes_prove_nothing() {
+    fn oversized_node_lists_are_assumed_compatible() {
         let many = |from: usize, count: usize| {
             let members = (from..from + count).map(|node| Member {
                 name: Some(NodeName::of(&node.to_le_bytes())),
@@ -465,7 +465,7 @@ mod tests {
     /// A client is rejected only if three conditions hold: it conflicts with the last client to start, a conflicting
     /// client is running, and no compatible client is running.
     #[test]
-    fn a_client_is_behind_only_if_all_running_clients_conflict() {
+    fn a_client_is_rejected_only_if_all_running_clients_conflict() {
         let old = lists("abc", "");
         let both = lists("abc", "abd");
         let new = lists("abd", "");
@@ -519,7 +519,7 @@ mod tests {
     /// After all clients have moved to different nodes, an old node's record still shows that its last client had a
     /// next list.
     #[test]
-    fn clients_that_have_gone_on_leave_a_trace() {
+    fn a_completed_move_to_other_nodes_is_detected_on_the_old_nodes() {
         let old = lists("abc", "");
         let both = lists("abc", "def");
         let new = lists("def", "");
@@ -532,7 +532,7 @@ mod tests {
 
     /// Clients with the same lists share an entry, and remove obsolete ones.
     #[test]
-    fn a_record_stays_small() {
+    fn equal_lists_share_an_entry_and_obsolete_entries_are_removed() {
         let mine = lists("abc", "");
         let other = lists("abc", "abd");
         let old = lists("xyz", "");

@@ -77,7 +77,7 @@ mod tests {
     use crate::protocol::quorum::Quorum;
 
     #[test]
-    fn the_most_telling_reply_is_the_obstacle() {
+    fn the_most_specific_failure_is_reported_as_the_cause() {
         let down = |why: &str| Reply::NotSent(NotSent::Down(why.into()));
         let full = Reply::Refused("OOM command not allowed".into());
         for (replies, expected) in [

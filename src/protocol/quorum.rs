@@ -298,7 +298,7 @@ mod tests {
 
     /// With two lists, a quorum needs a majority of each. A node that is in both lists counts in both.
     #[test]
-    fn two_lists_decide_together() {
+    fn a_joint_quorum_needs_a_majority_of_each_list() {
         let joint = Quorum::joint(set(&[0, 1, 2]), set(&[2, 3, 4, 5, 6])).unwrap();
         for (nodes, reached) in [
             (&[0, 1][..], false),
@@ -323,7 +323,7 @@ mod tests {
 
     /// A joint quorum of two equal lists equals the quorum of that single list.
     #[test]
-    fn equal_lists_are_one() {
+    fn two_equal_lists_give_the_quorum_of_a_single_list() {
         let once = Quorum::of(3).unwrap();
         assert_eq!(Quorum::joint(set(&[0, 1, 2]), set(&[2, 1, 0])), Some(once));
         assert_eq!((Quorum::of_list(set(&[0, 1, 2])), once.is_joint()), (Some(once), false));
@@ -331,7 +331,7 @@ mod tests {
 
     /// `reached_at` adds nodes in order of time, whatever their order in the list.
     #[test]
-    fn a_quorum_is_reached_at_a_moment() {
+    fn reached_at_returns_the_time_of_the_node_that_completes_the_quorum() {
         let three = Quorum::of(3).unwrap();
         let moments = [(30, 0), (10, 1), (20, 2)].map(|(moment, node)| (moment, NodeId::new(node)));
         assert_eq!(three.reached_at(NodeSet::EMPTY, moments), Some(20));
@@ -348,7 +348,7 @@ mod tests {
     /// For all pairs of lists drawn from four nodes, two quorums overlap if their clients have a list in common.
     /// Without the two-list phase, a client with the old list and one with the new list can both win.
     #[test]
-    fn neighbouring_steps_exclude_each_other() {
+    fn quorums_of_consecutive_reconfiguration_steps_overlap() {
         let sets = || (0..16_u64).map(NodeSet);
         let lists = || sets().filter(|list| !list.is_empty());
         let disjoint = |one: Quorum, other: Quorum| {

@@ -140,7 +140,7 @@ mod tests {
     /// An unreachable node is always retried within 0.3 s. A node that rejects connections is retried less and less
     /// often, down to once in 2 s.
     #[test]
-    fn refusals_make_attempts_rarer() {
+    fn only_rejected_connections_cause_backoff() {
         let mut reconnect = Reconnect::default();
         for random in [0, u64::MAX, 1 << 40] {
             for _ in 0..100 {
@@ -169,7 +169,7 @@ mod tests {
     /// A connection to a replica is dropped at the second probe. Further reconnections back off, until the node is a
     /// primary again.
     #[test]
-    fn replicas_are_left_less_and_less_often() {
+    fn reconnecting_to_get_away_from_a_replica_backs_off() {
         let mut demotion = Demotion::default();
         let mut is_new = true;
         let mut left = Vec::new();

@@ -241,7 +241,7 @@ mod tests {
     /// An extension is due a third of the TTL after the start of the confirmed round. Jitter shortens that interval by
     /// up to a third.
     #[test]
-    fn due_at_a_third_of_the_ttl() {
+    fn renewal_is_due_after_a_third_of_the_ttl() {
         assert_eq!(Schedule::new(ttl(9_000), at(500), 0).due, at(3_500));
         assert_eq!(Schedule::new(ttl(9_000), at(500), u32::MAX).due, at(2_500));
         let mut keep = Schedule::new(ttl(9_000), at(500), 0);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_group_is_due_at_a_tenth_of_the_ttl_but_not_within_a_second() {
+    fn renewal_on_a_single_group_is_due_after_a_tenth_of_the_ttl_or_a_second() {
         for (millis, due) in [(30_000, 3_000), (10_000, 1_000), (6_000, 1_000), (900, 300)] {
             let mut schedule = Schedule::new(ttl(millis), at(0), 0);
             schedule.hasten(at(0), 0);
@@ -260,7 +260,7 @@ mod tests {
 
     /// Repeated explicit extensions to less than the TTL do not postpone the automatic one.
     #[test]
-    fn short_extensions_by_hand_postpone_nothing() {
+    fn short_manual_extensions_do_not_postpone_renewal() {
         let mut keep = Schedule::new(ttl(9_000), at(0), 0);
         // The validity is a little shorter than the TTL.
         for second in 1..3 {
@@ -298,7 +298,7 @@ mod tests {
 
     /// After a failure, many jittered retries fit into the remaining two thirds of the TTL.
     #[test]
-    fn failures_are_tried_again_soon() {
+    fn a_failed_renewal_is_retried_soon() {
         let mut keep = Schedule::new(ttl(9_000), at(0), 0);
         keep.unconfirmed(at(3_200), 0);
         assert_eq!(keep.due, at(3_350));
@@ -308,7 +308,7 @@ mod tests {
 
     /// An extension may join a batch up to a hundredth of the TTL early.
     #[test]
-    fn joins_others_a_little_early() {
+    fn a_renewal_may_start_slightly_early_to_join_a_batch() {
         let keep =
             Renewal { schedule: Schedule::new(ttl(9_000), at(0), 0), ..Renewal::checks_only(ttl(9_000)) };
         assert!(!keep.may_join(at(3_000), at(2_909)));
@@ -320,7 +320,7 @@ mod tests {
 
     /// Even the shortest TTL leaves a pause between extensions, and the longest TTL causes no overflow.
     #[test]
-    fn extremes_have_pauses() {
+    fn extreme_ttls_cause_neither_a_busy_loop_nor_an_overflow() {
         let mut keep = Schedule::new(ttl(4), at(0), u32::MAX);
         assert!(keep.due >= at(1));
         keep.unconfirmed(at(5), 0);
@@ -331,7 +331,7 @@ mod tests {
 
     /// A failed explicit extension takes 50 ms, but at most half of the remaining validity.
     #[test]
-    fn a_failed_extension_takes_its_time() {
+    fn a_failed_manual_extension_returns_after_a_minimum_duration() {
         let at = |millis: u64| Instant::from_nanos(millis * 1_000_000);
         let millis = Duration::from_millis;
 

@@ -418,7 +418,7 @@ mod tests {
 
     /// Rule 6: a round succeeds at Q grants, although two nodes have not replied.
     #[test]
-    fn reached_at_the_qth_grant() {
+    fn a_round_succeeds_as_soon_as_a_quorum_has_granted() {
         let mut round = round(5);
         assert!(!record(&mut round, 0, Reply::Granted));
         assert!(!record(&mut round, 1, Reply::Granted));
@@ -428,7 +428,7 @@ mod tests {
 
     /// Rule 6: a round fails as soon as Q grants are impossible.
     #[test]
-    fn out_of_reach_before_the_last_answer() {
+    fn a_round_fails_as_soon_as_a_quorum_is_impossible() {
         let mut round = round(5);
         for node in 0..3 {
             record(&mut round, node, held_by(1));
@@ -547,7 +547,7 @@ mod tests {
     /// A holder may have a majority if the nodes that name it, plus the pending nodes, form a quorum. The node that
     /// reserved the key for this client does not count.
     #[test]
-    fn a_holder_shows_on_what_can_be_a_quorum() {
+    fn a_holder_is_assumed_if_its_nodes_and_the_pending_ones_form_a_quorum() {
         let ours = 4;
         let granted = Reply::Granted;
         let cases: [(&[Reply], bool); 6] = [
@@ -568,7 +568,7 @@ mod tests {
     /// With two lists, pending nodes are not assumed to have the holder's key. Otherwise the first waiters of two
     /// queues would yield to each other forever.
     #[test]
-    fn one_refusal_shows_no_holder_on_two_lists() {
+    fn with_two_node_lists_one_refusal_does_not_imply_a_holder() {
         let list = |nodes: &[usize]| nodes.iter().copied().map(NodeId::new).collect();
         let quorum = Quorum::joint(list(&[0, 1]), list(&[2, 3, 4])).unwrap();
         let mut round = Round::new(quorum, Instant::default());

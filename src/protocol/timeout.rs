@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_does_not_hide_the_next() {
+    fn one_slow_reply_does_not_inflate_the_timeouts() {
         let default = Timeouts::for_ttl(ms(10_000));
         let unknown = RoundTrip::default();
         assert_eq!(default.adapted(unknown.with_sample(ms(1)).with_sample(ms(1_900))), default);

@@ -178,7 +178,7 @@ mod tests {
 
     /// `ttl_from` returns the smallest sufficient TTL, never more than the original, and almost zero at the deadline.
     #[test]
-    fn the_least_ttl_keeps_the_validity() {
+    fn ttl_from_returns_the_smallest_ttl_that_covers_the_validity() {
         let started = Instant::from_nanos(7_654_321);
         for drift in [0, 1, 10_000, 333_333, 900_000].map(Drift::parts_per_million) {
             for millis in [30, 999, 10_000, 3_600_000] {

@@ -202,7 +202,7 @@ mod tests {
     /// A client waits if a majority of the nodes shows a possible conflict, and is rejected if a majority shows a
     /// certain one.
     #[test]
-    fn a_majority_says_who_is_behind() {
+    fn a_node_list_conflict_needs_a_majority_of_nodes() {
         let quorum = Quorum::of(3).unwrap();
         let lists = ListsInUse::new(quorum, ["a:1", "b:1", "c:1"].map(Arc::from).into(), true);
         let saw = |node: usize, written: Option<u64>| {

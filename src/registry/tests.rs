@@ -12,7 +12,7 @@ use crate::protocol::time::Instant;
 
 /// The task that paces queue entries is notified of the first waiter that must wait for its turn.
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_its_turn_is_noticed() {
+async fn the_first_rate_limited_waiter_wakes_the_pacing_task() {
     let clock = Clock::Tokio(tokio::time::Instant::now());
     let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock, CleanupChannel::channel().0);
     let node = NodeId::new(0);
@@ -36,7 +36,7 @@ async fn who_waits_for_its_turn_is_noticed() {
 
 /// With up to five nodes, the replies of a round need a single allocation.
 #[test]
-fn a_mailbox_has_room_for_a_round() {
+fn a_mailbox_allocates_space_for_five_replies_at_once() {
     let mailbox = Mailbox::new();
     mailbox.deliver(Answer {
         node: NodeId::new(0),

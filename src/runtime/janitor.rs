@@ -140,7 +140,7 @@ mod tests {
 
     /// A node's pending cleanups are sent as soon as it accepts calls again.
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_returns_is_asked_at_once() {
+    async fn pending_cleanups_are_sent_as_soon_as_their_node_returns() {
         let clock = Clock::Tokio(tokio::time::Instant::now());
         let (cleanups, _notices) = CleanupChannel::channel();
         let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock.clone(), cleanups);

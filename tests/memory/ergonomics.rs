@@ -16,7 +16,7 @@ enum ServiceError {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fallible_work_needs_one_question_mark() -> anyhow::Result<()> {
+async fn run_returns_lock_and_work_errors_in_one_result() -> anyhow::Result<()> {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().build().await?;
     assert_eq!(redlock.run("k", async |_| anyhow::Ok("7".parse::<u32>()?)).await?, 7);

@@ -108,7 +108,7 @@ async fn errors_name_the_nodes_that_are_missing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_line_converts_every_error_into_an_applications_own() {
+async fn impl_from_errors_converts_every_error_into_an_application_error() {
     struct AppError(Error);
     impl From<Error> for AppError {
         fn from(error: Error) -> Self {

@@ -106,7 +106,7 @@ mod tests {
 
     /// Error libraries print the whole chain with `{}`, so each detail must appear in exactly one link of it.
     #[test]
-    fn sources_tell_what_the_sentence_leaves_out() {
+    fn each_detail_appears_once_in_an_errors_source_chain() {
         let printed = |error: &dyn std::error::Error| {
             let sources = std::iter::successors(error.source(), |source| source.source());
             sources.fold(error.to_string(), |text, source| format!("{text}: {source}"))

@@ -98,7 +98,7 @@ mod tests {
 
     /// The error carries an output of any type, and never prints it.
     #[test]
-    fn any_output_travels_with_the_error() {
+    fn the_error_carries_the_works_output_without_printing_it() {
         struct Secret(u32);
         let lost = |output| WithLockError::Lost { key: Key::new(*b"k"), reason: Lost::Expired, output };
         let error = || lost(Some(Secret(7)));

@@ -159,7 +159,7 @@ mod tests {
     /// One seed of three never decides, whatever its epoch and the order of the replies. Once two seeds agree, the
     /// search does not wait for the third.
     #[test]
-    fn a_majority_decides_at_once() {
+    fn a_majority_of_seeds_chooses_the_primary_at_once() {
         let ours = vote('a', 1);
         let stale = vote('x', 9);
         let chosen = Verdict::Chosen(choice('a', 1, true));
@@ -196,7 +196,7 @@ mod tests {
 
     /// Remembered replicas stand in for a hung seed, but cannot outvote the configured ones.
     #[test]
-    fn remembered_replicas_are_no_majority() {
+    fn remembered_replicas_cannot_outvote_configured_seeds() {
         let replica = Vote { is_configured: false, ..vote('b', None) };
         let votes = [replica.clone(), replica, vote('a', None)];
         assert_eq!(decide(&votes[..2], 1, 1, None), Verdict::Chosen(choice('b', None, false)));

@@ -89,7 +89,7 @@ fn replies_count_only_within_the_confirmation_and_after_the_waits() {
 }
 
 #[test]
-fn an_unusable_record_starts_a_term() {
+fn a_missing_or_invalid_term_record_starts_a_new_term() {
     let foreign = Term { history: Id::of(b"predecessor"), ..term(2, 0) };
     for record in [None, Some(foreign), Some(term(2, 100_001))] {
         assert_eq!(
@@ -125,7 +125,7 @@ fn a_late_acknowledgement_is_awaited_three_times() {
 }
 
 #[test]
-fn a_link_that_is_made_during_the_verification_starts_it_again() {
+fn a_replica_that_connects_during_verification_restarts_it() {
     let mut confirmer = confirmer(1);
     let rejoined = |syncs| Reading {
         counters: counters(syncs, syncs),
@@ -141,7 +141,7 @@ fn a_link_that_is_made_during_the_verification_starts_it_again() {
 }
 
 #[test]
-fn links_date_the_term() {
+fn the_age_of_replica_connections_determines_the_start_of_the_term() {
     let after_backups = Reading { counters: counters(9, 9), acks: 2, ..reading() };
     let dated = |acks, listed| date(&Reading { acks, links: links(listed), ..after_backups.clone() });
 
@@ -154,7 +154,7 @@ fn links_date_the_term() {
 }
 
 #[test]
-fn a_successors_link_counts_from_when_the_client_first_saw_it_as_the_primary() {
+fn a_new_primarys_term_starts_no_earlier_than_it_was_first_seen() {
     let promoted = Reading { record: None, acks: 0, time: 93_000_000, ..reading() };
     let mut confirmer = confirmer(1);
     assert!(matches!(confirmer.handle_reading(&promoted), Outcome::Failed(_)));
@@ -177,13 +177,13 @@ fn a_partial_synchronisation_keeps_the_term_unless_the_replica_has_restarted() {
 }
 
 #[test]
-fn a_record_of_the_previous_release_is_verified_and_keeps_its_date() {
+fn a_term_record_of_the_previous_release_keeps_its_start_time() {
     let released = Reading { record: Some(Term { verified: None, ..term(2, 7_000) }), ..reading() };
     assert_eq!(recorded(confirmer(1), &released, &[]), (7, 2));
 }
 
 #[test]
-fn a_minority_is_not_confirmed() {
+fn a_primary_without_a_majority_of_acknowledgements_is_not_confirmed() {
     let failure = |confirmer: &mut Confirmer, reading: Reading| {
         let outcomes = std::iter::repeat_with(|| confirmer.handle_reading(&reading));
         match outcomes.take(MAX_STEPS.into()).find(|outcome| *outcome != Outcome::Again) {
@@ -208,7 +208,7 @@ fn surplus_replicas_raise_the_number_of_acknowledgements() {
 }
 
 #[test]
-fn confirmations_follow_use_and_failure() {
+fn a_primary_is_confirmed_more_often_while_in_use_or_after_a_failure() {
     let mut schedule = Schedule::new(ms(60_000), at(0));
     schedule.handle_result(true, at(1));
     assert!(!schedule.poll_due(at(30_000)), "idle");

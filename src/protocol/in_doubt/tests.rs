@@ -35,7 +35,7 @@ fn cleanup(doubt: Doubt, owner: u8) -> Cleanup {
 /// Rule 4: on the connection of an unanswered set, "deleted" and "absent" both settle the cleanup. On a later
 /// connection only "deleted" does.
 #[test]
-fn not_ours_on_another_connection_settles_nothing() {
+fn an_absent_key_on_another_connection_does_not_settle_an_unanswered_set() {
     let doubt = unanswered_set();
 
     assert!(doubt.is_settled_by(C1, &Reply::Absent));
@@ -73,7 +73,7 @@ fn writes_on_a_closed_connection_are_no_longer_in_flight() {
 
 /// A cleanup reports whether all sets have had a reply, and whether any release has.
 #[test]
-fn a_cleanup_tells_what_was_answered() {
+fn a_cleanup_tracks_replies_to_sets_and_to_releases() {
     assert!(
         !cleanup(unanswered_set(), 1).is_answered() && cleanup(Doubt::known(at(0), ttl()), 1).is_answered()
     );
@@ -116,7 +116,7 @@ fn a_waiters_cleanup_outlasts_its_queue_entry() {
 
 /// A release that found a waiter stays pending until the hand-over is done.
 #[test]
-fn a_release_that_found_a_waiter_owes_the_hand_over() {
+fn a_release_that_found_a_waiter_stays_pending_until_the_hand_over() {
     let client = ClientId::from_bytes([2; 16]);
     let hand_over = Ttl::unchecked(Duration::from_millis(500));
     let mut doubt = unanswered_set();
@@ -135,7 +135,7 @@ fn a_release_that_found_a_waiter_owes_the_hand_over() {
 /// Rule 4: if a release deletes the key, the only unanswered set is settled, even if the release also finds a waiter.
 /// The hand-over that follows finds no key, and ends the cleanup.
 #[test]
-fn a_deleted_key_settles_its_set_although_somebody_waits() {
+fn deleting_the_key_settles_an_unanswered_set_even_if_a_waiter_is_found() {
     let client = ClientId::from_bytes([2; 16]);
     let hand_over = Ttl::unchecked(Duration::from_millis(500));
     let owed = |doubt| cleanup(doubt, 1).in_queue(client, hand_over);
@@ -171,7 +171,7 @@ fn an_unanswered_set_stays_pending_while_its_node_is_silent() {
 /// Rule 4: the first reply to a release determines when the cleanup ends, and later replies do not postpone that.
 /// Without any reply, the cleanup ends after `LONGEST_SILENCE`.
 #[test]
-fn the_first_reply_fixes_the_end_of_a_cleanup() {
+fn only_the_first_reply_moves_the_deadline_of_a_cleanup() {
     let mut queue = CleanupQueue::default();
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
@@ -224,7 +224,7 @@ fn the_next_reply_settles_writes_of_a_closed_connection() {
 /// A release that was in flight when the set's connection was found closed may have been executed before the set. Its
 /// reply therefore does not settle the cleanup.
 #[test]
-fn an_answer_from_before_does_not_settle() {
+fn a_release_sent_before_the_old_connection_closed_does_not_end_the_cleanup() {
     let mut queue = CleanupQueue::default();
     queue.push(cleanup(unanswered_set(), 1), at(0));
     let id = queue.poll_send(at(0)).unwrap().cleanup;
@@ -257,7 +257,7 @@ fn only_writes_of_closed_connections_are_settled() {
 
 /// If nothing listens at the address, no set can be executed late, so the cleanup ends with the key's TTL.
 #[test]
-fn a_process_that_is_gone_bounds_a_cleanup() {
+fn a_cleanup_lasts_one_ttl_once_the_server_process_is_gone() {
     let mut queue = CleanupQueue::default();
     let node = NodeId::new(0);
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
@@ -316,7 +316,7 @@ fn the_ttl_of_a_late_set_counts_from_its_reply() {
 
 /// After an answered set, "not ours" settles the cleanup on any connection.
 #[test]
-fn answered_set_is_settled_anywhere() {
+fn a_release_on_any_connection_settles_an_answered_set() {
     let mut doubt = unanswered_set();
     doubt.answered(C1, &Reply::Granted, at(0));
 
@@ -340,7 +340,7 @@ fn deleted_does_not_settle_an_older_unanswered_set() {
 /// Two sets on different connections are unanswered. "Deleted" may then refer to the newer set's key, so the older set
 /// can still arrive.
 #[test]
-fn deleted_does_not_settle_an_older_set_behind_an_unanswered_one() {
+fn one_deletion_does_not_settle_two_unanswered_sets() {
     let mut doubt = unanswered_set();
     doubt.wrote(C2, at(5), ttl());
 
@@ -350,7 +350,7 @@ fn deleted_does_not_settle_an_older_set_behind_an_unanswered_one() {
 }
 
 #[test]
-fn refused_or_held_set_leaves_no_doubt() {
+fn a_refused_set_needs_no_cleanup() {
     for reply in
         [Reply::Held(Holder::UNNAMED), Reply::Refused("OOM".into()), Reply::NotSent(NotSent::Suspect)]
     {
@@ -365,7 +365,7 @@ fn refused_or_held_set_leaves_no_doubt() {
 
 /// An owner that is known to be on a node has no write in flight, but its key may remain for a TTL.
 #[test]
-fn named_owner_may_be_there() {
+fn a_known_owner_needs_a_cleanup_for_one_ttl() {
     let doubt = Doubt::known(at(7), ttl());
 
     assert!(doubt.is_written() && doubt.is_answered() && !doubt.is_clear());
@@ -386,7 +386,7 @@ fn a_transferred_owner_may_have_a_write_in_flight() {
 
 /// Rule 4: a cleanup is retried with growing pauses, until last send + TTL + margin.
 #[test]
-fn repeats_with_growing_pauses_until_its_end() {
+fn a_cleanup_is_retried_with_backoff_until_its_deadline() {
     let mut queue = CleanupQueue::default();
     let cleanup = cleanup(unanswered_set(), 1);
     let ends = cleanup.ends();
@@ -411,7 +411,7 @@ fn repeats_with_growing_pauses_until_its_end() {
 
 /// An unavailable node is tried with one cleanup at a time, and gets all of them once it is back.
 #[test]
-fn blocked_node_is_probed_by_one_cleanup() {
+fn an_unavailable_node_gets_one_cleanup_at_a_time() {
     let mut queue = CleanupQueue::default();
     for owner in 0..10 {
         queue.push(cleanup(unanswered_set(), owner), at(0));
@@ -436,7 +436,7 @@ fn blocked_node_is_probed_by_one_cleanup() {
 
 /// An overloaded node is retried soon, because a key left there blocks all clients.
 #[test]
-fn full_node_is_tried_again_soon() {
+fn a_cleanup_is_retried_soon_after_a_full_backlog() {
     let mut queue = CleanupQueue::default();
     queue.push(cleanup(unanswered_set(), 1), at(0));
 
@@ -449,7 +449,7 @@ fn full_node_is_tried_again_soon() {
 
 /// Attempts in flight are limited, and on overflow the cleanup that ends first is dropped and counted.
 #[test]
-fn bounds_hold() {
+fn pending_and_in_flight_cleanups_are_bounded() {
     let mut queue = CleanupQueue::default();
     for extra in 0..MAX_CLEANUPS_PER_NODE as u64 + 3 {
         let mut doubt = Doubt::default();

@@ -94,7 +94,7 @@ fn names(sends: &[ToSend]) -> Vec<(usize, &'static str)> {
 
 /// Rules 1 and 6: the lock is held at the Q-th grant, and its validity counts from the start of the round.
 #[test]
-fn held_at_the_qth_grant() {
+fn the_lock_is_held_as_soon_as_a_quorum_has_granted() {
     let mut lease = lease(5);
     let sends = drain(&mut lease, at(0));
     assert_eq!(sends.len(), 5);
@@ -111,7 +111,7 @@ fn held_at_the_qth_grant() {
 
 /// Rule 1: a quorum that comes too late fails the acquire, which is undone everywhere.
 #[test]
-fn late_quorum_is_exhausted_and_undone() {
+fn a_quorum_that_leaves_too_little_validity_fails_and_is_undone() {
     let mut lease = lease(3);
     let sends = drain(&mut lease, at(0));
     answer_all(&mut lease, &sends[..2], &Reply::Granted, at(9_000));
@@ -200,7 +200,7 @@ fn extension_takes_the_longer_validity() {
 /// Rule 7: extending or restoring a key requests at least the remaining validity, and no more than the longest TTL so
 /// far.
 #[test]
-fn nothing_asks_for_less_than_what_is_left() {
+fn extensions_request_at_least_the_remaining_validity() {
     let life = |send: &ToSend| match send.operation {
         Operation::Extend { ttl, .. } | Operation::Claim { ttl, .. } => ttl,
         _ => panic!("{send:?}"),
@@ -235,7 +235,7 @@ fn nothing_asks_for_less_than_what_is_left() {
 
 /// Rule 7: once a quorum has confirmed, the key is restored on a node that lost it, even if that node replies late.
 #[test]
-fn missing_nodes_are_healed_after_the_quorum() {
+fn missing_keys_are_restored_after_a_quorum_confirms_the_extension() {
     let (mut lease, sends) = extending(5, at(100));
     answer(&mut lease, &sends[0], Reply::Absent, at(101));
     assert!(lease.poll_send().is_none(), "no healing before the quorum");
@@ -304,7 +304,7 @@ fn majority_without_our_owner_is_a_loss() {
 
 /// A release distinguishes confirmed, expired, taken over and unconfirmed.
 #[test]
-fn release_tells_how_it_ended() {
+fn a_release_reports_confirmed_expired_taken_over_or_unconfirmed() {
     let cases = [
         ([Reply::Granted, Reply::Granted], Released::Confirmed),
         ([Reply::Absent, Reply::Absent], Released::Gone),
@@ -357,7 +357,7 @@ fn calls_to_unknown_nodes_are_ignored() {
 /// Rule 7: a lock is reported as "taken over" if most of the nodes without this owner have another owner, and otherwise
 /// as "forgotten".
 #[test]
-fn loss_tells_its_reason() {
+fn a_loss_distinguishes_a_takeover_from_missing_keys() {
     for (replies, end) in [
         ([held(), held()], End::TakenOver),
         ([held(), Reply::Absent], End::Lost),
@@ -377,7 +377,7 @@ fn loss_tells_its_reason() {
 /// Replies that arrive after an extension has failed still end the lease, once a majority reports that the key is gone
 /// or has another owner.
 #[test]
-fn late_denials_are_a_loss() {
+fn replies_after_a_failed_extension_can_still_prove_a_loss() {
     let (mut lease, sends) = extending(5, at(100));
     answer_all(&mut lease, &sends[..2], &Reply::Absent, at(101));
     answer(&mut lease, &sends[2], Reply::Refused("LOADING".into()), at(101));
@@ -438,7 +438,7 @@ fn resumed_lease_is_held_when_confirmed() {
 /// Rule 7: a resume fails if it is confirmed too late, if the nodes no longer have the owner, or if too few reply. The
 /// failure releases nothing.
 #[test]
-fn resumed_lease_is_not_revived() {
+fn a_late_rejected_or_unconfirmed_resume_fails() {
     let (mut lease, sends) = resumed(at(1_000), at(900));
     answer_all(&mut lease, &sends[..2], &Reply::Granted, at(1_000));
     assert!(matches!(lease.poll_event(), Some(Event::Failed(Failure::Exhausted { .. }))));
@@ -461,7 +461,7 @@ fn resumed_lease_is_not_revived() {
 /// A client with two node lists cannot resume a lock that was taken on only one of them. It must not end the lock
 /// either, because a client with the right list can still resume it.
 #[test]
-fn a_lock_of_one_list_survives_a_client_with_two() {
+fn resuming_with_an_extra_node_list_does_not_report_the_lock_as_lost() {
     let lists = Quorum::joint(NodeSet::first(3), NodeSet::first(6) - NodeSet::first(3)).unwrap();
     let params = Params { quorum: lists, ..params(3) };
     let resumed = Resumed { longest_ttl: ttl(20_000), before: at(1_000), owed: false, was_queued: false };
@@ -474,7 +474,7 @@ fn a_lock_of_one_list_survives_a_client_with_two() {
 
 /// A lease knows whether one of its writes is still in flight. A transfer to another process depends on that.
 #[test]
-fn unanswered_sets_are_known() {
+fn a_lease_reports_whether_a_set_is_unanswered() {
     let mut lease = lease(3);
     let sends = drain(&mut lease, at(0));
     answer_all(&mut lease, &sends[..2], &Reply::Granted, at(1));
@@ -541,7 +541,7 @@ fn extensions_count_each_server_once() {
 /// A node that lost this lock may also have lost a grant to another client whose round is still open. So after the key
 /// is restored there, the node confirms extensions only once its restart delay has passed.
 #[test]
-fn a_healed_node_counts_when_it_is_old_enough() {
+fn a_restored_key_confirms_extensions_only_after_the_restart_delay() {
     let young = Eligibility::CountsFrom(at(5_000));
     let (mut lease, sends) = extending(3, at(2));
     weighed_answer(&mut lease, &sends[2], Reply::Absent, young, at(3));
@@ -590,7 +590,7 @@ fn only_releases_count_on_ineligible_nodes() {
 
 /// A lock is lost on a node list if fewer than Q of the list's nodes can still have the owner.
 #[test]
-fn a_list_denies_what_no_quorum_can_have() {
+fn a_lock_is_lost_once_no_quorum_can_have_its_key() {
     let mut lease = lease(3);
     let sends = drain(&mut lease, at(0));
     answer(&mut lease, &sends[0], Reply::Absent, at(1));
@@ -670,7 +670,7 @@ fn release_of_what_was_never_sent_ends_at_once() {
 /// After a confirmed extension, a late reply causes a write only if it reports a missing key. After an unconfirmed
 /// extension, one late "absent" does not prove a loss. Expiry by TTL is not reported as `max_hold`.
 #[test]
-fn late_replies_heal_but_prove_no_loss_alone() {
+fn one_late_absent_reply_restores_the_key_but_proves_no_loss() {
     let (mut lease, sends) = extending(5, at(2));
     answer_all(&mut lease, &sends[..3], &Reply::Granted, at(3));
     assert!(matches!(lease.poll_event(), Some(Event::Extended(_))));

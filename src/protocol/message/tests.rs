@@ -16,7 +16,7 @@ fn a_key_compares_with_bytes_and_texts() {
 
 /// Section 3: the owner on the wire is 32 upper-case hex digits, and only that form is read back as an owner.
 #[test]
-fn owner_survives_the_wire() {
+fn an_owner_round_trips_as_upper_case_hex() {
     let owner = Owner::from_bytes([0x00, 0xff, 0x1a, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 0xf0]);
     let hex = owner.to_hex();
 
@@ -45,14 +45,14 @@ fn ttl() -> Ttl {
 
 /// Identifiers round-trip unchanged.
 #[test]
-fn names_are_kept() {
+fn keys_and_client_ids_keep_their_bytes() {
     assert_eq!(Key::new(*b"a\xffb").as_bytes(), b"a\xffb");
     assert_eq!(&ClientId::from_bytes([0xab; 16]).to_hex(), b"ABABABABABABABABABABABABABABABAB");
 }
 
 /// Each operation reports its key, and whether it creates or releases it.
 #[test]
-fn operations_say_what_they_do() {
+fn operations_report_their_name_key_owner_and_effect() {
     let key = Key::new(*b"k");
     let owner = Owner::from_bytes([1; 16]);
     let client = ClientId::default();
@@ -94,7 +94,7 @@ fn operations_say_what_they_do() {
 
 /// Each reply is classified correctly by the `Reply` predicates.
 #[test]
-fn replies_say_what_they_count_for() {
+fn reply_predicates_classify_each_reply() {
     let place =
         Place { before: 0, ahead: None, score: 1, entered: true, time: 0, holder: None, unfinished: false };
     for (reply, answer, released, granted, denied) in [

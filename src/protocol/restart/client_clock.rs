@@ -200,7 +200,7 @@ mod tests {
     /// With one node, a jump is blamed on both clocks: the client's leases shorten, and the node's restart delay
     /// starts.
     #[test]
-    fn a_single_node_is_not_cleared_by_a_pause() {
+    fn a_jump_of_a_single_node_is_blamed_on_both_clocks() {
         let mut clock = clock(1);
         assert_eq!(handle(&mut clock, 0, jump(60_000, 10, 15)), Some(Duration::from_secs(60)));
         let pause = clock.paused().unwrap();

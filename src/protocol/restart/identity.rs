@@ -93,7 +93,7 @@ mod tests {
 
     /// Of two nodes with the same run ID or marker, the later one loses its vote.
     #[test]
-    fn the_later_of_two_has_no_vote() {
+    fn the_second_node_with_the_same_run_id_or_marker_has_no_vote() {
         let nodes = [primary("a", "x"), primary("b", "y"), primary("a", "z"), primary("c", "y")];
         assert_eq!(doubles(&nodes), [None, None, Some(Double::SameAs(0)), Some(Double::SameAs(1))]);
         let replica = |run, marker| Identity { role: Some(Role::Replica), ..primary(run, marker) };
@@ -123,7 +123,7 @@ mod tests {
     /// A promoted replica with its former primary's marker loses its vote, and the former primary keeps its own. The
     /// replica is recognised by its previous replication ID, or because the client saw it as a replica.
     #[test]
-    fn a_promoted_replica_is_the_copy() {
+    fn a_promoted_replica_with_its_primarys_marker_loses_its_vote() {
         let primary_of_it = primary("b", "x");
         let by_history = Identity { former: primary_of_it.replication, ..primary("a", "x") };
         let seen_as_replica = Identity { marker_as_replica: id("x"), ..primary("a", "x") };
@@ -141,7 +141,7 @@ mod tests {
 
     /// Whatever two nodes report, one of them keeps its vote.
     #[test]
-    fn one_always_votes() {
+    fn one_of_two_duplicate_nodes_always_keeps_its_vote() {
         let roles = [None, Some(Role::Primary), Some(Role::Replica)];
         let ids = [None, id("p"), id("x")];
         let mut each = Vec::new();

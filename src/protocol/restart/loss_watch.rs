@@ -69,7 +69,7 @@ mod tests {
     use crate::protocol::fixtures::at;
 
     #[test]
-    fn each_restart_delay_causes_one_check_per_connection() {
+    fn each_restart_delay_checks_held_leases_once_per_connection() {
         let mut watch = LossWatch::default();
         let delayed = |until| Eligibility::CountsFrom(at(until));
         for settled in [delayed(900), Eligibility::UNSEEN, Eligibility::Unconfirmed, Eligibility::Replica] {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn confirmations_of_one_term_cause_one_check() {
+    fn repeated_confirmations_of_one_primary_check_held_leases_once() {
         let mut watch = LossWatch::default();
         let checks = [14_000, 14_030, 13_990, 14_200, 15_000].map(|from| {
             watch.handle_eligibility(

@@ -61,7 +61,7 @@ fn young(until: Instant) -> Option<Uncounted> {
 
 /// A node must have lost no data for delay × (1 + drift) + 2 ms. Its grants count from exactly that moment.
 #[test]
-fn the_delay_includes_the_drift_allowance() {
+fn the_restart_delay_includes_the_drift_allowance() {
     assert_eq!(delay().min_age(), MIN_AGE);
     let eligibility = Eligibility::CountsFrom(at(10));
     assert_eq!(eligibility.objection(at(9)), young(at(10)));
@@ -70,7 +70,7 @@ fn the_delay_includes_the_drift_allowance() {
 
 /// The remaining time is reported only for a running restart delay with a known end.
 #[test]
-fn the_remaining_delay_is_reported() {
+fn the_remaining_restart_delay_is_reported() {
     let from = Eligibility::CountsFrom(at(10));
     assert_eq!(from.remaining(at(7)), Some(Duration::from_millis(3)));
     assert_eq!(from.remaining(at(10)), None);
@@ -84,7 +84,7 @@ fn the_remaining_delay_is_reported() {
 
 /// Uptime counts towards the restart delay, less one second because servers round their uptime.
 #[test]
-fn uptime_counts_towards_the_delay() {
+fn uptime_counts_towards_the_restart_delay() {
     let mut memory = Memory::new(Some(delay()));
     let young = connect(0, b"run", Duration::from_secs(4), false);
 
@@ -98,7 +98,7 @@ fn uptime_counts_towards_the_delay() {
 /// A node votes in a round that began before a reconnection, but only if its restart delay had ended by the round's
 /// start.
 #[test]
-fn a_reconnect_does_not_delay_an_old_node() {
+fn reconnecting_to_a_long_running_node_starts_no_restart_delay() {
     let mut memory = known(false);
     assert_eq!(memory.handle_reading(&connect(20_000, b"run", DAY + Duration::from_secs(20), false)), None);
     assert_eq!(memory.eligibility().objection(at(19_000)), None);
@@ -114,7 +114,7 @@ fn a_reconnect_does_not_delay_an_old_node() {
 /// A recent marker shows that the running server lost data, and the restart delay counts from the marker's timestamp. A
 /// timestamp in the future starts one full restart delay.
 #[test]
-fn the_marker_dates_the_memory() {
+fn the_restart_delay_counts_from_the_timestamp_in_the_marker_key() {
     for (since, from) in [(DAY - Duration::from_secs(4), 6_102), (2 * DAY, 10_102)] {
         let mut memory = Memory::new(Some(delay()));
         let found = Reading { marker: marker(b"marker", since), ..connect(0, b"run", DAY, true) };
@@ -129,7 +129,7 @@ fn the_marker_dates_the_memory() {
 
 /// Every sign of data loss starts the restart delay at the time of its detection.
 #[test]
-fn signs_of_data_loss_start_the_delay() {
+fn signs_of_data_loss_start_the_restart_delay() {
     let with = |change: fn(&mut Reading)| {
         let mut reading = probe(20_000);
         change(&mut reading);
@@ -167,7 +167,7 @@ fn signs_of_data_loss_start_the_delay() {
 /// A node without a marker does not vote until it has one. The restart delay then counts from the new marker's
 /// timestamp.
 #[test]
-fn an_unmarked_node_waits_for_its_marker() {
+fn a_node_does_not_vote_until_it_has_a_marker_key() {
     let mut memory = Memory::new(Some(delay()));
     let unmarked = Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", DAY, true) };
     memory.handle_reading(&unmarked);
@@ -215,7 +215,7 @@ fn a_durable_restart_starts_no_delay() {
 /// A lower probe counter shows a rollback, with or without a restart. If the counter cannot be read, a restart counts
 /// as data loss.
 #[test]
-fn a_rollback_starts_the_delay() {
+fn a_rollback_starts_the_restart_delay() {
     let with = |probe_count| Reading { probe_count, ..durable_restart(20_000) };
     for (probe_count, cause) in [
         (Some(COUNTER), None),
@@ -244,7 +244,7 @@ fn a_rollback_starts_the_delay() {
 /// A process that started before the last probe, or reports a previous replication ID, is another server and not a
 /// restart. Uptimes are accurate to one second.
 #[test]
-fn another_server_in_its_place_is_no_restart() {
+fn a_replaced_server_is_distinguished_from_a_restarted_one() {
     let up = |uptime| {
         let mut reading = durable_restart(20_000);
         reading.run = reading.run.map(|run| Run { uptime: Some(Duration::from_secs(uptime)), ..run });
@@ -310,7 +310,7 @@ fn a_restart_long_after_the_last_probe_is_not_trusted() {
 /// If an earlier run ID reappears, several servers take turns behind one address. That node does not vote until its run
 /// ID has stayed the same for a minute.
 #[test]
-fn runs_that_alternate_are_several_servers() {
+fn servers_that_alternate_behind_one_address_do_not_vote() {
     let mut memory = known(false);
     assert_eq!(memory.handle_reading(&connect(5_000, b"second", DAY, false)), Some(Evidence::Replaced));
     assert!(matches!(memory.eligibility(), Eligibility::CountsFrom(_)), "once is a restart");
@@ -336,7 +336,7 @@ fn a_reappearing_marker_is_not_trusted() {
 
 /// A reappearing run ID is recognised if it is among the last eight.
 #[test]
-fn many_runs_are_remembered() {
+fn a_reappearing_run_id_is_recognised_among_the_last_eight() {
     for (others, noticed) in [(1, true), (2, true), (8, true), (9, false)] {
         let mut memory = known(false);
         for other in 0..others {
@@ -351,7 +351,7 @@ fn many_runs_are_remembered() {
 /// Once clock jumps turn out to be a pause of the client, the restart delays that they caused are withdrawn. Restart
 /// delays with other causes continue.
 #[test]
-fn a_client_pause_starts_no_delay() {
+fn a_client_pause_starts_no_restart_delay() {
     let minute = Duration::from_secs(60);
     let ahead = |millis| {
         let mut reading = probe(millis);
@@ -386,7 +386,7 @@ fn a_client_pause_starts_no_delay() {
 /// An earlier step of a node's clock causes a restart delay and a new marker. A later pause of the client cancels
 /// neither.
 #[test]
-fn a_pause_of_the_client_excuses_no_earlier_jump() {
+fn a_client_pause_does_not_cancel_the_delay_for_an_earlier_clock_step() {
     let ahead = |millis: u64, by: u64| {
         let mut reading = probe(millis);
         reading.time = reading.time.map(|time| time + by * 1_000_000);
@@ -425,7 +425,7 @@ fn a_pause_of_the_client_excuses_no_earlier_jump() {
 
 /// A replica does not vote, and its restart delay starts when its promotion is detected.
 #[test]
-fn replicas_do_not_count() {
+fn replicas_do_not_vote() {
     let mut memory = known(false);
     memory.handle_reading(&Reading { role: Some(Role::Replica), ..probe(1_000) });
     assert_eq!(memory.eligibility(), Eligibility::Replica);
@@ -436,7 +436,7 @@ fn replicas_do_not_count() {
 
 /// Without a restart delay every primary votes at once, but replicas still do not.
 #[test]
-fn without_a_delay_primaries_vote_at_once() {
+fn without_a_restart_delay_primaries_vote_at_once() {
     let mut memory = Memory::new(None);
     let unmarked = Reading { marker: MarkerSeen::Absent, ..connect(0, b"run", Duration::ZERO, false) };
     assert_eq!(memory.handle_reading(&unmarked), None);
@@ -448,7 +448,7 @@ fn without_a_delay_primaries_vote_at_once() {
 
 /// A node's ineligibility affects only its grants. A reply that names another holder is passed on unchanged.
 #[test]
-fn only_grants_are_weighed() {
+fn vote_eligibility_affects_only_grants() {
     let eligibility = Eligibility::CountsFrom(at(1));
     assert_eq!(
         eligibility.weigh(Reply::Granted, at(0)),
@@ -463,7 +463,7 @@ fn only_grants_are_weighed() {
 
 /// The threshold for a clock step is one second plus drift, in both directions.
 #[test]
-fn clocks_may_be_off_by_a_second_and_their_drift() {
+fn a_clock_step_is_detected_beyond_one_second_plus_drift() {
     for (micros, cause) in [
         (1_200_000, None),
         (1_200_001, Some(Evidence::ClockSet)),
@@ -479,7 +479,7 @@ fn clocks_may_be_off_by_a_second_and_their_drift() {
 /// The restart delay starts if a node reports no uptime. It also starts if the node reports a new replication ID
 /// together with a previous one, as a promoted replica does.
 #[test]
-fn missing_uptime_or_inherited_history_starts_the_delay() {
+fn a_missing_uptime_or_a_promotion_starts_the_restart_delay() {
     let run = Some(Run { id: Some(Id::of(b"run")), uptime: None, durable: false });
     let mut memory = Memory::new(Some(delay()));
     assert_eq!(memory.handle_reading(&Reading { run, ..probe(0) }), Some(Evidence::Undated));
@@ -503,7 +503,7 @@ fn repeated_evidence_is_reported_once() {
 /// A node's grants count for two probe intervals after its last probe. A replica stays excluded however old the probe
 /// is.
 #[test]
-fn a_probe_goes_out_of_date() {
+fn a_node_stops_voting_when_its_last_probe_is_too_old() {
     let late = at(10_000).after(Duration::from_nanos(1));
     assert_eq!(Eligibility::COUNTS.as_seen(at(0), PROBE_VALIDITY, at(10_000)), Eligibility::COUNTS);
     assert_eq!(Eligibility::COUNTS.as_seen(at(0), PROBE_VALIDITY, late), Eligibility::UNSEEN);
@@ -514,7 +514,7 @@ fn a_probe_goes_out_of_date() {
 /// The marker is flagged for replacement after a data loss that new clients cannot detect, unless another client has
 /// already replaced it.
 #[test]
-fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
+fn data_loss_that_new_clients_cannot_detect_requires_a_new_marker() {
     let other = |since| marker(b"other", DAY + Duration::from_millis(since));
     let promoted = Reading { former: Some(Id::of(b"history")), ..durable_restart(5_000) };
     let elsewhere = Reading { probe_count: Some(COUNTER), ..connect(5_000, b"other", DAY, true) };
@@ -545,7 +545,7 @@ fn a_loss_that_only_old_clients_notice_outdates_the_marker() {
 
 /// Each data loss flags the current marker for replacement once, however recent that marker is.
 #[test]
-fn each_loss_outdates_one_marker() {
+fn each_data_loss_requires_one_new_marker() {
     let mut memory = known(true);
     let older = |millis, probe_count| Reading { probe_count: Some(probe_count), ..probe(millis) };
     memory.handle_reading(&older(5_000, COUNTER - 2));
@@ -564,7 +564,7 @@ fn each_loss_outdates_one_marker() {
 /// A forward step of the node's clock makes the marker look older than it is. The marker is replaced once a pause of
 /// the client is ruled out.
 #[test]
-fn a_confirmed_clock_step_outdates_the_marker() {
+fn a_confirmed_clock_step_requires_a_new_marker() {
     let ahead = |millis| Reading { time: probe(millis + 20_000).time, ..probe(millis) };
     let mut memory = known(true);
     memory.handle_reading(&ahead(5_000));

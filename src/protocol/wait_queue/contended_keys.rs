@@ -89,7 +89,7 @@ mod tests {
 
     /// A key is contended from a hand-over until a release finds the queue empty.
     #[test]
-    fn hints_come_with_a_hand_over_and_go_with_the_queue() {
+    fn a_key_is_contended_from_a_hand_over_until_its_queue_is_empty() {
         let mut contended_keys = ContendedKeys::default();
         let here = NodeId::new(0);
         let elsewhere = NodeId::new(1);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn another_owner_is_a_hint_after_a_hold_but_not_after_a_failed_attempt() {
+    fn another_owner_suggests_waiters_after_a_release_but_not_after_an_undo() {
         assert_eq!(as_hint(CallId(1), &Reply::NotOurs), &Reply::Awaited);
         assert_eq!(as_hint(UNDO, &Reply::NotOurs), &Reply::NotOurs);
         assert_eq!(as_hint(CallId(1), &Reply::Absent), &Reply::Absent);
@@ -117,7 +117,7 @@ mod tests {
 
     /// If a key's waiters have moved to another node, only that node's "no waiters" reply clears the hint.
     #[test]
-    fn the_last_node_counts() {
+    fn only_the_latest_queue_node_can_clear_a_contended_key() {
         let mut contended_keys = ContendedKeys::default();
         contended_keys.note(&key(1), NodeId::new(0));
         contended_keys.note(&key(1), NodeId::new(1));
@@ -129,7 +129,7 @@ mod tests {
 
     /// Rule 10: the number of remembered keys is bounded.
     #[test]
-    fn hints_are_bounded() {
+    fn the_number_of_contended_keys_is_bounded() {
         let mut contended_keys = ContendedKeys::default();
         (0..MAX_KEYS).for_each(|number| contended_keys.note(&key(number), NodeId::new(0)));
         assert_eq!(contended_keys.len(), 4_096);

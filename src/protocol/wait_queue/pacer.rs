@@ -145,7 +145,7 @@ mod tests {
 
     /// A burst goes immediately, and the rest at the pace of the node's replies.
     #[test]
-    fn a_crowd_goes_as_fast_as_the_node_answers() {
+    fn the_request_rate_follows_the_nodes_reply_time() {
         for (took, least, most) in [(800, 19_000, 20_100), (8_000, 1_900, 2_100), (900_000, 100, 140)] {
             let mut pacer = EnqueuePacer::new(MAX_BURST);
             (0..30_000).for_each(|_| pacer.push(&key(b'k'), owner(1), QueueRequest::Enter));
@@ -161,7 +161,7 @@ mod tests {
     /// On a slow client, waiters arrive below the rate limit, but no reply is read until all have arrived. The missing
     /// replies lower the rate.
     #[test]
-    fn a_crowd_slows_down_without_replies() {
+    fn the_request_rate_drops_without_replies() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
         let entered = (0..3_000).filter(|number| pacer.enter_at_once(at(number * 100))).count();
         assert!((64..100).contains(&entered), "{entered} in 300 ms");
@@ -169,7 +169,7 @@ mod tests {
 
     /// A new request is not sent ahead of requests that the rate limit holds back.
     #[test]
-    fn nobody_overtakes_a_crowd() {
+    fn a_new_request_does_not_overtake_delayed_ones() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
         pacer.push(&key(b'k'), owner(1), QueueRequest::Follow);
         assert!(!pacer.enter_at_once(at(0)));
@@ -181,7 +181,7 @@ mod tests {
 
     /// A key with few waiters does not wait for one with many.
     #[test]
-    fn keys_take_turns() {
+    fn keys_are_served_round_robin() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
         for (name, number) in [(b'a', 1), (b'a', 2), (b'a', 3), (b'b', 4), (b'b', 5)] {
             pacer.push(&key(name), owner(number), QueueRequest::Enter);
@@ -192,7 +192,7 @@ mod tests {
 
     /// One slow reply lowers the request rate immediately. It takes many quick replies to restore the rate.
     #[test]
-    fn a_slow_answer_counts_at_once() {
+    fn one_slow_reply_lowers_the_rate_at_once() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
         pacer.took(Duration::from_millis(80));
         assert_eq!(pacer.interval, Duration::from_millis(5));

@@ -224,7 +224,7 @@ mod tests {
 
     /// The order in which a client lists the nodes does not matter.
     #[test]
-    fn ranking_follows_the_marker_not_the_place() {
+    fn the_ranking_does_not_depend_on_the_order_of_the_node_list() {
         let forwards = names(5);
         let backwards: Vec<_> = forwards.iter().rev().copied().collect();
         for key in 0..100u32 {
@@ -237,7 +237,7 @@ mod tests {
     /// The queues of different keys are spread evenly over the nodes. Each key has enough possible queue nodes that one
     /// is up whenever a quorum is up.
     #[test]
-    fn queues_spread_and_one_is_always_up() {
+    fn queues_are_spread_evenly_and_survive_the_loss_of_a_minority() {
         let names = names(5);
         let mut kept = [0; 5];
         for key in 0..5_000u32 {
@@ -250,7 +250,7 @@ mod tests {
 
     /// A node whose name is unknown may rank best, so a release hands over there too.
     #[test]
-    fn unnamed_nodes_come_last_and_count_as_queues() {
+    fn unidentified_nodes_are_appended_to_the_ranking() {
         let mut names = names(5);
         let best = ranked(b"k", &names)[0];
         names[best] = None;
@@ -260,7 +260,7 @@ mod tests {
 
     /// For any number of nodes, a release goes first to a quorum, and the best-ranked node is the last of that quorum.
     #[test]
-    fn a_quorum_that_ends_with_the_best_is_told_first() {
+    fn a_release_goes_first_to_a_quorum_that_ends_with_the_queue_node() {
         for nodes in 1..=7 {
             let quorum = Quorum::of(nodes).unwrap();
             let ranks = rank(b"k", &names(nodes), quorum);
@@ -287,7 +287,7 @@ mod tests {
     /// With two lists, the queue is kept by the same nodes as with the present list alone. A release hands over on all
     /// nodes that may keep a queue for either list.
     #[test]
-    fn two_lists_keep_the_queue_of_the_present_one() {
+    fn adding_a_next_node_list_does_not_move_the_queue() {
         let names = names(7);
         let present = NodeSet::first(5);
         let next = NodeSet::first(7) - NodeSet::first(2);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn hand_over_fits_the_ttl_and_the_distance() {
+    fn a_reservations_ttl_follows_the_round_trip_within_its_bounds() {
         let ttl = |millis| Ttl::unchecked(Duration::from_millis(millis));
         let over = |trip, life| hand_over(Duration::from_millis(trip), ttl(life)).as_millis();
         assert_eq!((over(1, 10_000), over(200, 10_000), over(9_000, 10_000)), (500, 1_000, 5_000));
@@ -312,7 +312,7 @@ mod tests {
 
     /// A node's name round-trips as a number, and is never zero.
     #[test]
-    fn names_of_nodes_are_numbers() {
+    fn a_node_name_round_trips_as_a_non_zero_number() {
         let name = NodeName::of(b"marker-1");
         assert_eq!(NodeName::from_bits(name.to_bits()), name);
         assert_eq!((name.to_bits(), NodeName::from_bits(0).to_bits()), (mix(fnv(b"marker-1")), 1));
@@ -320,7 +320,7 @@ mod tests {
 
     /// Only the top-ranked nodes may keep a key's queue.
     #[test]
-    fn queues_are_kept_at_the_best() {
+    fn only_the_top_ranked_nodes_may_keep_a_queue() {
         let quorum = Quorum::of(5).unwrap();
         let ranks = rank(b"invoice:4711", &names(5), quorum);
         let queues = ranks.queues(ClientId::default(), quorum);

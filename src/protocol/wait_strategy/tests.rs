@@ -135,7 +135,7 @@ fn without_a_queue_later_attempts_are_claims() {
 /// A backoff pause never exceeds the holder's remaining TTL, is short after a split vote, and is never below the
 /// minimum.
 #[test]
-fn pauses_follow_the_cause() {
+fn backoff_depends_on_why_the_attempt_failed() {
     let ends_soon = || Reply::Held(holder(1, Some(ms(3))));
     for (failure, random, pause) in [
         (failed(Failure::Contended, &[ends_soon(), ends_soon()]), 0, ms(4)),
@@ -153,7 +153,7 @@ fn pauses_follow_the_cause() {
 /// The last backoff pause ends at the wait deadline. One more attempt follows at once, and its failure ends the
 /// acquisition.
 #[test]
-fn the_last_pause_ends_with_the_wait() {
+fn the_last_backoff_is_cut_off_at_the_wait_limit() {
     let mut acquisition = begun(Rules { wait: Wait::AtMost(ms(15)), ..alone() });
     acquisition.handle_failure(contended(), 0, at(1_010));
     assert_eq!(acquisition.step(), Step::Sleep(at(1_015)));
@@ -281,7 +281,7 @@ fn a_disabled_queue_is_never_entered() {
 
 /// If too many nodes forbid the commands, waiting does not help.
 #[test]
-fn what_is_forbidden_is_final() {
+fn missing_permissions_on_a_majority_are_not_retried() {
     let no = || Reply::Forbidden("NOPERM".into());
     let forbidden = |replies: &[Reply]| failed(Failure::Unavailable, replies);
     assert!(forbidden(&[no(), no()]).is_final() && !forbidden(&[no(), no()]).tokens_exhausted());
@@ -295,7 +295,7 @@ fn what_is_forbidden_is_final() {
 
 /// If the queue fails before any attempt, the backoff assumes an unknown holder.
 #[test]
-fn without_any_failure_the_pause_is_for_a_holder() {
+fn backoff_assumes_a_held_lock_if_the_queue_fails_before_any_attempt() {
     let mut acquisition = begun(Rules { contended: true, ..rules() });
     acquisition.handle_unable(&lost(), u64::MAX, at(1_200));
     let pause = slept(&acquisition, at(1_200));
@@ -305,7 +305,7 @@ fn without_any_failure_the_pause_is_for_a_holder() {
 /// An acquisition that gives up reports its last failure. After contention, it also reports the holder that the queue
 /// node named.
 #[test]
-fn the_end_tells_the_holder_that_the_queue_knew() {
+fn a_timeout_reports_the_holder_that_the_queue_node_named() {
     let told = |last: Option<Failed>, holder: Option<Holder>| {
         let mut acquisition = begun(Rules { contended: true, ..rules() });
         acquisition.handle_queued(NodeId::new(1), holder);
@@ -328,7 +328,7 @@ fn the_end_tells_the_holder_that_the_queue_knew() {
 
 /// The holder that a queue node named is not reported once the acquisition has left that queue.
 #[test]
-fn a_queue_that_was_left_tells_nothing() {
+fn the_holder_is_not_reported_after_leaving_the_queue() {
     let mut acquisition = queueing();
     acquisition.handle_queued(NodeId::new(1), Some(holder(7, None)));
     acquisition.handle_unable(&lost(), 0, at(2_000));
@@ -412,7 +412,7 @@ fn a_wait_in_the_restart_delay_ends_with_an_attempt() {
 /// If a claim from the queue fails because of a restart delay, the acquisition sleeps until the delay ends and then
 /// re-enters the queue. If its wait limit comes first, it fails at once.
 #[test]
-fn a_claim_that_failed_by_the_delay_waits_for_its_end() {
+fn a_claim_blocked_by_the_restart_delay_requeues_when_the_delay_ends() {
     let claimed = || {
         let mut acquisition = queueing();
         acquisition.handle_claim_failed(young(), at(1_010));
@@ -463,7 +463,7 @@ fn events_of_other_steps_change_nothing() {
 
 /// A quorum of three nodes is available from the time at which the second node can vote.
 #[test]
-fn the_availability_is_that_of_a_quorum() {
+fn availability_is_the_time_at_which_a_quorum_can_vote() {
     let from = |millis: u64| Eligibility::CountsFrom(at(millis));
     let never = Eligibility::CountsFrom(Instant::FAR_FUTURE);
     let same = Eligibility::SameAs(NodeId::new(0));

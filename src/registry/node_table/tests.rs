@@ -22,7 +22,7 @@ fn server_info(run: &str, marker: &str) -> ServerInfo {
 
 /// Of two addresses with the same run or marker the later one does not vote, until it is another server again.
 #[test]
-fn the_later_of_two_does_not_vote() {
+fn the_second_address_of_one_server_does_not_vote() {
     let node_table = node_table();
     node_table.note(node(2), server_info("a", "x"));
     node_table.note(node(1), server_info("b", "y"));
@@ -45,7 +45,7 @@ fn the_later_of_two_does_not_vote() {
 
 /// A replica never displaces its primary. Once promoted, it does not vote until it has its own marker.
 #[test]
-fn a_promoted_replica_leaves_its_primary_the_vote() {
+fn a_promoted_replica_does_not_vote_until_it_has_its_own_marker() {
     let node_table = node_table();
     node_table.note(node(1), server_info("b", "x"));
     node_table.note(node(0), ServerInfo { role: Some(Role::Replica), ..server_info("a", "x") });
@@ -75,7 +75,7 @@ fn only_a_later_probe_clears_an_invalidation() {
 
 /// A clock jump wakes every node's task for a probe. The client's clock is corrected once.
 #[test]
-fn a_jump_wakes_every_task() {
+fn a_clock_jump_wakes_every_nodes_task() {
     struct Woken(AtomicU64);
     impl Wake for Woken {
         fn wake(self: Arc<Self>) {
@@ -97,7 +97,7 @@ fn a_jump_wakes_every_task() {
 
 /// During a change of nodes both tables detect the same pause, which must be corrected only once.
 #[test]
-fn one_pause_is_corrected_once() {
+fn a_client_pause_seen_by_two_node_tables_is_corrected_once() {
     let earlier = node_table();
     let next = earlier.next(Quorum::of(3).unwrap(), &[]);
     let jump =
@@ -114,7 +114,7 @@ fn one_pause_is_corrected_once() {
 
 /// A node's evidence of data loss follows it to its place in the next table.
 #[test]
-fn evidence_carries_over_to_the_next_table() {
+fn evidence_of_data_loss_survives_a_change_of_nodes() {
     let earlier = node_table();
     let run_id = Some(Arc::from("a"));
     earlier.remember(node(2), Remembered { memory: Memory::new(None), run_id: run_id.clone() });
@@ -153,7 +153,7 @@ fn probes_go_out_of_date() {
 
 /// Nodes are adopted only if all were probed and none was used before: each once, within the adoption window.
 #[test]
-fn only_unused_nodes_are_adopted() {
+fn nodes_are_treated_as_new_only_if_all_were_probed_and_none_was_used() {
     let node_table = node_table();
     node_table.saw_marker(node(0), MarkerSeen::Absent, false);
     assert_eq!(node_table.adopt(node(0), false, at(0)), Adoption::Undecided);
@@ -169,7 +169,7 @@ fn only_unused_nodes_are_adopted() {
 
 /// A node that another client has marked in the meantime is never adopted.
 #[test]
-fn nodes_marked_by_others_are_not_adopted() {
+fn a_node_that_another_client_has_marked_is_not_treated_as_new() {
     let node_table = node_table();
     (0..3).for_each(|index| node_table.saw_marker(node(index), MarkerSeen::Absent, false));
     (0..3).for_each(|index| node_table.saw_marker(node(index), found(), false));
@@ -181,7 +181,7 @@ fn nodes_marked_by_others_are_not_adopted() {
 
 /// One marker proves earlier use, so the other nodes may have lost theirs.
 #[test]
-fn a_marker_anywhere_rules_adoption_out() {
+fn no_node_is_treated_as_new_if_any_node_has_a_marker() {
     let node_table = node_table();
     node_table.saw_marker(node(0), MarkerSeen::Absent, false);
     node_table.saw_marker(node(1), found(), false);

@@ -74,7 +74,7 @@ async fn a_refused_revocation_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minority_of_tombstones_is_unconfirmed() {
+async fn a_revocation_that_reaches_only_a_minority_is_unconfirmed() {
     let (cluster, [redlock]) = start().await;
     let guard = redlock.acquire("k").await.unwrap();
     let value = guard.value().unwrap();

@@ -40,7 +40,7 @@ async fn standby_instances_take_over_from_a_failed_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_done_period_does_not_wait_for_another_one() {
+async fn a_completed_period_is_skipped_while_another_period_runs() {
     let (_cluster, [redlock]) = start().await;
     let _ = run(job(&redlock, "1"), true).await.unwrap();
     let _running = job(&redlock, "2").begin().await.unwrap();
@@ -90,7 +90,7 @@ async fn an_attempt_without_a_result_counts_until_the_period_is_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limited_job_does_not_start_without_its_record() {
+async fn a_job_with_an_attempt_limit_does_not_start_unless_the_attempt_is_stored() {
     let (cluster, [redlock]) = start().await;
     let begun = tokio::spawn(job(&redlock, "1").attempts(1).begin());
     sleep(3 * RTT + RTT / 2).await;
@@ -100,7 +100,7 @@ async fn a_limited_job_does_not_start_without_its_record() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn repairs_do_not_prolong_a_period() {
+async fn copying_records_to_wiped_nodes_does_not_extend_their_retention() {
     for succeeds in [true, false] {
         let (cluster, [redlock]) = start().await;
         let limited = || job(&redlock, "reused").attempts(1);

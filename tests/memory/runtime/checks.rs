@@ -45,7 +45,7 @@ async fn the_loss_of_a_majority_is_reported_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minority_is_healed_at_once() {
+async fn a_key_lost_on_a_minority_is_restored_at_once() {
     for is_renewed in [false, true] {
         let (cluster, redlock, guard) = holding(5, is_renewed).await;
 
@@ -63,7 +63,7 @@ async fn a_minority_is_healed_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_check_does_not_lengthen_a_lock() {
+async fn restoring_keys_after_a_restart_does_not_extend_the_lock() {
     let (cluster, _redlock, guard) = holding(5, false).await;
     let deadline = Instant::now() + guard.remaining();
     let expiry = Instant::now() + cluster.node(0).remaining(KEY).unwrap();
@@ -80,7 +80,7 @@ async fn a_check_does_not_lengthen_a_lock() {
 
 /// Without a quorum of replies the lock stays valid, and the check is repeated.
 #[tokio::test(start_paused = true)]
-async fn an_unconfirmed_check_is_repeated() {
+async fn restoring_a_lost_key_is_retried_until_a_quorum_replies() {
     let (cluster, _redlock, guard) = holding(3, false).await;
     cluster.node(1).crash();
 
@@ -94,7 +94,7 @@ async fn an_unconfirmed_check_is_repeated() {
 
 /// The grants of a round may be older than a loss that the client sees before the round ends.
 #[tokio::test(start_paused = true)]
-async fn a_loss_during_a_round_is_checked_after_it() {
+async fn a_key_lost_during_a_round_is_restored_after_the_round() {
     for is_extension in [false, true] {
         let (cluster, redlock, mut guard) = holding(3, false).await;
         cluster.nodes()[1..].iter().for_each(|node| node.delay(AT_ONCE / 5));
@@ -116,7 +116,7 @@ async fn a_loss_during_a_round_is_checked_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn close_still_waits_for_a_guard_that_was_checked() {
+async fn close_waits_for_a_guard_whose_keys_were_restored_after_a_restart() {
     let (cluster, redlock, mut guard) = holding(3, false).await;
     restart(cluster.minority()).await;
     guard.extend(TTL).await.unwrap();

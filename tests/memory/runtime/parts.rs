@@ -85,7 +85,7 @@ async fn a_resume_confirmed_after_expiry_does_not_count() {
 /// If a majority has lost the lock or given it to another client, the other process cannot resume it. The other
 /// client's key is not touched.
 #[tokio::test(start_paused = true)]
-async fn lost_parts_are_refused() {
+async fn resuming_a_lock_that_was_lost_in_transfer_fails() {
     let (cluster, [here, there]) = start_with_ttl(3).await;
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     cluster.node(0).put(KEY, b"rival", None);

@@ -208,7 +208,7 @@ async fn closing_removes_waiters_from_the_queue() {
 /// The queue's node is dead, or has come back. In both cases a waiter gets the lock within about a second of its
 /// release.
 #[tokio::test(start_paused = true)]
-async fn a_dead_queue_node_costs_a_second_at_most() {
+async fn a_dead_queue_node_delays_waiters_by_about_a_second() {
     for dead in 0..5 {
         let (cluster, [redlock, other]) = start_delayed(5).await;
         let holder = redlock.acquire(KEY).await.unwrap();
@@ -282,7 +282,7 @@ async fn a_waiter_notices_that_wake_ups_are_forbidden() {
 
 /// After a lost wake-up, the waiter finds the lock by its next look, within a second.
 #[tokio::test(start_paused = true)]
-async fn a_lost_wake_up_costs_a_second_at_most() {
+async fn a_lost_wake_up_delays_a_waiter_by_about_a_second() {
     let (cluster, [redlock, other]) = start_delayed(3).await;
     let holder = redlock.acquire(KEY).await.unwrap();
     let waiting = waiter(&other, ms(9_000));
@@ -333,7 +333,7 @@ async fn a_waiter_that_is_not_polled_does_not_stall_its_client() {
 
 /// The same holds if that waiter took the lead from one that had read its answer first.
 #[tokio::test(start_paused = true)]
-async fn an_unpolled_waiter_that_took_over_the_lead_is_replaced_too() {
+async fn an_unpolled_future_that_took_over_queue_polling_does_not_stall_others() {
     let (cluster, [redlock, other]) = start_delayed(3).await;
     let holder = other.acquire(KEY).await.unwrap();
     // From now on the client's acquires enter the queue at once.

@@ -28,7 +28,7 @@ async fn begun(
 /// A held lock stays on the earlier nodes until it ends. Only then the step has ended, and only then the next but one
 /// can begin.
 #[tokio::test(start_paused = true)]
-async fn a_step_completes_when_the_last_old_lock_ends() {
+async fn a_node_change_completes_when_the_last_lock_on_the_old_nodes_ends() {
     let cluster = MemoryCluster::new(5);
     let (all, fewer) = (cluster.nodes(), fewer(&cluster));
     let redlock = client(&cluster).await;
@@ -57,7 +57,7 @@ async fn a_step_completes_when_the_last_old_lock_ends() {
 
 /// Lists without a list in common with the present ones would make two holders.
 #[tokio::test(start_paused = true)]
-async fn a_skipped_step_is_refused() {
+async fn a_node_change_without_a_common_list_is_refused() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
 
     let skipped = redlock.change_nodes(fewer(&cluster), []).await.unwrap_err();
@@ -72,7 +72,7 @@ async fn a_skipped_step_is_refused() {
 
 /// A lock that left its guard for another process is held until its validity ends.
 #[tokio::test(start_paused = true)]
-async fn a_step_waits_for_a_lock_in_transfer() {
+async fn a_node_change_waits_for_a_lock_in_transfer() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let parts = redlock.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     let began = tokio::time::Instant::now();

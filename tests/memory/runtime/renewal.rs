@@ -139,7 +139,7 @@ async fn loss_is_reported_by_the_last_confirmed_expiry() {
 /// If a majority answers "not yours", the next extension tells the loss, with its reason. Another client's key is not
 /// touched, and the client's own keys are undone.
 #[tokio::test(start_paused = true)]
-async fn a_majority_that_denies_is_a_loss_at_once() {
+async fn a_key_missing_or_replaced_on_a_majority_is_a_loss_at_the_next_renewal() {
     for (rival, reason) in [(false, Lost::Forgotten), (true, Lost::TakenOver)] {
         let (cluster, [redlock]) = start_with_ttl(3).await;
         let guard = kept(&redlock).await;
@@ -168,7 +168,7 @@ async fn a_majority_that_denies_is_a_loss_at_once() {
 
 /// Late answers can bring a loss as well, without a wait for the next extension.
 #[tokio::test(start_paused = true)]
-async fn late_denials_are_a_loss_too() {
+async fn replies_after_an_unconfirmed_extension_can_still_prove_a_loss() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let mut guard = redlock.acquire(KEY).await.unwrap();
     cluster.node(0).crash();
@@ -473,7 +473,7 @@ async fn close_returns_when_the_last_renewed_lock_is_released() {
 
 /// A client whose last kept guard is dropped ends, and so do its tasks.
 #[tokio::test(start_paused = true)]
-async fn the_last_guard_ends_the_client() {
+async fn dropping_the_last_guard_of_a_dropped_client_ends_its_tasks() {
     let cluster = MemoryCluster::new(3);
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = tasks();

@@ -46,7 +46,7 @@ fn fences(sends: &[ToSend]) -> Vec<Option<Fence>> {
 /// Usually all nodes return the proposed token. The acquire then ends after one round, without waiting for the third
 /// node.
 #[test]
-fn agreed_numbers_need_one_round() {
+fn equal_fencing_counters_need_only_one_round() {
     let mut lease = fenced(3);
     let sends = drain(&mut lease, at(0));
     assert_eq!(fences(&sends), [Some(Fence::Advance { candidate: 100, retention: week() }); 3]);
@@ -63,7 +63,7 @@ fn agreed_numbers_need_one_round() {
 
 /// If the client's and the nodes' clocks are close, the first attempt uses plain commands instead of the claim script.
 #[test]
-fn plain_commands_serve_for_the_first_attempt() {
+fn the_first_fenced_attempt_needs_no_script_if_clocks_agree() {
     for (near, asking, name) in
         [(true, Asking::Set, "fenced set"), (true, Asking::Claim, "claim"), (false, Asking::Set, "claim")]
     {
@@ -75,7 +75,7 @@ fn plain_commands_serve_for_the_first_attempt() {
 
 /// In the round that raises the counters, only an eligible node votes, even if that node granted the lock before.
 #[test]
-fn a_node_without_a_vote_raises_no_token() {
+fn raising_the_counter_on_an_ineligible_node_is_not_a_vote() {
     let mut lease = claimed([100, 120, 100]);
     let raise = drain(&mut lease, at(10)).remove(0);
     let eligibility = Eligibility::CountsFrom(at(5_000));
@@ -89,7 +89,7 @@ fn a_node_without_a_vote_raises_no_token() {
 /// If the counters differ, a second round raises them on all nodes. The lock is held once Q nodes have the highest
 /// value, and its validity counts from before the first round.
 #[test]
-fn numbers_that_differ_are_raised() {
+fn differing_counters_are_raised_in_a_second_round() {
     let mut lease = claimed([100, 120, 100]);
     assert_eq!((lease.poll_event(), lease.fencing_token()), (None, None));
     let raises = drain(&mut lease, at(10));
@@ -112,7 +112,7 @@ fn numbers_that_differ_are_raised() {
 /// Raising the counter is a vote only on a node that granted the claim. On other nodes the key may be a queue
 /// reservation, which expires long before the validity ends.
 #[test]
-fn raises_count_only_where_a_claim_was_granted() {
+fn only_nodes_that_granted_the_lock_vote_in_the_second_round() {
     let mut lease = fenced(3);
     let sends = drain(&mut lease, at(0));
     answer(&mut lease, &sends[2], Reply::NotSent(NotSent::Backlog), at(1));
@@ -131,7 +131,7 @@ fn raises_count_only_where_a_claim_was_granted() {
 /// A node that no longer has this owner's key does not vote in the second round, whatever its counter. Without a
 /// quorum, the attempt is undone.
 #[test]
-fn raise_counts_only_where_the_lock_is_ours() {
+fn nodes_that_lost_the_key_do_not_vote_in_the_second_round() {
     let mut lease = claimed([100, 120, 100]);
     let raises = drain(&mut lease, at(10));
     answer(&mut lease, &raises[1], Reply::Granted, at(20));
@@ -145,7 +145,7 @@ fn raise_counts_only_where_the_lock_is_ours() {
 
 /// If the round that raises the counters gets no replies, it times out and the acquire is undone.
 #[test]
-fn silent_raise_is_undone() {
+fn a_timeout_while_raising_counters_undoes_the_acquire() {
     let mut lease = claimed([100, 120, 100]);
     drain(&mut lease, at(10));
     assert_eq!(lease.poll_timeout(), Some(at(210)));
@@ -157,7 +157,7 @@ fn silent_raise_is_undone() {
 
 /// Rule 1: if raising the counters uses up the validity, the acquire fails.
 #[test]
-fn late_raise_is_exhausted() {
+fn raising_counters_too_slowly_fails_the_acquire() {
     let mut lease = claimed([100, 120, 100]);
     let raises = drain(&mut lease, at(10));
     answer_all(&mut lease, &raises[..2], &Reply::Granted, at(9_000));
@@ -168,7 +168,7 @@ fn late_raise_is_exhausted() {
 
 /// Rules 3 and 8: an acquire that is dropped while it raises the counters is released on all nodes.
 #[test]
-fn dropped_raise_is_released() {
+fn an_acquire_dropped_while_raising_counters_is_released() {
     let mut lease = claimed([100, 120, 100]);
     lease.poll_send();
     lease.abandon(at(11));
@@ -177,7 +177,7 @@ fn dropped_raise_is_released() {
 
 /// The commands that extend a key, or restore a missing key, include the fencing token.
 #[test]
-fn extension_and_healing_carry_the_token() {
+fn extending_or_restoring_a_key_sends_the_fencing_token() {
     let mut lease = claimed([100, 120, 120]);
     let raises = drain(&mut lease, at(10));
     answer_all(&mut lease, &raises, &Reply::Granted, at(11));
@@ -227,7 +227,7 @@ fn exhausted_counters_are_not_contention() {
 /// A node that is not eligible to vote may have the highest counter. The other nodes' counters are then raised to that
 /// value, but the node itself votes in neither round.
 #[test]
-fn uncounted_grants_raise_the_token() {
+fn an_ineligible_nodes_higher_counter_becomes_the_token() {
     let mut lease = fenced(3);
     let sends = drain(&mut lease, at(0));
     let too_young = Eligibility::CountsFrom(Instant::FAR_FUTURE);
@@ -247,7 +247,7 @@ fn uncounted_grants_raise_the_token() {
 
 /// Rule 1: the validity of a fenced lock counts from the start of the acquire, whatever the clock's origin.
 #[test]
-fn validity_counts_from_the_start_of_the_clock() {
+fn fenced_validity_counts_from_the_start_of_the_acquire() {
     let mut lease = Lease::acquire(params(3), key(), OWNER, Asking::Set, advancing(), at(1_000));
     round_trip(&mut lease, at(1_000), &number(100), at(1_010));
     assert!(matches!(lease.poll_event(), Some(Event::Held(validity)) if validity.until() == at(10_898)));
@@ -326,7 +326,7 @@ fn an_uncorroborated_counter_fails_the_attempt() {
 
 /// With one or two nodes, any counter is accepted.
 #[test]
-fn few_nodes_are_believed() {
+fn any_counter_is_accepted_from_a_single_node() {
     let mut lease = careful(1);
     let sends = drain(&mut lease, at(0));
     answer(&mut lease, &sends[0], number(FAR), at(10));
@@ -336,7 +336,7 @@ fn few_nodes_are_believed() {
 
 /// A node that is not eligible to vote can still corroborate a counter. Its own counter is checked like any other.
 #[test]
-fn uncounted_grants_corroborate_and_are_checked() {
+fn an_ineligible_nodes_counter_is_checked_and_can_corroborate_another() {
     let young = Eligibility::CountsFrom(at(60_000));
     let mut lease = careful(3);
     let sends = drain(&mut lease, at(0));

@@ -31,7 +31,7 @@ fn held_by_a_majority_of_each_list() {
 
 /// A majority of only one list is not enough, and the attempt fails once either list is out of reach.
 #[test]
-fn one_list_out_of_reach_is_a_failure() {
+fn an_acquire_fails_if_either_node_list_has_no_majority() {
     let (mut lease, sends) = acquire(Options::default());
     answer_all(&mut lease, &sends[..3], &Reply::Granted, at(1));
     answer(&mut lease, &sends[3], held(), at(1));
@@ -44,7 +44,7 @@ fn one_list_out_of_reach_is_a_failure() {
 /// The lock is lost if a majority of one list no longer has the owner: a client that knows only that list may hold the
 /// lock.
 #[test]
-fn one_list_that_denies_is_a_loss() {
+fn losing_the_majority_of_either_node_list_loses_the_lock() {
     let (mut lease, sends) = acquire(Options::default());
     answer_all(&mut lease, &sends, &Reply::Granted, at(1));
     lease.poll_event();

@@ -86,7 +86,7 @@ fn other() -> Reply {
 /// A waiter's claim visits the nodes in the same order as a release: first a quorum that ends with the queue node. With
 /// `retries_refusals`, all nodes except the queue node get a plain set. Without it, every node gets the claim script.
 #[test]
-fn claims_go_in_the_order_of_releases() {
+fn a_waiters_claim_visits_the_nodes_in_the_order_of_a_release() {
     let sends = drain(&mut claim(true), at(0));
     assert_eq!(names(&sends)[..3], [(0, "set"), (2, "set"), (1, "claim")]);
     assert!(names(&sends)[3..].iter().all(|(_, name)| *name == "set"), "{:?}", names(&sends));
@@ -104,7 +104,7 @@ fn claims_go_in_the_order_of_releases() {
 /// A claim with `retries_refusals` retries a refusing node, and counts the refusal only when the retry budget ends. A
 /// reply after the verdict is final.
 #[test]
-fn refusals_are_not_final_for_a_patient_claim() {
+fn a_woken_waiter_retries_refusing_nodes_within_the_round() {
     let mut lease = claim(true);
     let sends = drain(&mut lease, at(0));
     answer_all(&mut lease, &sends[..3], &other(), at(1));
@@ -124,7 +124,7 @@ fn refusals_are_not_final_for_a_patient_claim() {
 
 /// If a node still refuses when the retry budget ends, its refusal counts as its vote.
 #[test]
-fn retry_budget_ends() {
+fn refusals_count_once_the_retry_budget_has_ended() {
     let mut lease = claim(true);
     for send in &drain(&mut lease, at(0))[..3] {
         answer(&mut lease, send, other(), at(1));
@@ -136,7 +136,7 @@ fn retry_budget_ends() {
 /// The undo of a failed claim skips the queue node, so that the waiter can take its reservation back, exactly once. If
 /// the lease is dropped before that, it releases the key on the queue node too.
 #[test]
-fn a_failed_claim_hands_the_vote_back() {
+fn a_failed_claim_returns_the_reservation_to_the_waiter() {
     for taken in [true, false] {
         let mut lease = claim(false);
         assert_eq!(lease.surrender(), None, "nothing has failed yet");
@@ -168,7 +168,7 @@ fn a_failed_claim_hands_the_vote_back() {
 /// The TTL of the next waiter's reservation is derived from the slowest round trip among the granting nodes. Nodes that
 /// refused are ignored.
 #[test]
-fn a_hand_over_allows_for_the_slowest_grant() {
+fn the_next_reservations_ttl_follows_the_slowest_granting_node() {
     let mut lease = lease_with(5, Options { queues: Some(lines()), contended: true, ..Options::default() });
     for (send, (millis, reply)) in drain(&mut lease, at(0)).iter().zip([
         (190, Reply::Refused("no".into())),
@@ -215,7 +215,7 @@ fn released(options: Options, asking: Asking, granted: &[usize]) -> Vec<(usize, 
 /// If no waiters are known, a release checks for waiters on the best-ranked queue node. If that node did not grant the
 /// lock, the release checks all queue nodes. With known waiters, and in an undo, a hand-over is sent directly.
 #[test]
-fn a_release_asks_unless_a_waiter_is_known() {
+fn a_release_checks_for_waiters_unless_one_is_already_known() {
     let asking =
         |asked: &[usize]| (0..5).map(|node| (node, "release", asked.contains(&node))).collect::<Vec<_>>();
     let name = |node| if node < 3 { "hand over" } else { "release" };
@@ -258,7 +258,7 @@ fn one(node: usize) -> QueueNodes {
 /// If the best-ranked node refused the lock, the release checks all queue nodes for waiters. The refusal may come from
 /// a waiter's reservation, or the queue may have moved to another node.
 #[test]
-fn a_release_asks_where_waiters_may_be() {
+fn a_release_checks_every_node_on_which_waiters_may_be_queued() {
     assert_eq!(asked(lines(), 4, lines()), nodes(&[VOTER]));
     assert_eq!(asked(lines(), VOTER, lines()), nodes(&[0, 1, 2]));
     assert_eq!(asked(one(3), 0, one(4)), nodes(&[3, 4]), "another node ranks best");

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_change_among_the_replicas_costs_another_settling_time() {
+    fn a_record_waits_again_only_after_the_replicas_have_changed() {
         let mut followers = Followers::new(1);
         let mut reply = |second, acks, replicas, syncs| {
             let now = Instant::default().after(Duration::from_secs(second));

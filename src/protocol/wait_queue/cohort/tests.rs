@@ -122,7 +122,7 @@ fn a_wake_up_belongs_to_its_owner_or_is_passed_on() {
 /// A wake-up is accepted only if it names an owner of this client and that owner's key. For a released owner, it is
 /// accepted only for a short time. Otherwise a user that may publish could make a client delete other clients' keys.
 #[test]
-fn wake_ups_of_others_are_dropped() {
+fn wake_ups_for_unknown_owners_or_other_keys_are_dropped() {
     let mut cohorts = cohorts();
     let node = NodeId::new(0);
     let other = Key::new(*b"other:session:42");
@@ -205,7 +205,7 @@ fn an_unregistered_owner_leaves_no_state() {
 /// The waiter nearest the front of the queue leads its cohort, even if it joins last. The previous leader is told, and
 /// the other members have no poll timer.
 #[test]
-fn the_best_placed_leads() {
+fn the_waiter_nearest_the_front_polls_for_its_client() {
     let mut cohorts = cohorts();
     let mut second = queued(2, 20, at(0));
     let mut third = queued(3, 30, at(0));
@@ -229,7 +229,7 @@ fn the_best_placed_leads() {
 
 /// If the leader leaves, the next member takes over its poll schedule. If another member leaves, nobody is signalled.
 #[test]
-fn the_lead_passes_on_with_its_poll() {
+fn the_next_waiter_inherits_the_poll_schedule() {
     let mut cohorts = cohorts();
     let mut first = queued(1, 10, at(500));
     let mut second = queued(2, 20, at(0));
@@ -250,7 +250,7 @@ fn the_lead_passes_on_with_its_poll() {
 /// A cohort's leader is replaced 400 ms after a missed poll, and its successor polls immediately. The replaced waiter
 /// leads again once it polls.
 #[test]
-fn an_overdue_leader_loses_the_lead() {
+fn a_waiter_that_misses_its_poll_is_replaced_as_the_poller() {
     let mut cohorts = cohorts();
     let mut waiters = [1, 2, 3].map(|number| queued(number, 10 * u64::from(number), at(0)));
     cohorts.handle_poll(&mut waiters[0], result(10), at(0));
@@ -279,7 +279,7 @@ fn an_overdue_leader_loses_the_lead() {
 
 /// A cohort's leader is replaced if it has not claimed the key 400 ms after its wake-up.
 #[test]
-fn a_woken_leader_that_does_not_claim_loses_the_lead() {
+fn a_woken_waiter_that_does_not_claim_is_replaced_as_the_poller() {
     for claims in [true, false] {
         let mut cohorts = cohorts();
         let mut first = queued(1, 10, at(0));
@@ -308,7 +308,7 @@ fn a_woken_leader_that_does_not_claim_loses_the_lead() {
 
 /// If a new leader inherits a poll that is already due, its 400 ms of grace start when it becomes the leader.
 #[test]
-fn a_new_leader_is_overdue_by_its_own_poll() {
+fn a_new_pollers_grace_period_starts_when_it_takes_over() {
     let mut cohorts = cohorts();
     let mut waiters = [1, 2, 3].map(|number| queued(number, 10 * u64::from(number), at(0)));
     for (waiter, score) in waiters.iter_mut().zip([10, 20, 30]) {
@@ -321,7 +321,7 @@ fn a_new_leader_is_overdue_by_its_own_poll() {
 
 /// A waiter whose queue position changes appears only once in its cohort.
 #[test]
-fn a_new_score_replaces_the_old_one() {
+fn a_waiter_whose_position_changes_is_listed_once() {
     let mut cohorts = cohorts();
     let mut first = queued(1, 10, at(0));
     let mut second = queued(2, 20, at(0));
@@ -337,7 +337,7 @@ fn a_new_score_replaces_the_old_one() {
 /// If the node dropped the leader's queue entry, the other members poll in turn. If it dropped another member's entry,
 /// nobody polls.
 #[test]
-fn a_dropped_leader_makes_the_others_poll() {
+fn the_other_waiters_poll_if_the_first_ones_entry_was_dropped() {
     let mut cohorts = cohorts();
     let mut first = queued(1, 10, at(0));
     let mut second = queued(2, 20, at(0));
@@ -378,7 +378,7 @@ fn polls_after_a_drop_end_at_the_first_intact_entry() {
 }
 
 #[test]
-fn the_next_leader_polls_after_a_claim_without_a_wake_up() {
+fn the_next_waiter_polls_at_once_after_a_claim_without_a_wake_up() {
     for woken in [false, true] {
         let mut cohorts = cohorts();
         let now = at(1_100);
@@ -397,7 +397,7 @@ fn the_next_leader_polls_after_a_claim_without_a_wake_up() {
 /// After some time on a lower-ranked node, the leader retries a higher-ranked node if that node is usable. The other
 /// members do not.
 #[test]
-fn a_leader_tries_a_better_node() {
+fn only_the_polling_waiter_retries_a_higher_ranked_node() {
     let mut cohorts = cohorts();
     let best = ranks().as_slice()[0];
     let mut usable = NodeSet::EMPTY;
@@ -419,7 +419,7 @@ fn a_leader_tries_a_better_node() {
 /// When a node recovers, the cohort leader on that node polls, and leaders on lower-ranked nodes move there. No other
 /// waiter is signalled.
 #[test]
-fn a_recovered_node_is_signalled_to_leaders() {
+fn a_recovered_node_is_signalled_only_to_polling_waiters() {
     let mut cohorts = cohorts();
     let ranks = ranks();
     let &[best, second_best] = ranks.as_slice() else { panic!("two of three may keep a queue") };
@@ -450,7 +450,7 @@ fn a_recovered_node_is_signalled_to_leaders() {
 /// Once one waiter has an entry on a higher-ranked node, the client's waiters on lower-ranked nodes are told to follow.
 /// They are told in queue order, and only once.
 #[test]
-fn those_at_worse_nodes_follow() {
+fn waiters_on_lower_ranked_nodes_follow_to_a_higher_ranked_one() {
     let best = ranks().as_slice()[0];
     let mut cohorts = cohorts();
     for (number, score) in [(4, 40), (2, 20), (3, 30), (1, 10)] {
@@ -473,7 +473,7 @@ fn those_at_worse_nodes_follow() {
 /// Waiters leave a node whose clock has stopped, and return when the clock runs again. A clock that is read late or
 /// drifts does not count as stopped.
 #[test]
-fn a_node_whose_clock_stands_still_is_left() {
+fn waiters_leave_a_node_whose_clock_has_stopped() {
     let best = ranks().as_slice()[0];
     let told = |cohorts: &mut Cohorts, asked: u64, now: u64, time: u64| {
         let mut waiter = queued(1, 10, at(asked));
@@ -502,7 +502,7 @@ fn a_node_whose_clock_stands_still_is_left() {
 /// Many waiters follow their leader to another node in queue order, at the pace of that node's replies. A stalled
 /// member delays nobody. If the old node recovers, the waiters that have not moved stay there.
 #[test]
-fn a_crowd_follows_one_after_the_other() {
+fn waiters_move_to_another_node_in_order_at_a_limited_rate() {
     let best = ranks().as_slice()[0];
     let second = ranks().as_slice()[1];
     let mut cohorts = cohorts();
@@ -535,7 +535,7 @@ fn a_crowd_follows_one_after_the_other() {
 /// A new waiter enters the queue after those that the rate limit already holds back. It is skipped if it gives up
 /// meanwhile.
 #[test]
-fn a_new_waiter_is_paced_behind_a_crowd() {
+fn a_new_waiter_enters_after_earlier_rate_limited_waiters() {
     let node = NodeId::new(0);
     let mut cohorts = cohorts();
     cohorts.set_burst(0);
@@ -554,7 +554,7 @@ fn a_new_waiter_is_paced_behind_a_crowd() {
 /// A cohort follows its leader to a lower-ranked node, but stays if the leader only changes its owner on the same node.
 /// In both cases the next member becomes the leader.
 #[test]
-fn a_leader_that_moves_on_is_followed() {
+fn waiters_follow_the_polling_waiter_to_another_node() {
     let best = ranks().as_slice()[0];
     let elsewhere = ranks().as_slice()[1];
     for to in [best, elsewhere] {
@@ -608,7 +608,7 @@ fn signals_coalesce() {
 
 /// `Woken` makes a waiter claim the key, `Nudged` makes it poll, and `Leads` sets or clears its poll timer.
 #[test]
-fn a_waiter_follows_its_signals() {
+fn signals_make_a_waiter_claim_poll_or_change_its_timer() {
     let signalled = |signal: Signal| {
         let mut waiter = queued(1, 10, at(0));
         waiter.poll_event();
@@ -628,7 +628,7 @@ fn a_waiter_follows_its_signals() {
 
 /// A leader that was replaced while it waited for a silent node still takes its cohort to the next node.
 #[test]
-fn a_cohort_follows_its_replaced_leader() {
+fn waiters_follow_a_replaced_poller_to_the_next_node() {
     let mut cohorts = cohorts();
     for number in 1..=3 {
         let score = 10 * u64::from(number);

@@ -80,7 +80,7 @@ fn failed_claim_is_followed_by_a_new_owner() {
 
 /// A client that is running late waits for the reply once more, instead of failing over.
 #[test]
-fn a_late_client_does_not_blame_the_node() {
+fn a_timeout_that_is_handled_late_causes_no_failover() {
     let mut waiter = asking();
     drain(&mut waiter, C1, at(0));
 
@@ -99,7 +99,7 @@ fn a_late_client_does_not_blame_the_node() {
 /// A waiter that takes over the polling for its client sends a due poll at once, because the poll shows that the client
 /// is alive.
 #[test]
-fn a_new_leader_sends_a_due_poll_at_once() {
+fn a_waiter_that_takes_over_polling_sends_a_due_poll_at_once() {
     for polls in [false, true] {
         let mut waiter = asking();
         waiter.set_polls(polls);
@@ -154,7 +154,7 @@ fn the_first_waiter_claims_again_within_its_reservation() {
 
 /// Rule 4: if the queue entry moves to a new owner on another connection, the old owner is released with a cleanup.
 #[test]
-fn take_over_on_another_connection_leaves_a_cleanup() {
+fn changing_the_owner_on_another_connection_releases_the_old_owner() {
     let mut waiter = voted();
     waiter.claim_failed(waiter.doubt(), held_by_one(), at(3));
     waiter.supply(owner(2), false, true, at(3));
@@ -170,7 +170,7 @@ fn take_over_on_another_connection_leaves_a_cleanup() {
 /// If the queue node is silent, the waiter releases any entry that it may have there, and moves to the next node in the
 /// ranking.
 #[test]
-fn silent_node_is_left_for_the_next() {
+fn a_waiter_fails_over_from_a_silent_queue_node() {
     let mut waiter = asking();
     let first = waiter.node();
     drain(&mut waiter, C1, at(0));
@@ -210,7 +210,7 @@ fn giving_up_releases_once() {
 /// If a first waiter's claims keep failing although no client has a majority, it gives up its reservation at random and
 /// keeps its position. So the first waiters of two queues cannot block each other forever.
 #[test]
-fn futile_claims_give_up_the_reservation() {
+fn repeated_split_votes_make_a_waiter_give_up_its_reservation() {
     for refused in [true, false] {
         let mut waiter = asking();
         let (mut call, _) = drain(&mut waiter, C1, at(0)).remove(0);
@@ -303,7 +303,7 @@ fn nodes_that_connect_later_are_ranked() {
 /// A waiter that does not lead its cohort never polls, so it gets a new ranking only when its claim fails. If the new
 /// best-ranked node replied to the claim, the waiter must leave its queue rather than keep the reservation forever.
 #[test]
-fn a_claim_is_judged_by_the_present_ranks() {
+fn a_failed_claim_is_evaluated_with_the_current_ranking() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
     let ranks = rank(b"k", &names, Quorum::of(3).unwrap());
     let [best, second] = [ranks.as_slice()[0], ranks.as_slice()[1]];
@@ -324,7 +324,7 @@ fn a_claim_is_judged_by_the_present_ranks() {
 
 /// If a new marker drops a node from the top ranks, its waiters move to the best node, where releases hand over.
 #[test]
-fn a_node_that_is_no_longer_among_the_best_is_left() {
+fn a_waiter_leaves_a_node_that_drops_out_of_the_top_ranks() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
     let quorum = Quorum::of(3).unwrap();
     let ranks = rank(b"k", &names, quorum);
@@ -343,7 +343,7 @@ fn a_node_that_is_no_longer_among_the_best_is_left() {
 /// A waiter polls once a second. Without wake-ups, the n-th waiter polls every n × 50 ms. The first two waiters also
 /// poll 1 ms after the key expires. If another library holds the key, the first waiter polls every 100 ms.
 #[test]
-fn polls_follow_place_and_holder() {
+fn the_poll_interval_depends_on_the_queue_position_and_the_holder() {
     let ours = || HolderValue::Owner(owner(8));
     let other = || HolderValue::Foreign((*b"x").into());
     let poll_interval = (1_010, 1_050);
@@ -437,7 +437,7 @@ fn the_reservation_is_kept_while_a_key_has_no_ttl() {
 
 /// A claim starts with the latest record of unanswered writes, since the reply to a poll may come after the wake-up.
 #[test]
-fn a_claim_starts_with_the_latest_doubt() {
+fn a_claim_includes_poll_replies_that_arrived_after_the_wake_up() {
     for answered in [false, true] {
         let mut waiter = asking();
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
@@ -452,7 +452,7 @@ fn a_claim_starts_with_the_latest_doubt() {
 
 /// Only the leader of a cohort has a poll timer. A waiter acts as leader until it is told otherwise.
 #[test]
-fn only_a_leader_has_a_timer() {
+fn only_the_waiter_that_polls_for_its_client_has_a_timer() {
     let mut waiter = queued_waiter(false, place(3, None));
     assert!(waiter.leads() && waiter.poll_timeout().is_some());
     waiter.set_leads(false, at(1));
@@ -463,7 +463,7 @@ fn only_a_leader_has_a_timer() {
 
 /// A poll that could not skip all dead entries is repeated soon, but after at least a millisecond.
 #[test]
-fn an_unfinished_poll_goes_on() {
+fn a_poll_that_left_dead_entries_is_repeated_soon() {
     for polls in [false, true] {
         let waiter = queued_waiter(polls, Place { unfinished: true, ..place(3, None) });
         let pause = waiter.poll_timeout().expect("a look").since(at(1));
@@ -473,7 +473,7 @@ fn an_unfinished_poll_goes_on() {
 
 /// Rule 10: no reply makes a waiter panic, or poll more than once a millisecond.
 #[test]
-fn any_answer_to_a_poll_is_survived() {
+fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
     let numbers = [0, 1, 2, u64::from(u32::MAX) - 1, u64::from(u32::MAX), u64::MAX - 1, u64::MAX];
     let lives = [Duration::ZERO, Duration::from_nanos(1), Duration::MAX];
     let holders =
@@ -531,7 +531,7 @@ fn a_dropped_entry_is_reported() {
 
 /// A waiter on a lower-ranked node retries a better one after two seconds.
 #[test]
-fn a_worse_node_is_left_in_time() {
+fn a_waiter_retries_a_higher_ranked_node_after_two_seconds() {
     let best = queued_waiter(false, place(0, None));
     assert!(best.better().is_empty() && !best.wants_back(at(60_000)));
 
@@ -544,7 +544,7 @@ fn a_worse_node_is_left_in_time() {
 /// When a node is usable again, waiters on lower-ranked nodes move there, and the cohort leader on that node polls.
 /// Other waiters ignore the news.
 #[test]
-fn a_recovered_node_matters_by_its_rank() {
+fn a_waiter_moves_to_a_recovered_node_only_if_it_ranks_higher() {
     let ranks = asking().ranks;
     let [best, own] = ranks.as_slice() else { panic!("two of three may keep a queue") };
 
@@ -569,7 +569,7 @@ fn a_recovered_node_matters_by_its_rank() {
 
 /// A timer that fires early changes nothing.
 #[test]
-fn polls_are_made_at_their_time() {
+fn an_early_timer_sends_no_poll() {
     let mut waiter = queued_waiter(true, place(0, None));
     waiter.handle_timeout(at(50));
     assert!(!asks(&mut waiter));
@@ -580,7 +580,7 @@ fn polls_are_made_at_their_time() {
 /// After one unanswered poll, the waiter retries the node after a grace period. After a second one, it moves to the
 /// next node.
 #[test]
-fn one_lost_answer_costs_no_place() {
+fn a_waiter_fails_over_only_after_two_unanswered_polls() {
     let mut waiter = queued_waiter(true, place(0, None));
     waiter.handle_timeout(at(51));
     assert!(asks(&mut waiter));
@@ -597,7 +597,7 @@ fn one_lost_answer_costs_no_place() {
 
 /// A temporary refusal by the queue node is treated like a timeout. A permanent refusal is reported to the caller.
 #[test]
-fn a_node_that_refuses_for_now_is_left_like_a_silent_one() {
+fn a_temporary_refusal_causes_failover_and_a_permanent_one_is_reported() {
     let refusals = [
         Reply::Refused("BUSY".into()),
         Reply::Unknown(Unknown::Error("MISCONF in a script".into())),
@@ -628,7 +628,7 @@ fn a_node_that_refuses_for_now_is_left_like_a_silent_one() {
 
 /// A waiter sends nothing until the rate limiter lets it enter a queue, on its current node or on another.
 #[test]
-fn a_paced_waiter_sends_nothing() {
+fn a_rate_limited_waiter_sends_nothing_until_it_is_signalled() {
     let entering = || {
         let mut waiter = at_the_second();
         let best = waiter.ranks.as_slice()[0];
@@ -667,7 +667,7 @@ fn a_paced_waiter_sends_nothing() {
 
 /// A waiter that is already queued on a node ignores a signal to enter there.
 #[test]
-fn a_turn_at_the_own_node_changes_nothing() {
+fn a_queued_waiter_ignores_a_signal_to_enter_its_current_node() {
     let mut waiter = queued_waiter(false, place(1, None));
     let mut signals = Signals::default();
     signals.add(Signal::Enter(waiter.node()));
@@ -677,7 +677,7 @@ fn a_turn_at_the_own_node_changes_nothing() {
 
 /// Only the release of the current owner is marked as leaving.
 #[test]
-fn the_last_release_leaves_the_queue() {
+fn the_release_of_the_current_owner_is_marked_as_leaving() {
     let mut waiter = asking();
     assert!(waiter.poll_send().is_some_and(|poll| !poll.leaves));
     waiter.handle_sent(CallId(1), Ok(C1), at(0));
@@ -687,7 +687,7 @@ fn the_last_release_leaves_the_queue() {
 
 /// A waiter leaves a node with a stopped clock immediately, unless that node is the last in the ranking.
 #[test]
-fn a_useless_node_is_left() {
+fn a_waiter_leaves_a_node_with_a_stopped_clock_unless_it_is_the_last() {
     let useless = |waiter: &mut Waiter, node| {
         let mut signals = Signals::default();
         signals.add(Signal::Useless(node));
@@ -719,7 +719,7 @@ fn a_timeout_is_reported_once() {
 
 /// If a node's send backlog is full, the waiter polls that node again after an eighth of the poll interval.
 #[test]
-fn a_full_node_is_asked_again_soon() {
+fn a_poll_is_retried_soon_after_a_full_backlog() {
     let mut waiter = queued_waiter(true, place(0, None));
     waiter.handle_timeout(at(51));
     let send = waiter.poll_send().expect("a look");
@@ -807,7 +807,7 @@ fn paused(failures: u8, left: Option<u64>) -> Duration {
 
 /// The pause between failed claims doubles, but is shortened so that it does not exceed the holder's remaining TTL.
 #[test]
-fn pauses_do_not_outlast_the_key() {
+fn claim_backoff_does_not_exceed_the_holders_remaining_ttl() {
     let first = paused(1, None);
     assert_eq!(first, FIRST_RETRY);
     assert_eq!((paused(2, None), paused(4, None)), (first * 2, first * 8));
@@ -835,7 +835,7 @@ fn jitter_varies_within_its_limit() {
 /// Rule 3: if the command that moves a queue entry to a new owner gets no reply, both owners are released with
 /// cleanups.
 #[test]
-fn a_take_over_without_an_answer_releases_both_owners() {
+fn an_unanswered_change_of_owner_releases_both_owners() {
     let mut waiter = voted();
     waiter.claim_failed(waiter.doubt(), held_by_one(), at(3));
     waiter.supply(owner(2), false, true, at(3));
