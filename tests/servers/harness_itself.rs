@@ -704,7 +704,7 @@ fn the_framer_tolerates_garbage() {
 
 /// A server looks a day old until it restarts, and its clock is right all along.
 #[test]
-fn a_server_is_backdated_until_it_restarts() {
+fn a_test_server_reports_a_day_of_uptime_until_it_restarts() {
     let (server, day) = (Server::start(), Duration::from_secs(86_400));
     assert!(server.uptime() >= day && server.exists("redquorum:node"));
     let (seconds, _): (u64, u64) = redis::from_redis_value(server.command(&["TIME"])).expect("a time");

@@ -166,7 +166,7 @@ async fn confirmations_are_periodic_and_not_per_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_client_confirms_before_its_next_request() {
+async fn an_idle_client_confirms_the_primary_before_its_next_request() {
     let group = Group::start(2, 0);
     let proxy = Proxy::start(&group[0]);
     proxy.replies(Mode::Delay(ms(20)));
