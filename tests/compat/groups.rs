@@ -19,10 +19,10 @@ fn run(version: &str, group: &Group, arguments: &[&str]) -> Command {
     command
 }
 
-/// The term's date, which is the record's last field.
+/// The term's date, which is the record's third field.
 fn term_date(primary: &Server) -> String {
     let record = primary.get(TERM).expect("a term record");
-    record.rsplit(|char: char| !char.is_ascii_digit()).next().expect("a date").to_owned()
+    record.split(':').nth(2).expect("a date").to_owned()
 }
 
 /// A process that is killed when the test ends.
