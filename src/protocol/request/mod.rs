@@ -390,7 +390,8 @@ impl Request {
 
     /// Succeeds once no extension is pending, if every key has enough validity left. Returns whether the phase changed.
     fn finish(&mut self, host: &mut impl Host) -> bool {
-        if self.parts.iter().any(|part| matches!(part, Part::Held { extending: true, .. })) {
+        // A writer's gate only decides the order, so its renewal is not awaited.
+        if self.parts[self.guarded()].iter().any(|part| matches!(part, Part::Held { extending: true, .. })) {
             return false;
         }
         // Every key needs the minimum validity, or as much as the last key has left if that is less. The last key's
