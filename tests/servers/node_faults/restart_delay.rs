@@ -275,10 +275,8 @@ async fn only_durable_nodes_vote_after_a_restart() {
     }
 }
 
-/// A node that becomes a replica does not vote, whether it takes writes or not. After its promotion it has to wait for the
-/// restart delay, and then votes again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_do_not_vote_and_promotion_starts_the_restart_delay() {
+/// Three nodes and a client that has seen the first of them become a replica.
+async fn three_nodes_with_a_replica() -> (Cluster, Redlock) {
     let cluster = Cluster::just_started(3);
     let redlock = client(&cluster).await;
     until(&redlock, SOON, "all count", all_count).await;
@@ -287,6 +285,14 @@ async fn replicas_do_not_vote_and_promotion_starts_the_restart_delay() {
     cluster[0].command(&["REPLICAOF", "127.0.0.1", "1"]);
     votes(&redlock).await;
     until(&redlock, ms(2_000) + SLACK, "the first is a replica", |votes| votes[0] == NodeVote::Replica).await;
+    (cluster, redlock)
+}
+
+/// A node that becomes a replica does not vote, whether it takes writes or not. After its promotion it has to wait for the
+/// restart delay, and then votes again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_do_not_vote_and_promotion_starts_the_restart_delay() {
+    let (cluster, redlock) = three_nodes_with_a_replica().await;
     assert_eq!(redlock.nodes()[0].role, Some(Role::Replica));
 
     cluster[0].command(&["CONFIG", "SET", "replica-read-only", "no"]);
@@ -307,12 +313,7 @@ async fn replicas_do_not_vote_and_promotion_starts_the_restart_delay() {
 /// A promotion is noticed by the first grant of a replica, a fenced one as well, and not only by the next regular look.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotions_are_noticed_by_fenced_grants() {
-    let cluster = Cluster::just_started(3);
-    let redlock = client(&cluster).await;
-    until(&redlock, SOON, "all count", all_count).await;
-    cluster[0].command(&["REPLICAOF", "127.0.0.1", "1"]);
-    votes(&redlock).await;
-    until(&redlock, ms(2_000) + SLACK, "the first is a replica", |votes| votes[0] == NodeVote::Replica).await;
+    let (cluster, redlock) = three_nodes_with_a_replica().await;
 
     cluster[0].command(&["REPLICAOF", "NO", "ONE"]);
     let promoted = Instant::now();
