@@ -6,7 +6,7 @@ use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
 /// The reply to one call, with the context that a lease needs to count it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Answer {
     pub node: NodeId,
     pub call: CallId,

@@ -17,7 +17,7 @@ pub enum RetryReason {
 }
 
 /// The backoff state of one waiting acquire.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Backoff {
     least: Duration,
     most: Duration,

@@ -78,7 +78,7 @@ impl From<FencingToken> for u64 {
 
 /// How long a node keeps a fencing counter, in milliseconds. A counter's value is usually a timestamp. The retention
 /// starts at that timestamp or at the node's current time, whichever is later.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Retention(u64);
 
 impl Retention {
@@ -110,7 +110,7 @@ impl Retention {
 
 /// An existing token that accompanies an operation. If the key is this owner's, the node raises its counter to at least
 /// the token and renews the retention.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Carry {
     pub token: FencingToken,
     /// How long the counter is kept.
@@ -118,7 +118,7 @@ pub struct Carry {
 }
 
 /// What a claim does to the node's counter.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Fence {
     /// Advances the counter to max(stored + 1, candidate), for a new holder.
     Advance {
@@ -132,7 +132,7 @@ pub enum Fence {
 }
 
 /// A node's fencing counter for one key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Counter {
     pub number: u64,
     /// The last millisecond before the counter expires, on the node's clock.
@@ -213,7 +213,7 @@ pub fn max_plausible(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Qu
 }
 
 /// A grant whose counter is implausibly high. It is held back until another node reports a counter as high.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Doubted {
     pub node: NodeId,
     pub number: FencingToken,
@@ -222,7 +222,7 @@ pub struct Doubted {
 }
 
 /// Collects the counters of one acquire, from which its fencing token is chosen.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Fencing {
     candidate: u64,
     retention: Retention,

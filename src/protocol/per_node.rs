@@ -7,7 +7,7 @@ use std::ops::{Deref, DerefMut};
 const INLINE_NODES: usize = 5;
 
 /// One value per node, in configured order.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) enum PerNode<T> {
     Few { values: [T; INLINE_NODES], nodes: u8 },
     Many(Box<[T]>),

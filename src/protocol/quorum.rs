@@ -136,7 +136,7 @@ impl fmt::Debug for NodeSet {
 ///
 /// A client with two lists therefore excludes every client that uses either list. Clients with different single lists
 /// do not exclude each other, so a reconfiguration must pass through a phase in which all clients have both lists.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Quorum {
     present: NodeSet,
     /// The list that will replace `present`; empty if there is none.

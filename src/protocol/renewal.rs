@@ -48,7 +48,7 @@ const MIN_FAILURE_DURATION: Duration = Duration::from_millis(50);
 ///
 /// Wait as [`Renewal::due`] says, and pass each event of the lease to [`Renewal::handle_event`]. Abandon a lease that
 /// [outlives a reported loss](crate::protocol::holder_view::HolderView::is_outlived_by) instead of extending it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Renewal {
     schedule: Schedule,
     explicit: Option<Explicit>,
@@ -60,7 +60,7 @@ pub struct Renewal {
 }
 
 /// An extension that the holder asked for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Explicit {
     /// The requested extension has not started yet, so the next result may belong to an earlier, automatic extension.
     Wanted(Ttl),
@@ -185,7 +185,7 @@ impl Renewal {
 }
 
 /// When a lease is extended next.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Schedule {
     ttl: Ttl,
     due: Instant,

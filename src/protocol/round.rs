@@ -8,7 +8,7 @@ use crate::protocol::quorum::{NodeId, NodeSet, Quorum, majority};
 use crate::protocol::time::Instant;
 
 /// The outcome of a round so far.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Verdict {
     Pending,
     /// A quorum granted.
@@ -27,13 +27,13 @@ pub struct Vote<'a> {
 }
 
 /// A vote in compact form, because a client may hold 100,000 leases. Nearly all replies are one of a few simple kinds.
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 struct PackedVote {
     kind: VoteKind,
     micros: u32,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum VoteKind {
     #[default]
     Pending,
@@ -46,7 +46,7 @@ enum VoteKind {
 
 /// The votes on one request to all nodes. Upholds rule 6: the round is decided as early as possible, and the verdict
 /// never changes. Later votes only affect the report.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Round {
     quorum: Quorum,
     started: Instant,

@@ -61,7 +61,7 @@ impl RoundTrip {
 }
 
 /// How long requests wait for replies.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Timeouts {
     /// The shortest timeout of a round that is still undecided after a quorum has replied, counted from the round's
     /// start. A hung minority of nodes delays a round by this much.

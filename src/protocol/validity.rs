@@ -11,7 +11,7 @@ const ROUNDING_ALLOWANCE: Duration = Duration::from_millis(2);
 const MILLION: u128 = 1_000_000;
 
 /// A validated TTL (rule 9): whole milliseconds, above the drift allowance and within the client's maximum.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ttl(u64);
 
 /// Why a duration cannot be a TTL.
@@ -73,7 +73,7 @@ impl Ttl {
 }
 
 /// The allowance for clocks of different rates: a share of the TTL plus a constant 2 ms.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Drift {
     parts_per_million: u32,
 }
@@ -104,7 +104,7 @@ impl Default for Drift {
 }
 
 /// The deadline until which a holder may rely on its lock.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Validity {
     until: Instant,
 }

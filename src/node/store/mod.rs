@@ -23,7 +23,7 @@ use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES}
 pub use self::queue::{QueueRecord, WakeUp};
 
 /// The keys of one server, the queues for them, and their fencing counters.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Store {
     entries: BTreeMap<Key, Stored>,
     queues: BTreeMap<Key, WaitQueue>,
@@ -54,14 +54,14 @@ impl Default for Store {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Stored {
     value: StoredValue,
     /// The expiry time in milliseconds, inclusive; `None` if the key never expires.
     expires: Option<u64>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum StoredValue {
     Owner(Owner),
     Foreign(Arc<[u8]>),

@@ -14,7 +14,7 @@ use crate::protocol::wait_queue::rank::{QUEUE_TTL, SILENT_AFTER};
 type Member = (Owner, ClientId);
 
 /// A wake-up that a hand-over published.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct WakeUp {
     /// The client whose channel it is published on.
     pub client: ClientId,
@@ -42,7 +42,7 @@ pub struct QueueRecord {
 }
 
 /// The queue for one key.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct WaitQueue {
     scores: BTreeMap<Member, u64>,
     order: BTreeSet<(u64, Member)>,
@@ -58,7 +58,7 @@ pub(super) struct WaitQueue {
 }
 
 /// The last poll of a client that has entries in the queue.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Poll {
     /// The time of the poll; `None` while the client counts as unresponsive.
     at: Option<u64>,

@@ -17,7 +17,7 @@ pub const TRANSIT_MARGIN: Duration = Duration::from_secs(1);
 pub const LONGEST_SILENCE: Duration = Duration::from_secs(600);
 
 /// A pending deletion of one owner on one node.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Cleanup {
     /// The node that may have the key.
     pub node: NodeId,

@@ -35,7 +35,7 @@ pub struct Settlement {
 }
 
 /// Counts of finished cleanups, by outcome.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Settled {
     /// Settled by a reply.
     pub answered: u64,
@@ -59,7 +59,7 @@ pub struct CleanupCounts {
 ///
 /// After each `push` or `handle_*`, drain [`CleanupQueue::poll_send`], then wait for [`CleanupQueue::poll_timeout`] or
 /// the next reply.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct CleanupQueue {
     cleanups: BTreeMap<CleanupId, OpenCleanup>,
     nodes: BTreeMap<NodeId, NodeCleanups>,
@@ -67,7 +67,7 @@ pub struct CleanupQueue {
     settled: Settled,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct OpenCleanup {
     cleanup: Cleanup,
     /// When the next attempt is due; `None` while one is in flight.
@@ -78,7 +78,7 @@ struct OpenCleanup {
     forgotten: bool,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct NodeCleanups {
     due: BTreeSet<(Instant, CleanupId)>,
     ends: BTreeSet<(Instant, CleanupId)>,

@@ -8,7 +8,7 @@ use crate::protocol::validity::Ttl;
 
 /// The writes of one owner to one node: which are unanswered, on which connection, and whether any succeeded. A *set*
 /// here is any command that can create the key, including claims and queue polls.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Doubt {
     /// The connection on which the latest set was sent.
     connection: ConnectionId,

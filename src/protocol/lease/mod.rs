@@ -39,7 +39,7 @@ use crate::protocol::wait_queue::rank::QueueNodes;
 use crate::protocol::wait_queue::waiter::Reservation;
 
 /// The validated parameters of a lease.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Params {
     pub quorum: Quorum,
     /// The TTL that the acquire requests.
@@ -64,7 +64,7 @@ impl Params {
 }
 
 /// The command that an acquire uses.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Asking {
     /// A plain `SET NX`: the fast path, for a key that is probably free.
     Set,
@@ -130,7 +130,7 @@ pub struct Resumed {
 pub const UNDO: CallId = CallId(u64::MAX);
 
 /// The result of an acquire, extension or release.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Event {
     Held(Validity),
     /// The acquire or resume failed. After an acquire, the lease is over and its writes are being undone. After a
@@ -142,7 +142,7 @@ pub enum Event {
     Released(Released),
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Failure {
     /// Another client holds the lock, or several split the votes. For a resume: the nodes no longer have the owner.
     Contended,
@@ -168,7 +168,7 @@ impl fmt::Display for Failure {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum NotExtended {
     /// Too few nodes confirmed. The old validity still applies, and the extension can be retried until it ends.
     Unconfirmed,
@@ -178,7 +178,7 @@ pub enum NotExtended {
     Expired,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Released {
     /// Q nodes deleted the key.
     Confirmed,
@@ -191,7 +191,7 @@ pub enum Released {
 }
 
 /// Why a lease is over.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum End {
     /// The lease was never held.
     NotAcquired,
@@ -210,7 +210,7 @@ pub enum End {
 }
 
 /// What the current round does.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Purpose {
     Acquire(Asking),
     /// Second fenced round: raises the granting nodes' counters to the token.
@@ -229,7 +229,7 @@ enum Purpose {
     Undo,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Phase {
     Acquiring,
     Held(Validity),
@@ -238,7 +238,7 @@ enum Phase {
 }
 
 /// The state machine for one owner of one key. The module documentation has the driver's contract.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Lease {
     params: Params,
     key: Key,

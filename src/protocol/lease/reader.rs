@@ -4,7 +4,7 @@
 use super::{Lease, Purpose};
 use crate::protocol::message::{Key, Operation, ReaderAction};
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Reader {
     gate: Option<Key>,
 }

@@ -28,7 +28,7 @@ const BUDGET_ROUND_TRIPS: u32 = 3;
 const MIN_BUDGET: Duration = Duration::from_millis(2);
 
 /// The refusals of one round that are not final yet.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct RetryBudget {
     quorum: Quorum,
     started: Instant,
@@ -38,14 +38,14 @@ pub(super) struct RetryBudget {
     nodes: Box<[Node]>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct Node {
     refusals: u8,
     pause: Duration,
     refused: Option<Refused>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Refused {
     reply: Reply,
     /// When to retry; `None` while the retry is in flight.

@@ -23,7 +23,7 @@ pub const MAX_LONG_RECORD: usize = 8_192;
 
 /// A request outside any lease. It needs no cleanup if its reply is lost. A *record* is a string value with a TTL,
 /// stored under an auxiliary key.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Auxiliary {
     /// Store a record, which must not be empty.
     WriteRecord { value: Arc<[u8]>, ttl: Ttl },
@@ -70,7 +70,7 @@ impl Auxiliary {
 }
 
 /// The result of an [`Auxiliary`] request.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Data {
     Record(Arc<[u8]>),
     /// The remaining TTL of a record.
@@ -94,7 +94,7 @@ pub enum Data {
 }
 
 /// A lock that a scan found on one node.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Scanned {
     pub key: Key,
     /// The lock's holder and number of waiters.

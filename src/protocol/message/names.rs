@@ -223,7 +223,7 @@ impl fmt::Debug for ClientId {
 
 /// Numbers the connections to one node, from 1. A node executes one connection's commands in order, but the order
 /// across connections is unknown.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct ConnectionId(pub u64);
 
 /// The caller's ID for a call, which the reply carries back.

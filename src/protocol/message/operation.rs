@@ -6,7 +6,7 @@ use crate::protocol::validity::Ttl;
 use super::{Auxiliary, ClientId, Key, Owner};
 
 /// What a reader does with the key that it shares.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum ReaderAction {
     /// Join the readers, unless the key has another value. This creates the key or extends its TTL.
     Claim {
@@ -25,7 +25,7 @@ pub enum ReaderAction {
 
 /// One operation on one node. Each TTL counts from when the node executes the operation. Each `client` field names the
 /// client that `owner` belongs to.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Operation {
     /// Set the key to this owner if it is absent.
     Set { key: Key, owner: Owner, ttl: Ttl },

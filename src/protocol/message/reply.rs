@@ -13,7 +13,7 @@ use super::{Data, Owner, READERS, TOMBSTONE};
 /// How one operation ended on one node. In a round this is the node's vote (rule 5).
 ///
 /// An uncertain outcome is [`Reply::Unknown`], which is neither a grant nor proof that nothing was written.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Reply {
     /// The node did what was asked: set, extended, raised or deleted.
     Granted,
@@ -109,7 +109,7 @@ impl fmt::Display for Reply {
 }
 
 /// Why a grant does not count.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Uncounted {
     /// The node is in its restart delay.
     TooYoung {
@@ -144,7 +144,7 @@ impl fmt::Display for Uncounted {
 }
 
 /// A waiter's position in a queue, as the queue node reports it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Place {
     /// The number of entries before this one. Some of them may be dead.
     pub before: u32,
@@ -163,7 +163,7 @@ pub struct Place {
 }
 
 /// The result of inspecting a key on one node.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Found {
     /// Who holds the key, and its remaining TTL.
     pub holder: Option<Holder>,
@@ -176,7 +176,7 @@ pub struct Found {
 pub type ServerMessage = Arc<str>;
 
 /// Who holds a key on one node, as far as the reply told.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Holder {
     pub value: HolderValue,
     /// The key's remaining TTL, if the operation reports it and the key has one.
@@ -189,7 +189,7 @@ impl Holder {
 }
 
 /// The value found under a held key.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum HolderValue {
     /// A value in redquorum's format.
     Owner(Owner),
@@ -243,7 +243,7 @@ impl fmt::Display for HolderValue {
 }
 
 /// Why nothing was written to a node.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum NotSent {
     /// There is no connection, because of this error.
@@ -270,7 +270,7 @@ impl fmt::Display for NotSent {
 }
 
 /// Why the outcome of something sent is not known.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Unknown {
     /// No reply came within the timeout.

@@ -14,7 +14,7 @@ pub const MAX_PERMITS: usize = 256;
 const SLOT_INFIX: &[u8] = b":slot:";
 
 /// The keys of one semaphore.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Semaphore {
     queue: Key,
     last_slot: u8,

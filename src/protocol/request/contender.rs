@@ -16,7 +16,7 @@ use crate::protocol::wait_queue::waiter::{Event as WaiterEvent, Waiter};
 use crate::protocol::wait_strategy::{Acquisition, Availability, End, Failed, Rules, Step, Wait};
 
 /// The state of acquiring one lease.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Contender {
     index: usize,
     acquisition: Acquisition,
@@ -29,7 +29,7 @@ pub(super) struct Contender {
     candidates: Option<Vec<u8>>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Activity {
     /// Nothing is in progress here; the acquisition's current step says what comes next.
     Idle,

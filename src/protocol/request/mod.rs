@@ -46,7 +46,7 @@ const ATTEMPTS_PER_KEY: usize = 2;
 ///
 /// After [`Request::start`] and each `handle_*` call, take [`Request::poll_outcome`]. If there is none, wait for a
 /// reply, a signal or [`Request::poll_timeout`]. To give up, call [`Request::abandon`].
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Request {
     spec: Spec,
     started: Instant,
@@ -59,7 +59,7 @@ pub struct Request {
     phase: Phase,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Outcome {
     /// The host's leases are all held.
     Acquired,
@@ -71,7 +71,7 @@ pub enum Outcome {
     },
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Part {
     /// One attempt, made at the same time as those for other keys.
     Trying(Contender),
@@ -83,7 +83,7 @@ enum Part {
     },
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Phase {
     Acquiring,
     /// All keys are held, and those that were acquired much earlier than the last are being extended.

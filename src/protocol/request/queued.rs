@@ -19,7 +19,7 @@ use crate::protocol::wait_queue::waiter::{Event, Reservation, Waiter, WaiterSett
 const SLOT_QUEUE_STAY: Duration = Duration::from_secs(2);
 
 /// A request's waiter in one queue.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Queued {
     pub(super) waiter: Waiter,
     /// When the waiter leaves a single slot's queue to return to the semaphore's queue. `None` in any other queue.

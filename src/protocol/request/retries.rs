@@ -29,7 +29,7 @@ pub enum Retry {
 }
 
 /// The immediate retries that one request or extension has used.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Retries(u8);
 
 impl Retries {

@@ -21,7 +21,7 @@ pub const MAX_KEYS: usize = 256;
 const GATE_ROUND_TRIPS: u32 = 6;
 
 /// A validated request.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Spec {
     pub target: Target,
     /// The parameters of each lease.
@@ -46,7 +46,7 @@ pub struct Spec {
 /// the other nodes. So a read-write lock has a second ordinary lock, the *gate*. A writer acquires the gate before it
 /// waits for the key, and holds the gate until it has released the key. Nodes on which a writer has the gate refuse new
 /// readers, who then wait in the gate's queue. The gate affects order, never exclusion.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Target {
     /// One key.
     Lock(Key),

@@ -17,7 +17,7 @@ const JUMP_TOLERANCE: Duration = Duration::from_secs(1);
 const RATE_ERROR_DIVISOR: u32 = 1_000;
 
 /// A forward jump of a node's clock relative to the client's, between two probes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Jump {
     /// The upper bound of the jump's size.
     pub by: Duration,
@@ -37,7 +37,7 @@ impl Jump {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Paused {
     jump: Jump,
     smallest_jump: Duration,

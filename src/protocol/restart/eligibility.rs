@@ -14,7 +14,7 @@ pub const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 pub const PROBE_VALIDITY: Duration = Duration::from_secs(10);
 
 /// Whether a node's grants count towards a quorum.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Eligibility {
     /// Grants count in rounds that began at this moment or later.
     CountsFrom(Instant),

@@ -34,7 +34,7 @@ const ALTERNATION_HOLDOFF: Duration = Duration::from_secs(60);
 ///
 /// A restart does not count as a loss if both runs fsync every write, the marker is unchanged, the probe counter is
 /// intact, and the new run began within a minute after the last probe.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Memory {
     delay: Option<RestartDelay>,
     /// When the restart delay ends.

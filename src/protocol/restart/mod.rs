@@ -44,7 +44,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 
 /// How long a node must have lost no data before its grants count: delay × (1 + drift) + 2 ms.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct RestartDelay {
     min_age: Duration,
     drift: Drift,
@@ -68,7 +68,7 @@ impl RestartDelay {
 }
 
 /// The hash of an identifier that a server reported, such as its run ID. It is only compared within one process.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Id(u64);
 
 impl Id {
@@ -81,7 +81,7 @@ impl Id {
 }
 
 /// A server's replication role.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Role {
     /// The server accepts writes.
     Primary,
@@ -90,7 +90,7 @@ pub enum Role {
 }
 
 /// A key that identifies a node's data set and records since when none of the data has been lost.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Marker {
     /// A random ID, so that a recreated marker differs from the old one.
     pub id: Id,
@@ -137,7 +137,7 @@ pub struct Reading {
 pub const UPTIME_ROUNDING: Duration = Duration::from_secs(1);
 
 /// One server process, from its start to its exit.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Run {
     pub id: Option<Id>,
     /// The uptime that the server reported.

@@ -9,7 +9,7 @@
 use super::Id;
 
 /// The last counter value that this client wrote, and the run ID of the server process that it belongs to.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct ProbeCounter {
     run: Option<Id>,
     count: u64,

@@ -84,7 +84,7 @@ impl PollResult {
 ///
 /// A waiter is identified by its current owner; signals for an earlier one are discarded. After each call, deliver the
 /// signals of [`Cohorts::poll_signal`] until there is none. Call [`Cohorts::handle_timeout`] at [`Cohorts::poll_timeout`].
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cohorts {
     client: ClientId,
     owners: HashMap<Owner, OwnerState>,
@@ -106,7 +106,7 @@ pub struct Cohorts {
 
 type CohortName = (NodeId, Key);
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct OwnerState {
     /// The key that the owner waits for. `None` once the owner's last release has been handed to the nodes.
     listens: Option<Key>,
@@ -123,14 +123,14 @@ struct OwnerState {
 }
 
 /// Owners that have recently left a queue, and for which a node may still reserve the key.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Retired {
     owners: HashMap<Owner, Former>,
     /// The owners, in the order in which they are to be forgotten.
     ends: VecDeque<(Instant, Owner)>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 struct Former {
     key: Key,
     /// For each node: when its reservation for this owner was last passed on to the next waiter.
@@ -181,14 +181,14 @@ impl Retired {
 }
 
 /// The last reading of a node's clock.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 struct NodeClock {
     time: u64,
     read: Instant,
     is_stopped: bool,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Cohort {
     /// The waiters' queue positions and owners. The first member is the leader, which polls for all of them.
     members: BTreeSet<(u64, Owner)>,

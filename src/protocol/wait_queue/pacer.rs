@@ -39,7 +39,7 @@ pub enum QueueRequest {
 }
 
 /// Rate-limits the queue requests to one node. Keys are served round-robin, and each key's requests in order.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EnqueuePacer {
     /// The keys with requests, in round-robin order.
     keys: VecDeque<Key>,

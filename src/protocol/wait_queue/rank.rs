@@ -92,7 +92,7 @@ pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
 }
 
 /// Nodes in order of rank.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Ranks {
     nodes: [NodeId; MAX_NODES],
     count: u8,
@@ -152,7 +152,7 @@ impl Ranks {
 }
 
 /// The queue nodes of a lease's key, which its release must notify.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct QueueNodes {
     pub client: ClientId,
     /// The nodes that may keep a queue for the key.

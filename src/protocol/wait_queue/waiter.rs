@@ -60,7 +60,7 @@ const RETURN_AFTER: Duration = Duration::from_secs(2);
 /// on a minority of the nodes only.
 const NO_TTL_CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct WaiterSettings {
     pub client: ClientId,
     /// The TTL of a reservation.
@@ -72,7 +72,7 @@ pub struct WaiterSettings {
 }
 
 /// An operation that the driver must hand to a node now.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ToSend {
     pub node: NodeId,
     /// The ID that the reply must carry back.
@@ -87,7 +87,7 @@ pub struct ToSend {
 
 /// A short-lived key that the queue node has written for a waiter. The waiter must now acquire (*claim*) the key on a
 /// quorum.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Reservation {
     /// The queue node that reserved the key.
     pub node: NodeId,
@@ -99,7 +99,7 @@ pub struct Reservation {
 }
 
 /// What a waiter reports to its driver.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Event {
     /// Claim the key on all nodes with [`Waiter::owner`] and this reservation.
     Claim(Reservation),
@@ -113,7 +113,7 @@ pub enum Event {
     Unable(Reply),
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum State {
     /// The client's rate limit has not yet allowed the waiter to enter the queue. This state has no timeout, because
     /// all delayed waiters would then enter at once.
@@ -143,7 +143,7 @@ enum State {
     Out,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Want {
     /// The new owner enters the queue on the node of this rank.
     Enter(usize),
@@ -152,7 +152,7 @@ enum Want {
 }
 
 /// An owner, and what it may have written to the queue node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Entry {
     owner: Owner,
     doubt: Doubt,
@@ -165,7 +165,7 @@ impl Entry {
 }
 
 /// The state machine of one waiter. The module documentation has the driver's contract.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Waiter {
     key: Key,
     settings: WaiterSettings,

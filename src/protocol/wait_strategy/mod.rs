@@ -31,7 +31,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long an acquisition may wait for the lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Wait {
     /// One round, no waiting.
     No,
@@ -97,7 +97,7 @@ pub enum Step {
 }
 
 /// A failed attempt or claim.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Failed {
     pub failure: Failure,
     pub round: Round,
@@ -105,7 +105,7 @@ pub struct Failed {
 }
 
 /// Why an acquisition gave up.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct End {
     /// The last failure. If the acquisition only ever waited in the queue, this is `Failure::Contended` with an empty
     /// round.
@@ -116,7 +116,7 @@ pub struct End {
     pub holder: Option<(NodeId, Holder)>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum State {
     Attempting,
     Queueing,
@@ -144,7 +144,7 @@ enum State {
 ///
 /// After [`Acquisition::new`] and each `handle_*`, perform [`Acquisition::step`] and report the result. Events that do
 /// not belong to the current step are ignored. Drop the acquisition once an attempt or claim succeeds.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Acquisition {
     quorum: Quorum,
     wait: Wait,

@@ -21,7 +21,7 @@ const MAX_READERS_WOKEN: usize = 257;
 const MIN_PAUSE: u64 = 10;
 
 /// A free slot that is reserved for one waiter, as in `offer.lua`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Offer {
     owner: Owner,
     /// `None` while the slot is backing off after a failed claim.
