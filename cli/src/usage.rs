@@ -111,16 +111,46 @@ fn mask_input(error: &mut clap::Error) {
         _ => ContextKind::InvalidValue,
     };
     let Some(ContextValue::String(input)) = error.get(kind) else { return };
-    // A shell splits an unquoted password at spaces, so if any argument looks like credentials, a stray word
-    // may be part of them.
-    let is_stray = !input.is_empty() && !input.starts_with("--");
-    let is_secret =
-        may_be_secret(input) || (is_stray && arguments().any(|arg| may_be_secret(&arg.replace("://", ""))));
+    let is_secret = match kind == ContextKind::InvalidValue && is_value_of_long_option(input, error) {
+        // No password precedes a leading `@`, as in `@daily`.
+        true => may_be_secret(input.trim_start_matches('@')),
+        false => may_be_secret(input) || may_be_in_split_password(input),
+    };
     let shown = if is_secret { "***".to_owned() } else { escape_controls(input) };
     if shown != *input {
         error.insert(kind, ContextValue::String(shown));
         error.remove(ContextKind::Suggested);
     }
+}
+
+/// Whether `value` was given to the option that `error` is about, by that option's long name.
+fn is_value_of_long_option(value: &str, error: &clap::Error) -> bool {
+    let usage = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    let option = usage.split(' ').next().unwrap_or_default();
+    option.starts_with("--") && joined_arguments(option).contains(&format!("{option}={value}"))
+}
+
+/// Whether `word` may be part of an unquoted password that the shell split at spaces. Such a password ends at a later `@`, or
+/// follows `pass=` or `password=`.
+fn may_be_in_split_password(word: &str) -> bool {
+    let mut arguments = joined_arguments("--schedule");
+    arguments.retain(|arg| !arg.starts_with("--schedule="));
+    let position = arguments.iter().position(|arg| arg == word).unwrap_or(0);
+    let is_near_credentials = arguments[position..].iter().any(|arg| arg.contains('@'))
+        || arguments.iter().any(|arg| may_be_secret(&arg.replace("://", "").replace('@', "")));
+    !word.is_empty() && !word.starts_with("--") && is_near_credentials
+}
+
+/// The arguments before `--`, with `option VALUE` written as `option=VALUE`.
+fn joined_arguments(option: &str) -> Vec<String> {
+    let mut joined: Vec<String> = Vec::new();
+    for arg in arguments() {
+        match joined.last_mut().filter(|last| *last == option) {
+            Some(last) => *last = format!("{option}={arg}"),
+            None => joined.push(arg),
+        }
+    }
+    joined
 }
 
 fn hint(error: &clap::Error) -> Option<&'static str> {

@@ -356,6 +356,11 @@ fn usage_errors_show_no_password() {
         "config --config redis://:Zebra@b",
         "config --nodesredis://:Zebra@b",
         "status -n unix:///a redis://:Zebra@b",
+        "config -n redis://:a Zebra @b",
+        "config -n redis://:a @Zebra b@c",
+        "config -n unix:///a?pass=b Zebra",
+        "run -n redis://:a -EZebra b@c",
+        "run --schedule @Zebra@b job -- true",
     ] {
         for format in [None, Some("--json")] {
             let output =
@@ -365,6 +370,23 @@ fn usage_errors_show_no_password() {
                 "{call}: {output:?}"
             );
         }
+    }
+}
+
+#[test]
+fn usage_errors_show_values_that_cannot_be_passwords() {
+    for (call, value) in [
+        ("run --schedule @reboot job -- true", "@reboot"),
+        ("run --schedule=@reboot job -- true", "@reboot"),
+        ("run --every @daily job -- true", "@daily"),
+        ("run --zone Berlin --schedule @daily job -- true", "Berlin"),
+        ("run job stray --schedule @daily -- true", "stray"),
+        ("run job stray --schedule=@daily -- true", "stray"),
+        ("run --ttl soon -n redis://:Zebra@b job -- true", "soon"),
+        ("run -n redis://:Zebra@b job stray", "stray"),
+    ] {
+        let message = err(&run_to_end(cli_without_nodes(&call.split(' ').collect::<Vec<_>>())));
+        assert!(message.contains(&format!("'{value}'")) && !message.contains("Zebra"), "{call}: {message}");
     }
 }
 
