@@ -1,7 +1,7 @@
 //! The time fields of a crontab line, as dates and times without a zone.
 //!
-//! The cron crates number weekdays differently, combine the two day fields differently, or cannot search backwards. Period IDs
-//! are also stored data, which an update of a dependency must not change.
+//! No crate agrees with crontab(5): cron 0.17 and saffron 0.1 number Sunday 1, and croner 5.1 fires `0 0 */2 * fri` if either
+//! day field matches. Period IDs are also stored data, which an update of a dependency must not change.
 
 use std::time::Duration;
 
