@@ -140,15 +140,19 @@ fn a_retention_shorter_than_a_named_month_causes_a_warning() {
 }
 
 #[test]
-fn a_scheduled_time_that_no_host_started_is_remembered_like_the_others() {
-    let Some(hosts) = Hosts::start() else { return };
-    hosts.run("UTC", "2027-01-01T00:00Z", &["--schedule", "@monthly"]);
-    hosts.run("UTC", "2027-02-02T09:00Z", &["--once", "2027-02-01T00:00:00Z"]);
+fn once_keeps_a_scheduled_time_as_yearly_until_ten_periods_show_the_gaps() {
+    let cluster = Cluster::start(1);
+    // A mistyped year is no gap.
+    run_once(&cluster, "job", "2999-01-01T00:00:00Z", "false");
+    for month in 1..=10 {
+        run_once(&cluster, "job", &format!("2020-{month:02}-01T00:00:00Z"), "true");
+    }
 
-    let node = &hosts.cluster[0];
-    let records = node.keys().into_iter().filter(|key| key.ends_with(":done"));
-    let days = records.map(|key| node.pttl(&key).unwrap().as_secs().div_ceil(86_400));
-    assert_eq!(days.collect::<Vec<_>>(), [93, 93]);
+    let records = cluster[0].keys().into_iter().filter(|key| key.ends_with(":done"));
+    let mut days: Vec<_> =
+        records.map(|key| cluster[0].pttl(&key).unwrap().as_secs().div_ceil(86_400)).collect();
+    days.sort();
+    assert_eq!(days, [&[3 * 31][..], &[3 * 366; 9]].concat());
 }
 
 /// Runs a command for one period of `job`.
@@ -181,6 +185,20 @@ fn monitoring_is_not_misled_by_a_repeat_of_an_earlier_period() {
                 "{output:?}"
             );
         }
+    }
+}
+
+#[test]
+fn monitoring_is_not_misled_by_a_backfill_longer_than_the_history() {
+    let cluster = Cluster::start(1);
+    for (command, backfill, expected) in [("false", "true", 80), ("true", "false", 0)] {
+        run_once(&cluster, command, "2999-01-01", "true");
+        run_once(&cluster, command, "2020-02-01", command);
+        for day in 10..22 {
+            run_once(&cluster, command, &format!("2020-01-{day}"), backfill);
+        }
+        let output = monitor(&cluster, command);
+        assert!(code(&output) == expected && out(&output).contains("2020-02-01"), "{output:?}");
     }
 }
 

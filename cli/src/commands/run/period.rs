@@ -18,6 +18,10 @@ const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
 
 const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * DAY);
+const YEAR: Duration = Duration::from_secs(366 * DAY);
+
+/// How many scheduled times are needed to estimate a schedule's longest gap. A full history has that many.
+const MIN_KNOWN_TIMES: usize = 10;
 
 /// A unit of the calendar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -118,12 +122,14 @@ pub fn named_length(id: &str) -> Option<Duration> {
     }
 }
 
-/// The default retention for a schedule that has had the periods `ids`. Their gaps count up to a year.
-pub fn retention_from_gaps<'a>(ids: impl Iterator<Item = &'a str>) -> Duration {
-    let mut times: Vec<Timestamp> = ids.filter_map(|id| id.parse().ok()).collect();
+/// The default retention for an unknown schedule that has fired at `times`. It is taken to be yearly until there are enough
+/// times to show its gaps.
+pub fn retention_from_gaps(mut times: Vec<Timestamp>) -> Duration {
     times.sort();
-    let longest = times.windows(2).map(|pair| pair[0].duration_until(pair[1]).unsigned_abs()).max();
-    default_retention(longest.unwrap_or_default().min(Duration::from_secs(366 * DAY)))
+    times.dedup();
+    let gaps = times.windows(2).map(|pair| pair[0].duration_until(pair[1]).unsigned_abs());
+    let longest = gaps.max().filter(|_| times.len() >= MIN_KNOWN_TIMES);
+    default_retention(longest.unwrap_or(YEAR).min(YEAR))
 }
 
 fn default_retention(longest_period: Duration) -> Duration {

@@ -24,14 +24,14 @@ impl Job<'_> {
 
     /// A scheduled time that is given to `--once` does not tell how long its period lasts, but the job's other periods do.
     async fn retention(&self, redlock: &Redlock, period: &Period) -> Duration {
-        if period.calendar.is_some()
-            || self.args.retention.is_some()
-            || period.id.parse::<Timestamp>().is_err()
-        {
+        let (Ok(scheduled), None, None) = (period.id.parse(), &period.calendar, self.args.retention) else {
             return period.retention;
-        }
+        };
         let history = redlock.history(&self.args.key).await.unwrap_or_default();
-        retention_from_gaps(history.iter().map(|run| run.period.as_str()).chain([period.id.as_str()]))
+        // A time in the future is probably mistyped.
+        let past =
+            history.iter().filter_map(|run| run.period.parse().ok()).filter(|time| *time <= Timestamp::now());
+        retention_from_gaps(past.chain([scheduled]).collect())
     }
 
     pub fn report_done(&self, period @ Period { id, .. }: &Period, run: Option<JobRun>) {

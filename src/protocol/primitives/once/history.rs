@@ -1,12 +1,17 @@
 //! The stored history of a job's runs, for reports. Whether a period runs never depends on it.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::protocol::message::{Data, Reply};
 
 /// How many periods a history keeps.
 pub const MAX_HISTORY: usize = 10;
+
+/// How many of those are kept for having the latest dates, however long ago they ran. Monitoring needs the latest period even
+/// after many reruns of earlier ones. There are several, since a mistyped ID can name a date in the future.
+const KEPT_BY_DATE: usize = 5;
 
 /// The longest description of a runner or of a failure, in bytes.
 const MAX_TEXT: usize = 128;
@@ -88,13 +93,21 @@ impl History {
 
     fn of(mut runs: Vec<Run>) -> Self {
         runs.sort_by_key(|run| Reverse((run.serial, run.started, run.ended.is_some())));
-        let mut latest: Vec<Run> = Vec::new();
-        for run in runs {
-            if latest.len() < MAX_HISTORY && latest.iter().all(|newer| newer.period != run.period) {
-                latest.push(run);
+        let mut seen = BTreeSet::new();
+        runs.retain(|run| seen.insert(run.period.clone()));
+
+        // Dates sort as text if they have the same form, which their length tells.
+        let newest_date = runs.iter().map(|run| &run.period).find(|period| is_date(period));
+        let has_same_form =
+            |period: &&Vec<u8>| is_date(period) && Some(period.len()) == newest_date.map(Vec::len);
+        let mut kept: Vec<_> = seen.iter().rev().filter(has_same_form).take(KEPT_BY_DATE).cloned().collect();
+        for run in &runs {
+            if kept.len() < MAX_HISTORY && !kept.contains(&run.period) {
+                kept.push(run.period.clone());
             }
         }
-        Self(latest)
+        runs.retain(|run| kept.contains(&run.period));
+        Self(runs)
     }
 
     pub fn runs(&self) -> &[Run] {
@@ -110,6 +123,11 @@ impl History {
         let runs = Self::of([run].into_iter().chain(&self.0).cloned().collect()).0;
         runs.iter().map(Run::encode).collect::<Vec<_>>().join("\n")
     }
+}
+
+/// Whether a period's ID begins with a year, as ISO 8601 dates, weeks and times do.
+fn is_date(period: &[u8]) -> bool {
+    period.get(4) == Some(&b'-') && period[..4].iter().all(u8::is_ascii_digit)
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {
@@ -171,6 +189,35 @@ mod tests {
         }
         let periods: Vec<_> = history.runs().iter().map(|run| run.period[0]).collect();
         assert_eq!(periods, (1..=MAX_HISTORY as u8).rev().collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn the_latest_dates_outlast_reruns_of_earlier_ones() {
+        let kept = |periods: &[String]| {
+            let mut history = History::default();
+            for period in periods {
+                let run =
+                    Run { serial: history.next_serial(), period: period.clone().into(), ..Run::default() };
+                history = History::merge(&[copy(&history.encode_with(&run))]);
+            }
+            history
+                .runs()
+                .iter()
+                .rev()
+                .map(|run| String::from_utf8(run.period.clone()).unwrap())
+                .collect::<Vec<_>>()
+        };
+        let days: Vec<_> = (10..30).map(|day| format!("2027-01-{day}")).collect();
+        assert_eq!(kept(&days), days[10..]);
+
+        let backfill: Vec<_> = days.iter().rev().cloned().collect();
+        assert_eq!(kept(&backfill), [&backfill[..5], &backfill[15..]].concat());
+
+        let names: Vec<_> = (10..30).rev().map(|number| format!("batch-{number}")).collect();
+        assert_eq!(kept(&names), names[10..]);
+
+        let weeks_then_days = [&["2027-W02".to_owned()][..], &days].concat();
+        assert_eq!(kept(&weeks_then_days), days[10..]);
     }
 
     #[test]
