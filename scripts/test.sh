@@ -22,7 +22,7 @@ set_up() {
     scripts/servers.sh matrix >/dev/null || true
     REDQUORUM_VALKEY=${REDQUORUM_VALKEY:-$(scripts/servers.sh valkey)} && export REDQUORUM_VALKEY
     REDQUORUM_KVROCKS=${REDQUORUM_KVROCKS:-$(scripts/servers.sh kvrocks)} && export REDQUORUM_KVROCKS
-    for entry in fish lua5.4 man:man-db redis-cli:redis-tools tmux zsh; do
+    for entry in fish ip:iproute2 lua5.4 man:man-db redis-cli:redis-tools tmux zsh; do
         command -v "${entry%:*}" >/dev/null || missing+=("${entry#*:}")
     done
     [ ${#missing[@]} = 0 ] || scripts/apt.sh "${missing[@]}" >/dev/null || echo "cannot install: ${missing[*]}" >&2

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::{Cluster, Server, ServerBuilder};
+use crate::{Cluster, Network, Server, ServerBuilder};
 
 /// The user as which replicas and Sentinels connect. Taking away its permissions cuts a server off from its peers, while its
 /// clients stay connected.
@@ -26,14 +26,30 @@ impl Group {
 
     /// Starts the servers and the Sentinels, and waits until all know each other. Sentinels fail over after a second.
     pub fn start(servers: usize, sentinels: usize) -> Self {
-        let servers = Cluster::start_with(servers, |_| Self::member());
+        Self::start_with(servers, sentinels, |_, builder| builder)
+    }
+
+    /// Three pods of `network` with default settings. Each has a server and a Sentinel, which announce the pod's name.
+    pub fn in_pods(network: &Network) -> Self {
+        let pods = ["pod-0", "pod-1", "pod-2"];
+        pods.iter().for_each(|pod| network.plug_in(pod));
+        Self::start_with(3, 3, |index, builder| builder.host(pods[index])).restore_defaults()
+    }
+
+    fn start_with(
+        servers: usize,
+        sentinels: usize,
+        place: impl Fn(usize, ServerBuilder) -> ServerBuilder,
+    ) -> Self {
+        let servers = Cluster::start_with(servers, |index| place(index, Self::member()));
         let mut group = Self { sentinels: Vec::new(), servers: servers.into_servers() };
         group[1..].iter().for_each(|replica| replica.follow(&group[0]));
         settle("the replicas are in sync", || group[0].synced_replicas() == group.len() - 1);
-        group.sentinels = Cluster::start_with(sentinels, |_| Server::builder().sentinel()).into_servers();
+        group.sentinels =
+            Cluster::start_with(sentinels, |index| place(index, Server::builder().sentinel())).into_servers();
         let (port, quorum) = (group[0].port().to_string(), (sentinels / 2 + 1).to_string());
         for sentinel in &group.sentinels {
-            sentinel.command(&["SENTINEL", "MONITOR", Self::NAME, "127.0.0.1", &port, &quorum]);
+            sentinel.command(&["SENTINEL", "MONITOR", Self::NAME, group[0].host(), &port, &quorum]);
             let settings = [
                 "down-after-milliseconds",
                 "1000",
@@ -58,13 +74,16 @@ impl Group {
 
     /// Like [`start`](Self::start), with the servers' default settings, and Sentinels that detect a failure in 5 s.
     pub fn with_defaults(servers: usize, sentinels: usize) -> Self {
-        let group = Self::start(servers, sentinels);
-        group.iter().for_each(Server::delay_full_syncs);
-        for sentinel in &group.sentinels {
+        Self::start(servers, sentinels).restore_defaults()
+    }
+
+    fn restore_defaults(self) -> Self {
+        self.iter().for_each(Server::delay_full_syncs);
+        for sentinel in &self.sentinels {
             sentinel.command(&["SENTINEL", "SET", Self::NAME, "down-after-milliseconds", "5000"]);
             sentinel.command(&["SENTINEL", "SET", Self::NAME, "failover-timeout", "180000"]);
         }
-        group
+        self
     }
 
     /// Waits until every server reports this uptime. A client cannot tell a younger replica from one that has restarted.
@@ -105,8 +124,8 @@ impl Group {
 
     /// The group's address, with all Sentinels. It has a query, so that `&option=…` can be appended.
     pub fn url(&self) -> String {
-        let seeds: Vec<_> = self.sentinels.iter().map(|it| format!("addr=127.0.0.1:{}", it.port())).collect();
-        format!("redis+sentinel://127.0.0.1:{}/{}?{}", self.sentinels[0].port(), Self::NAME, seeds.join("&"))
+        let seeds: Vec<_> = self.sentinels.iter().map(|it| format!("{}:{}", it.host(), it.port())).collect();
+        format!("redis+sentinel://{}/{}?addr={}", seeds[0], Self::NAME, seeds.join("&addr="))
     }
 
     /// The index of the server that the first Sentinel names as the primary.
@@ -165,7 +184,7 @@ impl Deref for Group {
 impl Server {
     /// Makes it a replica of `primary`.
     pub fn follow(&self, primary: &Server) {
-        self.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
+        self.command(&["REPLICAOF", primary.host(), &primary.port().to_string()]);
     }
 
     /// Restores the default of `repl-diskless-sync-delay`.

@@ -1,7 +1,7 @@
 //! Tests that need a process of their own, since they look at something that a process has only once, such as its memory.
 
-use std::env;
-use std::process::Command;
+use std::process::{Command, Output};
+use std::{env, io};
 
 /// Set in such a process, to the name of the test.
 const INSIDE: &str = "REDQUORUM_TEST_ALONE";
@@ -14,17 +14,25 @@ pub fn alone(name: &str) -> bool {
     if env::var_os(INSIDE).is_some_and(|inside| inside == name) {
         return true;
     }
-    let inside = Command::new(env::current_exe().expect("this program"))
-        .args(["--exact", name, "--include-ignored", "--nocapture"])
-        .env(INSIDE, name)
-        .output()
-        .expect("run this program again");
-    let (out, err) = (String::from_utf8_lossy(&inside.stdout), String::from_utf8_lossy(&inside.stderr));
-    // What it measured, without the lines that look like this run's own results.
-    let of_the_run =
-        |line: &&str| line.starts_with("test ") || line.starts_with("running ") || line.is_empty();
-    out.lines().filter(|line| !of_the_run(line)).for_each(|line| println!("{line}"));
-    assert!(inside.status.success(), "failed in a process of its own:\n{out}\n{err}");
-    assert!(out.contains("test result: ok. 1 passed"), "there is no test {name}:\n{out}");
+    let mut program = Command::new(env::current_exe().expect("this program"));
+    let output = rerun(program.env(INSIDE, name), name).expect("run this program again");
+    assert_passed(&output, name);
     false
+}
+
+/// Runs only the test `name`. The arguments of `command` must end with this test program.
+pub(crate) fn rerun(command: &mut Command, name: &str) -> io::Result<Output> {
+    command.args(["--exact", name, "--include-ignored", "--nocapture"]).output()
+}
+
+/// Checks the result of [`rerun`], and repeats what the test printed.
+#[track_caller]
+pub(crate) fn assert_passed(output: &Output, name: &str) {
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
+    let is_summary =
+        |line: &&str| line.starts_with("test ") || line.starts_with("running ") || line.is_empty();
+    out.lines().filter(|line| !is_summary(line)).for_each(|line| println!("{line}"));
+    assert!(output.status.success(), "failed in a process of its own:\n{out}\n{err}");
+    assert!(out.contains("test result: ok. 1 passed"), "there is no test {name}:\n{out}");
 }

@@ -59,9 +59,16 @@ pub struct ServerBuilder {
     config_file: bool,
     just_started: bool,
     sentinel: bool,
+    host: Option<String>,
 }
 
 impl ServerBuilder {
+    /// Makes it reachable under this name of a [`Network`](crate::Network), which it also announces to its peers.
+    pub fn host(mut self, name: &str) -> Self {
+        self.host = Some(name.to_owned());
+        self
+    }
+
     /// Starts it as a new server, which does not vote for one restart delay. Otherwise it looks as if it had served clients for a
     /// day, until its first restart: it reports that uptime, and has a marker of that age for clients without a prefix.
     pub fn just_started(mut self) -> Self {
@@ -134,6 +141,7 @@ impl ServerBuilder {
             clock: self.clock,
             config_file: self.config_file,
             sentinel: self.sentinel,
+            host: self.host,
             port: Port::reserve().expect("reserve a port"),
             dir: Some(dir),
             process: Mutex::new(None),
@@ -170,6 +178,7 @@ pub struct Server {
     clock: Option<(PathBuf, PathBuf)>,
     config_file: bool,
     sentinel: bool,
+    host: Option<String>,
     port: Port,
     /// `None` once kept for reading after a failed test.
     dir: Option<TempDir>,
@@ -210,7 +219,12 @@ impl Server {
 
     // Addresses and files.
 
-    /// Its port on 127.0.0.1.
+    /// Its name in a [`Network`](crate::Network), or 127.0.0.1.
+    pub fn host(&self) -> &str {
+        self.host.as_deref().unwrap_or("127.0.0.1")
+    }
+
+    /// Its TCP port.
     pub fn port(&self) -> u16 {
         self.port.number()
     }
@@ -232,7 +246,7 @@ impl Server {
         let password = password.map(|password| format!(":{}", percent_encoded(password))).unwrap_or_default();
         let at = if user.is_empty() && password.is_empty() { "" } else { "@" };
         let db = if db == 0 { String::new() } else { format!("/{db}") };
-        format!("{scheme}://{user}{password}{at}127.0.0.1:{port}{db}")
+        format!("{scheme}://{user}{password}{at}{}:{port}{db}", self.host())
     }
 
     /// The url of the Unix socket, for the default user.
@@ -565,7 +579,20 @@ impl Server {
             line.extend(values.iter().map(|value| value.as_ref().to_owned()));
         };
         let port = self.port().to_string();
-        directive("bind", &[&"127.0.0.1"]);
+        match &self.host {
+            None => directive("bind", &[&"127.0.0.1"]),
+            Some(host) => {
+                directive("bind", &[&"0.0.0.0"]);
+                directive("protected-mode", &[&"no"]);
+                if self.sentinel {
+                    directive("sentinel", &[&"resolve-hostnames", &"yes"]);
+                    directive("sentinel", &[&"announce-hostnames", &"yes"]);
+                    directive("sentinel", &[&"announce-ip", host]);
+                } else {
+                    directive("replica-announce-ip", &[host]);
+                }
+            }
+        }
         match &self.tls {
             None => directive("port", &[&port]),
             Some(tls) => {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use harness::Group;
+use harness::{Group, Network, Server};
 
 use super::Drill;
 use crate::support::eventually;
@@ -16,26 +16,60 @@ fn until_replaced(group: &Group, primary: usize) -> usize {
     group.primary()
 }
 
-/// Each pod has a server and a Sentinel. The primary's stop hook is that of `docs/failover.md`.
-#[test]
-fn locks_resume_after_sentinel_pods_restart_with_a_forced_failover() {
-    let group = Group::with_defaults(3, 3);
-    let drill = Drill::start(vec![group.url()]);
-
+/// Replaces each pod by one with a new address. The primary's stop hook pauses writes and forces a failover. Until it
+/// ends, the primary pings its replicas every `ping_period` seconds.
+fn restart_pods(network: &Network, group: &Group, ping_period: &str) {
     for pod in [2, 1, 0] {
         let mut primary = group.primary();
         if pod == primary {
-            group[pod].command(&["CONFIG", "SET", "repl-ping-replica-period", "3600"]);
+            group[pod].command(&["CONFIG", "SET", "repl-ping-replica-period", ping_period]);
             group[pod].command(&["CLIENT", "PAUSE", "22000", "WRITE"]);
             group.fail_over();
-            primary = until_replaced(&group, pod);
-            let ends = || group.sentinels()[0].log().contains("+failover-end");
-            eventually("the failover ends", ends);
-            group[pod].kill9();
+            primary = until_replaced(group, pod);
+            eventually("the failover ends", || group.sentinels()[0].log().contains("+failover-end"));
         }
-        group.sentinels()[pod].restart();
+        let sentinel = &group.sentinels()[pod];
+        group[pod].kill9();
+        sentinel.stop();
+        network.unplug(sentinel.host());
+        std::thread::sleep(Duration::from_secs(2));
+
+        network.plug_in(sentinel.host());
+        sentinel.restart();
         group.rejoin(pod, primary);
+        eventually("the Sentinels have reconnected", || group.sentinels().iter().all(is_connected_to_all));
     }
+}
+
+fn is_connected_to_all(sentinel: &Server) -> bool {
+    let peers = ["REPLICAS", "SENTINELS"].map(|kind| sentinel.command(&["SENTINEL", kind, Group::NAME]));
+    let peers = format!("{peers:?}");
+    !peers.contains("s_down") && !peers.contains("disconnected")
+}
+
+/// The stop hook is that of `docs/failover.md`, which suspends the pings.
+#[test]
+fn a_default_job_survives_a_rolling_restart_of_sentinel_pods() {
+    let Some(network) = Network::enter() else { return };
+    let group = Group::in_pods(&network);
+    let drill = Drill::start(vec![group.url()]);
+
+    restart_pods(&network, &group, "3600");
+
+    drill.assert_locks_resume();
+    drill.finish();
+}
+
+/// A ping just after the promotion forces the other replica into a delayed full synchronisation. At one ping a second,
+/// that is the usual case instead of a rare one.
+#[test]
+#[ignore = "takes two restart delays of 30 s"]
+fn a_long_ttl_survives_a_pod_restart_whose_hook_lets_pings_through() {
+    let Some(network) = Network::enter() else { return };
+    let group = Group::in_pods(&network);
+    let drill = start_with_long_ttl(&group);
+
+    restart_pods(&network, &group, "1");
 
     drill.assert_locks_resume();
     drill.finish();
@@ -63,6 +97,23 @@ fn locks_resume_after_the_primary_crashes() {
 
     group[0].kill9();
     until_replaced(&group, 0);
+
+    drill.assert_locks_resume();
+    drill.finish();
+}
+
+/// No connection is closed, and one seed is lost together with the primary.
+#[test]
+#[ignore = "takes two restart delays of 30 s"]
+fn locks_resume_after_the_primarys_host_drops_off_the_network() {
+    let Some(network) = Network::enter() else { return };
+    let group = Group::in_pods(&network);
+    let drill = start_with_long_ttl(&group);
+
+    network.unplug(group[0].host());
+    group[0].kill9();
+    group.sentinels()[0].kill9();
+    eventually("a replica is promoted", || group[1..].iter().any(Server::is_primary));
 
     drill.assert_locks_resume();
     drill.finish();

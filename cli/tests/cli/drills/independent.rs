@@ -2,21 +2,29 @@
 
 use std::fs;
 
-use harness::{Cluster, Server, server_where};
+use harness::{Cluster, Network, Server, server_where};
 use redquorum::Credentials;
 
 use super::Drill;
 use crate::support::{Scratch, cli, code, eventually, out, run_to_end};
 
-/// Each node comes back empty with another server version. The next one follows once it votes.
+/// Each node comes back empty with another server version and address, while packets to its former address are dropped. The
+/// next one follows once it votes.
 #[test]
 fn a_rolling_upgrade_does_not_pause_locks() {
-    let nodes = Cluster::start(3);
+    let Some(network) = Network::enter() else { return };
+    let hosts = ["node-0", "node-1", "node-2"];
+    hosts.iter().for_each(|host| network.plug_in(host));
+    let nodes = Cluster::start_with(3, |index| Server::builder().host(hosts[index]));
     let present = nodes[0].version();
     let Some(other) = server_where(|version| version != present) else { return };
     let drill = Drill::start(nodes.urls());
 
     for node in nodes.iter() {
+        node.stop();
+        network.unplug(node.host());
+        drill.assert_no_pause("a node is down");
+        network.plug_in(node.host());
         node.replace(&other);
         drill.assert_no_pause("a node is upgraded");
         eventually("the node votes", || {

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use harness::{Group, Sharded};
+use harness::{Group, Network, Sharded};
 
 use super::Drill;
 use crate::support::{code, err};
@@ -64,14 +64,16 @@ fn a_group_of_three_keeps_locking_through_backups_and_reconnects() {
 
 #[test]
 fn replacing_a_replica_does_not_pause_locks() {
-    let group = Group::with_defaults(3, 0);
-    let drill = start(&group);
+    let Some(network) = Network::enter() else { return };
+    let group = Group::in_pods(&network);
+    let drill = Drill::start(vec![group.url()]);
 
     let _replacement = group.start_replica(0);
     group[0].until_replicas(3);
     drill.assert_no_pause("the replacement joins");
     thread::sleep(OVER_A_TTL);
-    // A deleted pod closes no connection.
+    // The primary goes on listing a replica whose host is gone.
+    network.unplug(group[2].host());
     group[2].freeze();
     drill.assert_no_pause("the old server leaves");
 
