@@ -22,7 +22,13 @@ const GROUP_INTERVAL_DIVISOR: u32 = 10;
 
 /// The shorter renewal interval for a single replicated group applies only while a client renews at most this many
 /// leases. It therefore costs about this many extensions a second at most.
-pub const MAX_HASTENED: usize = 1_000;
+const MAX_HASTENED: usize = 1_000;
+
+/// A client of a single replicated group that renews at most this many leases does so [`FEW_LEASES_SPEEDUP`] times as
+/// often. A planned failover with the servers' default settings stops extensions for 6 to 7 s, and `redquorum run` stops
+/// its command 7.4 s after the last one. So the last extension before the failover must be recent.
+const FEW_LEASES: usize = 16;
+const FEW_LEASES_SPEEDUP: u32 = 4;
 
 /// An extension is brought forward at random, by up to the renewal interval divided by this number. That spreads out
 /// leases that were acquired together.
@@ -114,11 +120,9 @@ impl Renewal {
     }
 
     /// Brings the next extension forward, for a client whose only node is a replicated group. `leases` is the number of
-    /// leases that the client renews. Call this after the lease was acquired or extended.
+    /// leases that the client renews. Call this after the lease was acquired, and after each extension, even a failed one.
     pub fn hasten(&mut self, lease: &Lease, leases: usize, random: u32) {
-        if leases <= MAX_HASTENED {
-            self.schedule.hasten(lease.round().started(), random);
-        }
+        self.schedule.hasten(lease.round().started(), leases, random);
     }
 
     /// Records that the holder asks for an extension to `ttl` now. [`Renewal::handle_event`] reports which event is the
@@ -205,8 +209,14 @@ impl Schedule {
         *self = Self::new(self.ttl, started.min(until.before(self.ttl.duration())), random);
     }
 
-    fn hasten(&mut self, started: Instant, random: u32) {
-        let interval = (self.ttl.duration() / GROUP_INTERVAL_DIVISOR).max(CONFIRM_INTERVAL);
+    fn hasten(&mut self, started: Instant, leases: usize, random: u32) {
+        if leases > MAX_HASTENED {
+            return;
+        }
+        let mut interval = (self.ttl.duration() / GROUP_INTERVAL_DIVISOR).max(CONFIRM_INTERVAL);
+        if leases <= FEW_LEASES {
+            interval /= FEW_LEASES_SPEEDUP;
+        }
         self.due = self.due.min(started.after(interval - share(interval / JITTER_DIVISOR, random)));
     }
 
@@ -253,8 +263,17 @@ mod tests {
     fn renewal_on_a_single_group_is_due_after_a_tenth_of_the_ttl_or_a_second() {
         for (millis, due) in [(30_000, 3_000), (10_000, 1_000), (6_000, 1_000), (900, 300)] {
             let mut schedule = Schedule::new(ttl(millis), at(0), 0);
-            schedule.hasten(at(0), 0);
+            schedule.hasten(at(0), MAX_HASTENED, 0);
             assert_eq!(schedule.due, at(due), "{millis}");
+        }
+    }
+
+    #[test]
+    fn renewal_on_a_single_group_is_less_frequent_with_more_leases() {
+        for (leases, due) in [(1, 250), (16, 250), (17, 1_000), (1_000, 1_000), (1_001, 3_333)] {
+            let mut schedule = Schedule::new(ttl(10_000), at(0), 0);
+            schedule.hasten(at(0), leases, 0);
+            assert_eq!(schedule.due.since(at(0)).as_millis(), due, "{leases}");
         }
     }
 

@@ -248,7 +248,7 @@ impl Work {
                 {
                     let _ = result_sender.send(event);
                 }
-                if matches!(event, Event::Extended(_)) && driver.is_on_single_group() {
+                if driver.is_on_single_group() {
                     schedule.hasten(driver.lease(), leases, random());
                 }
             }
