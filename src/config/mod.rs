@@ -307,7 +307,7 @@ mod tests {
 
     /// The defaults match `docs/defaults.md`.
     #[test]
-    fn defaults_are_what_the_documents_say() {
+    fn default_settings_match_the_documentation() {
         let config = Config::default();
         let params = config.params(three(), config.ttl, KeepAlive::default()).unwrap();
 
@@ -384,7 +384,7 @@ mod tests {
 
     /// No lock can have the name of a helper key that the manual lists.
     #[test]
-    fn every_helper_key_is_reserved() {
+    fn lock_names_with_an_auxiliary_key_suffix_are_refused() {
         let rows =
             include_str!("../../docs/operations.md").lines().filter(|line| !line.contains("| Channel |"));
         let names = rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0));

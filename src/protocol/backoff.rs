@@ -87,7 +87,7 @@ mod tests {
 
     /// During an outage, each pause lies in the upper half of a bound that doubles.
     #[test]
-    fn outage_backoff_stays_in_the_upper_half_of_a_doubling_bound() {
+    fn outage_backoff_doubles_with_up_to_50_percent_jitter() {
         let mut shortest = Backoff::new(ms(20), ms(250));
         let mut longest = Backoff::new(ms(20), ms(250));
         for upper in [20, 40, 80, 160, 250, 250].map(ms) {

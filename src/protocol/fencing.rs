@@ -398,7 +398,7 @@ mod tests {
     /// The highest plausible counter is the second-highest clock, plus the 10 s by which a proposed token may lead the
     /// node clocks, plus 1 s of slack.
     #[test]
-    fn counters_up_to_eleven_seconds_ahead_of_the_clocks_are_plausible() {
+    fn counters_up_to_eleven_seconds_ahead_of_node_time_are_accepted() {
         let three = Quorum::of(3).unwrap();
         let bound = Some(NOW + 11_000_000);
         assert_eq!(max_plausible(NOW, [5, NOW, 7], three), bound);
@@ -420,7 +420,7 @@ mod tests {
 
     /// A claim sets the counter to max(stored + 1, candidate), whatever the node's clock shows.
     #[test]
-    fn claims_advance_the_counter() {
+    fn a_fenced_claim_increments_the_counter_to_at_least_the_candidate() {
         assert_eq!(number(None, advance(NOW - 5)), NOW - 5);
         assert_eq!(number(stored(NOW), advance(NOW - 5)), NOW + 1, "a clock that is behind");
         assert_eq!(number(stored(NOW), advance(NOW + 7)), NOW + 7);
@@ -432,7 +432,7 @@ mod tests {
     /// A fenced set never lowers a counter. It yields a token only if it raised the counter, and the counter's TTL
     /// covers the retention.
     #[test]
-    fn a_fenced_set_yields_a_token_only_if_it_raises_a_counter_with_enough_ttl() {
+    fn a_fenced_set_needs_a_raised_counter_with_enough_ttl() {
         let met = |stored, candidate| Counter::after_fenced_set(stored, candidate, WEEK, NOW);
         let lives = |number, life| Some(Counter { number, expires: NOW / 1_000 + life });
         let (new, taken) = met(None, NOW);
@@ -446,7 +446,7 @@ mod tests {
 
     /// A fenced set is allowed only if a node clock is known, and none is more than a second behind the proposed token.
     #[test]
-    fn one_lagging_node_clock_rules_out_a_fenced_set() {
+    fn a_lagging_node_clock_disables_the_scriptless_fenced_set() {
         assert!(is_near(NOW, [NOW - 1_000_000, NOW + 7]));
         assert!(!is_near(NOW, [NOW - 1_000_001, NOW + 7]));
         assert!(!is_near(NOW, []));
@@ -480,7 +480,7 @@ mod tests {
     /// A counter's value is a timestamp. Its TTL exceeds the retention, and starts at that timestamp or at the node's
     /// current time, whichever is later.
     #[test]
-    fn a_counters_ttl_starts_at_its_timestamp_value_if_that_is_in_the_future() {
+    fn a_counter_ahead_of_the_clock_gets_a_longer_ttl() {
         let expires = |fence| Counter::claimed(stored(1), fence, NOW).unwrap().expires;
         let life = WEEK.given_millis();
         assert!(life > WEEK.least_millis() && WEEK.least_millis() > WEEK.as_millis());

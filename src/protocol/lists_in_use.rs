@@ -465,7 +465,7 @@ mod tests {
     /// A client is rejected only if three conditions hold: it conflicts with the last client to start, a conflicting
     /// client is running, and no compatible client is running.
     #[test]
-    fn a_client_is_rejected_only_if_all_running_clients_conflict() {
+    fn a_new_client_is_rejected_only_if_its_node_list_conflicts_with_all_running_clients() {
         let old = lists("abc", "");
         let both = lists("abc", "abd");
         let new = lists("abd", "");

@@ -267,7 +267,7 @@ mod tests {
 
     /// Any two quorums overlap, and no smaller size would guarantee that.
     #[test]
-    fn quorum_is_the_least_majority() {
+    fn the_quorum_is_the_smallest_majority() {
         for nodes in 1..=MAX_NODES {
             let quorum = Quorum::of(nodes).unwrap();
             let needed = quorum.fewest();
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn no_node_and_too_many_nodes_have_no_quorum() {
+    fn a_quorum_of_zero_or_too_many_nodes_is_refused() {
         assert_eq!((Quorum::of(0), Quorum::of(MAX_NODES + 1)), (None, None));
         assert_eq!(Quorum::of_list(NodeSet::EMPTY), None);
         assert_eq!(Quorum::joint(set(&[0]), NodeSet::EMPTY), None);
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_pop_in_order_and_hold_the_last_node() {
+    fn node_sets_pop_in_order_and_fit_the_highest_node_id() {
         let mut set = NodeSet::first(MAX_NODES);
         assert_eq!(set.len(), MAX_NODES);
         assert_eq!(set.pop(), Some(NodeId::new(0)));

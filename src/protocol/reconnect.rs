@@ -169,7 +169,7 @@ mod tests {
     /// A connection to a replica is dropped at the second probe. Further reconnections back off, until the node is a
     /// primary again.
     #[test]
-    fn reconnecting_to_get_away_from_a_replica_backs_off() {
+    fn reconnects_caused_by_reaching_a_replica_back_off() {
         let mut demotion = Demotion::default();
         let mut is_new = true;
         let mut left = Vec::new();
@@ -187,7 +187,7 @@ mod tests {
 
     /// The client reconnects only if two DNS resolutions in a row lack the connected address.
     #[test]
-    fn one_resolution_without_the_address_is_ignored() {
+    fn one_dns_reply_without_the_connected_address_causes_no_reconnect() {
         let mut name = NameWatch::default();
         let answers =
             [false, true, false, false, false, true].map(|has_address| name.handle_answer(has_address));

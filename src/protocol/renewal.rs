@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn renewal_on_a_single_group_is_due_after_a_tenth_of_the_ttl_or_a_second() {
+    fn a_replicated_group_is_renewed_after_a_tenth_of_the_ttl_or_a_second() {
         for (millis, due) in [(30_000, 3_000), (10_000, 1_000), (6_000, 1_000), (900, 300)] {
             let mut schedule = Schedule::new(ttl(millis), at(0), 0);
             schedule.hasten(at(0), MAX_HASTENED, 0);
@@ -293,7 +293,7 @@ mod tests {
     /// The renewals of leases that were acquired together drift apart. After ten renewals they are spread over most of
     /// an interval.
     #[test]
-    fn leases_acquired_together_drift_apart() {
+    fn jitter_spreads_the_renewals_of_leases_acquired_together() {
         let mut random = 12_345_u32;
         let mut next = || {
             random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);

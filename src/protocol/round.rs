@@ -461,7 +461,7 @@ mod tests {
 
     /// Contention and an outage are distinguished.
     #[test]
-    fn contention_and_outage_are_told_apart() {
+    fn a_failed_round_distinguishes_contention_from_an_outage() {
         assert!(after(&[down(), down(), held_by(1), held_by(1), held_by(1)]).is_contention());
         assert!(!after(&[down(), down(), down(), held_by(1), held_by(1)]).is_contention());
     }
@@ -478,7 +478,7 @@ mod tests {
 
     /// Every vote is returned as recorded. Simple and replaced votes use no heap storage.
     #[test]
-    fn votes_are_kept_as_they_were_cast() {
+    fn a_round_reports_each_nodes_original_reply() {
         let unknown = || Reply::Unknown(Unknown::Closed);
         let mut round = round(5);
         let votes = [Reply::Granted, Reply::Absent, Reply::NotOurs, unknown(), unknown()];
@@ -499,7 +499,7 @@ mod tests {
 
     /// The restart delay is the only obstacle if the delayed nodes would complete a quorum.
     #[test]
-    fn the_restart_delay_is_recognised_as_the_only_obstacle() {
+    fn the_restart_delay_is_reported_if_it_is_the_only_cause() {
         let young = || Reply::Uncounted(Uncounted::TooYoung { until: Instant::FAR_FUTURE });
         for (grants, guards, alone) in
             [(2, 1, true), (1, 2, true), (0, 3, true), (1, 1, false), (0, 2, false), (3, 0, false)]
@@ -530,7 +530,7 @@ mod tests {
 
     /// Exhausted fencing counters are the cause of a failure if their nodes' grants would have made a quorum possible.
     #[test]
-    fn exhausted_counters_are_recognised_as_the_obstacle() {
+    fn exhausted_fencing_counters_are_reported_as_the_cause() {
         let spent = || Reply::CounterExhausted;
         let cases: [(&[Reply], bool); 5] = [
             (&[spent(), spent(), spent()], true),
@@ -547,7 +547,7 @@ mod tests {
     /// A holder may have a majority if the nodes that name it, plus the pending nodes, form a quorum. The node that
     /// reserved the key for this client does not count.
     #[test]
-    fn a_holder_is_assumed_if_its_nodes_and_the_pending_ones_form_a_quorum() {
+    fn a_lock_counts_as_held_if_the_holders_and_pending_nodes_form_a_quorum() {
         let ours = 4;
         let granted = Reply::Granted;
         let cases: [(&[Reply], bool); 6] = [

@@ -126,7 +126,7 @@ mod tests {
     use crate::protocol::fixtures::ms;
 
     #[test]
-    fn the_estimate_follows_its_samples() {
+    fn the_rtt_estimate_converges_to_its_samples() {
         assert_eq!(RoundTrip::default().smoothed(), None);
         let first = RoundTrip::default().with_sample(ms(80));
         assert_eq!((first.smoothed(), first.timeout()), (Some(ms(80)), ms(240)));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn only_default_timeouts_adapt() {
+    fn explicit_timeouts_do_not_adapt_to_the_rtt() {
         let far = RoundTrip::default().with_sample(ms(500));
         let default = Timeouts::for_ttl(ms(10_000));
         let rounds = |timeouts: Timeouts| [Some(ms(1)), Some(ms(150)), None].map(|at| timeouts.of_round(at));
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_suspect_before_their_connection_is_closed() {
+    fn a_silent_node_is_marked_suspect_before_its_connection_is_closed() {
         for (timeouts, suspect, close) in [
             (Timeouts::fixed(ms(1)), 100, 1_000),
             (Timeouts::fixed(ms(100)), 300, 1_000),

@@ -165,7 +165,7 @@ mod tests {
 
     /// Rule 1: validity = ttl − elapsed − (ttl × drift + 2 ms), counted from before the first byte.
     #[test]
-    fn drift_is_subtracted_once() {
+    fn the_drift_allowance_is_subtracted_from_the_validity_once() {
         let started = Instant::from_nanos(1_000_000_000);
         let validity = Validity::new(started, ttl(10_000).unwrap(), Drift::default());
 
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_drift_saturates() {
+    fn extreme_drift_factors_do_not_overflow() {
         let all = Drift::parts_per_million(u32::MAX);
         assert!(matches!(Ttl::new(ms(1_000), all, ms(1_000)), Err(TtlError::WithinDrift { .. })));
     }

@@ -91,7 +91,7 @@ fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
 
 #[test]
 #[ignore = "make compat"]
-fn exit_codes_and_json_fields_remain() {
+fn released_exit_codes_and_json_fields_are_unchanged() {
     compare_with(SECOND, &[]);
     let primitives = [
         ("run -v --also g --reason why f -- true", 0),
@@ -127,7 +127,7 @@ fn exit_codes_and_json_fields_remain() {
 
 #[test]
 #[ignore = "make compat"]
-fn json_fields_of_a_group_remain() {
+fn released_json_fields_of_a_group_are_unchanged() {
     let group = Group::start(3, 1);
     let [old, new] = [FOURTH, CURRENT].map(|version| {
         let mut found = BTreeSet::new();

@@ -18,7 +18,7 @@ fn client(version: &str, cluster: &Cluster, command: &str, kind: &str, file: &Pa
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
-async fn releases_exclude_each_other_and_take_fair_turns() {
+async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
     let later =
         [SECOND, THIRD, FOURTH].into_iter().flat_map(|release| [(release, "plain"), (release, "fenced")]);
     for (release, kind) in later.chain([(FIRST, "plain")]) {
@@ -48,7 +48,7 @@ async fn releases_exclude_each_other_and_take_fair_turns() {
 
 #[test]
 #[ignore = "make compat"]
-fn lock_parts_resume_in_another_release() {
+fn lock_parts_can_be_resumed_by_another_version() {
     for (from, to) in [FIRST, SECOND, THIRD, FOURTH]
         .into_iter()
         .flat_map(|release| [(release, CURRENT), (CURRENT, release)])
@@ -67,7 +67,7 @@ fn lock_parts_resume_in_another_release() {
 
 #[test]
 #[ignore = "make compat"]
-fn tokens_continue_above_the_counters_of_each_release() {
+fn fencing_tokens_increase_across_versions() {
     for release in [FIRST, SECOND, THIRD, FOURTH] {
         let cluster = Cluster::start(5);
         let run = |version| -> u64 {

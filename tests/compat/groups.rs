@@ -38,7 +38,7 @@ impl Drop for Running {
 /// A release that could not read the other's record would start a new term, and pause all locks.
 #[test]
 #[ignore = "make compat"]
-fn each_release_continues_the_term_of_the_other() {
+fn clients_of_different_versions_share_a_primarys_term_record() {
     for [first, second] in [[FOURTH, CURRENT], [CURRENT, FOURTH]] {
         let group = Group::start(3, 1);
         stdout(&mut run(first, &group, &["job", "--", "true"]));
@@ -53,7 +53,7 @@ fn each_release_continues_the_term_of_the_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
-async fn releases_exclude_each_other_across_a_failover() {
+async fn clients_of_different_versions_exclude_each_other_across_a_failover() {
     let group = Group::start(3, 1);
     let log = tempfile::NamedTempFile::new().expect("a file");
     let read = || std::fs::read_to_string(&log).expect("the log");

@@ -7,7 +7,7 @@ use crate::{CURRENT, FOURTH, redquorum, stdout};
 
 #[test]
 #[ignore = "make compat"]
-fn attempts_and_history_are_shared() {
+fn job_attempts_and_history_are_shared_across_versions() {
     for [one, other] in [[FOURTH, CURRENT], [CURRENT, FOURTH]] {
         let cluster = Cluster::start(3);
         let cli = |version| {

@@ -70,7 +70,7 @@ async fn until_free(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
-async fn each_primitive_excludes_each_and_hands_over() {
+async fn all_lock_kinds_exclude_each_other_and_hand_over_across_versions() {
     for (cluster, mut holder, mut rival) in fleets(&[1, 5]) {
         let is_queued =
             || cluster.iter().any(|server| server.keys().iter().any(|key| key.ends_with(":line")));
@@ -123,7 +123,7 @@ async fn permits_are_shared_and_a_waiting_writer_stops_new_readers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
-async fn stored_records_are_read_by_the_other_release() {
+async fn stored_records_are_readable_across_versions() {
     for (cluster, mut writer, mut reader) in fleets(&[1]) {
         let until_described = async || cluster.key_on_all("{pool:slot:0}:redquorum:holder", SOON).await;
         writer.expect("once monday", "ran");

@@ -117,7 +117,7 @@ fn examples_of_the_first_release_run_unchanged() {
 
 #[test]
 #[ignore = "make compat"]
-fn cargo_features_remain() {
+fn released_cargo_features_still_exist() {
     let features = |manifest: &Path| -> Vec<String> {
         let text = fs::read_to_string(manifest).expect("a manifest");
         let table = text.split("\n[").find(|table| table.starts_with("features]")).expect("features");

@@ -12,7 +12,7 @@ use crate::worker::Worker;
 
 /// A client and its guard are dropped on two threads. The last drop returns when the work is done, and not before.
 #[test]
-fn the_last_drop_waits_for_background_work() {
+fn dropping_the_last_handle_waits_for_background_work() {
     crate::every_order_of_three(|| {
         let done = Arc::new(AtomicBool::new(false));
         let works = done.clone();
@@ -41,7 +41,7 @@ fn ended(last: Worker, done: &AtomicBool) -> bool {
 
 /// The last owner may be dropped by the work itself: a task that holds a guard. It does not wait for its own thread.
 #[test]
-fn a_last_drop_on_the_worker_thread_does_not_deadlock() {
+fn dropping_the_last_handle_on_the_worker_thread_does_not_deadlock() {
     crate::every_order(|| {
         let own = Arc::new(Mutex::new(None));
         let held = own.clone();

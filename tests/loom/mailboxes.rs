@@ -34,7 +34,7 @@ fn spawn_grant(mailbox: &Arc<Mailbox>, node: usize) -> thread::JoinHandle<()> {
 
 /// A driver that sleeps through the first of two grants is woken by the second.
 #[test]
-fn the_deciding_grant_wakes_the_driver() {
+fn the_grant_that_completes_the_quorum_wakes_the_driver() {
     crate::every_order_of_three(|| {
         let mailbox = Mailbox::new();
         let nodes = [0, 1].map(|node| spawn_grant(&mailbox, node));
@@ -110,7 +110,7 @@ fn an_unconsumed_reply_wakes_the_driver() {
 
 /// A node gives its vote to a waiter while the waiter leaves. Either the waiter hears of it, or the vote is passed on.
 #[test]
-fn a_vote_reaches_a_leaving_waiter_or_is_passed_on() {
+fn a_reservation_reaches_a_leaving_waiter_or_is_passed_on() {
     crate::every_order(|| {
         let (cleanups, mut notices) = CleanupChannel::channel();
         let wakeups = Wakeups::new(ClientId::default(), Clock, cleanups);

@@ -11,7 +11,7 @@ fn parsed(list: &str) -> Result<String, String> {
 }
 
 #[test]
-fn every_usual_spelling_gives_the_same_list() {
+fn common_spellings_of_a_node_list_parse_identically() {
     for list in [
         "redis://a:1,redis://b:2",
         "a:1,b:2",
@@ -141,7 +141,7 @@ proptest! {
 
     /// No part of an unescaped password appears in an error, or becomes a host or a port.
     #[test]
-    fn passwords_stay_secret(password in r#"(zebra|zebra|4711|:4711|[-,;:/?#@&=%'" \[\]\\]){1,8}"#) {
+    fn address_errors_show_no_password(password in r#"(zebra|zebra|4711|:4711|[-,;:/?#@&=%'" \[\]\\]){1,8}"#) {
         for address in [
             format!("redis://:{password}@b:2"),
             format!("rediss://user:{password}@b:2"),

@@ -54,25 +54,25 @@ fn shows(name: &str, lines: &[&str]) {
 
 /// A lock is held, refused to others, and free again.
 #[test]
-fn basic_acquires_and_releases_a_lock() {
+fn basic_example_acquires_and_releases_a_lock() {
     shows("basic", &["held for another 9.", "is held by another", "held again, by the votes of: "]);
 }
 
 /// Work under a kept lock goes on beyond the TTL, and ends with the longest hold.
 #[test]
-fn worker_outlasts_its_ttl() {
+fn worker_example_holds_its_lock_beyond_the_ttl() {
     shows("worker", &["step 4, held for", "done: four pages", "dropped the work that hung", "done in time"]);
 }
 
 /// The database refuses the write of an earlier holder.
 #[test]
-fn fencing_refuses_the_late_write() {
+fn fencing_example_refuses_the_late_write() {
     shows("fencing", &["the first holder's write is refused", "the report still says \"four pages\""]);
 }
 
 /// Each invoice is booked once. If a worker died or stood still, others book its invoices.
 #[test]
-fn invoices_are_booked_exactly_once() {
+fn invoices_example_books_each_invoice_exactly_once() {
     let lines = [
         "worker-b dies over invoice",
         "worker-c comes too late for invoice",
@@ -84,39 +84,39 @@ fn invoices_are_booked_exactly_once() {
 }
 
 #[test]
-fn leader_campaigns_again_and_resigns() {
+fn leader_example_campaigns_again_and_resigns() {
     shows("leader", &["a leads in term", "observers see b", "a steps down", "b steps down", "has resigned"]);
 }
 
 #[test]
-fn cron_runs_until_it_succeeds() {
+fn cron_example_runs_until_it_succeeds() {
     shows("cron", &["failed: the mail server", "sent 12 invoices", "found the job done", ": attempt 2 by"]);
 }
 
 #[test]
-fn transfer_completes_both_directions() {
+fn transfer_example_completes_in_both_directions() {
     shows("transfer", &["account:1 to account:2", "account:2 to account:1"]);
 }
 
 #[test]
-fn semaphore_uses_both_licences() {
+fn semaphore_example_uses_both_permits() {
     shows("semaphore", &["licence 0", "licence 1", "job 5"]);
 }
 
 #[test]
-fn rw_lock_shares_and_excludes() {
+fn rw_lock_example_shares_reads_and_excludes_writes() {
     shows("rw_lock", &["held by 2 readers", "the writer must wait", "the writer is alone"]);
 }
 
 /// A closing client ends work and waits, and leaves nothing open.
 #[test]
-fn shutdown_leaves_no_pending_work() {
+fn shutdown_example_leaves_no_pending_work() {
     shows("shutdown", &["nothing left open", "the task that waited: the client is closed"]);
 }
 
 /// Each request gets the status that fits: done, locked, or no quorum. The service ends in an orderly way.
 #[test]
-fn axum_maps_lock_errors_to_http_statuses() {
+fn axum_example_maps_lock_errors_to_http_statuses() {
     let lines = [
         "one: HTTP/1.1 200 OK",
         "HTTP/1.1 423 Locked, retry-after: 1",
@@ -129,7 +129,7 @@ fn axum_maps_lock_errors_to_http_statuses() {
 
 /// The spans of the library are children of the request's span, and have the nodes' answers.
 #[test]
-fn opentelemetry_shows_acquires_in_requests() {
+fn opentelemetry_example_nests_acquire_spans_in_requests() {
     let lines = [
         "first request, ",
         "\n  acquire (key invoice:4711), ",
@@ -144,7 +144,7 @@ fn opentelemetry_shows_acquires_in_requests() {
 
 /// Threads take turns without async, and the work checks its lock.
 #[test]
-fn blocking_needs_no_runtime() {
+fn blocking_example_needs_no_runtime() {
     let lines = [
         "as it should be: gave up after 1",
         "page 4 is written",
@@ -155,7 +155,7 @@ fn blocking_needs_no_runtime() {
 
 /// The metrics are those that the documentation names.
 #[test]
-fn prometheus_shows_metrics() {
+fn prometheus_example_exports_metrics() {
     let lines = [
         "redquorum_acquires_total{",
         "redquorum_round_seconds_bucket{",

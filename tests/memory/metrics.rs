@@ -142,7 +142,7 @@ async fn a_dropped_client_leaves_no_pending_cleanups_in_the_gauge() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn metrics_kind_labels_a_locks_metrics_from_acquire_to_release() {
+async fn the_kind_label_is_kept_from_acquire_to_release() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let _counting = metrics::set_default_local_recorder(&recorder);
     let cluster = MemoryCluster::new(3);

@@ -39,7 +39,7 @@ async fn guards_that_are_dropped_after_their_expiry_warn_once_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_loss_under_running_work_is_logged_once() {
+async fn a_lock_lost_during_scoped_work_is_logged_once() {
     let faults: [(fn(&MemoryNode), _); 4] = [
         (MemoryNode::crash, 9 * TTL),
         (MemoryNode::hang, 9 * TTL),
@@ -60,7 +60,7 @@ async fn each_loss_under_running_work_is_logged_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_on_the_old_nodes_is_revoked_during_a_change() {
+async fn revoke_reaches_a_lock_on_the_old_nodes_during_reconfiguration() {
     let cluster = MemoryCluster::new(6);
     let (old, new) = cluster.nodes().split_at(3);
     let build =

@@ -88,7 +88,7 @@ async fn numbers_are_issued_once_and_without_gaps() {
 
 /// Customers do not notice a minority of nodes that hangs.
 #[tokio::test(start_paused = true)]
-async fn a_hung_minority_is_not_noticed() {
+async fn a_hung_minority_does_not_affect_the_service() {
     let cluster = MemoryCluster::new(5);
     let invoices = service(&cluster, PRINTING).await;
     cluster.minority().iter().for_each(MemoryNode::hang);

@@ -208,7 +208,7 @@ fn the_port_of_a_server_that_is_down_stays_reserved() {
 /// A command that reached a frozen server is executed after the thaw, although its client has long given up and closed the
 /// connection.
 #[tokio::test]
-async fn a_frozen_server_executes_late() {
+async fn a_frozen_server_executes_commands_after_it_resumes() {
     let server = Server::builder().just_started().start();
     let mut client = connect(&server.url());
     client.set_read_timeout(Some(SILENCE)).expect("set a timeout");
@@ -270,7 +270,12 @@ fn a_server_speaks_tls() {
 #[tokio::test]
 async fn servers_die_with_the_test_process() {
     let mut child = Command::new(std::env::current_exe().expect("this program"))
-        .args(["--exact", "harness_itself::holds_servers_until_killed", "--ignored", "--nocapture"])
+        .args([
+            "--exact",
+            "harness_itself::child_process_holds_servers_until_killed",
+            "--ignored",
+            "--nocapture",
+        ])
         .stdout(Stdio::piped())
         .spawn()
         .expect("run this program again");
@@ -292,7 +297,7 @@ async fn servers_die_with_the_test_process() {
 /// Not a test, but the process that `servers_die_with_the_test_process` starts and kills.
 #[test]
 #[ignore = "the child process of another test"]
-fn holds_servers_until_killed() {
+fn child_process_holds_servers_until_killed() {
     let cluster = Cluster::just_started(2);
     cluster[1].freeze();
     for server in cluster.iter() {
@@ -303,7 +308,7 @@ fn holds_servers_until_killed() {
 
 /// `no_key` waits for the last node. If a key stays, the error names it.
 #[tokio::test]
-async fn no_key_waits_and_names_a_remaining_key() {
+async fn the_no_key_assertion_waits_and_names_a_remaining_key() {
     let cluster = Cluster::just_started(3);
     cluster[2].command(&["SET", "key", "owner", "PX", "100"]);
     cluster[0].kill9();
@@ -445,7 +450,7 @@ fn dropped_requests_are_not_executed() {
 
 /// If replies are dropped, their commands are executed all the same, and the connection carries no later reply.
 #[tokio::test]
-async fn dropped_replies_belong_to_executed_commands() {
+async fn commands_execute_although_the_proxy_drops_their_replies() {
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = established(&proxy);
@@ -538,7 +543,7 @@ fn a_proxy_refuses_and_accepts_again() {
 
 /// Only the beginning of each new connection is slow.
 #[test]
-fn a_slow_connect_delays_the_first_reply_alone() {
+fn a_slow_connect_delays_only_the_first_reply() {
     const DELAY: Duration = Duration::from_secs(2);
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);

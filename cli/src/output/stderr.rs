@@ -178,7 +178,7 @@ mod tests {
 
     /// Lines that do not fit are dropped, and their number is reported once there is room again.
     #[test]
-    fn lost_lines_are_counted() {
+    fn dropped_stderr_lines_are_counted() {
         let mut queue = Queue::new();
         let line = vec![b'x'; MAX_QUEUED_BYTES / 2];
         (0..4).for_each(|_| queue.push(&line));

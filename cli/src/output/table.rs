@@ -95,7 +95,7 @@ mod tests {
 
     /// An address is not broken while another column can wrap at spaces.
     #[test]
-    fn addresses_stay_whole() {
+    fn wrapping_does_not_split_an_address() {
         let mut table = Table::new(&["node", "state"]);
         table.row(["redis-primary-3.internal:6379", "a trouble with some words"].map(plain));
         let lines = table.lines(45, false);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_keeps_its_unit() {
+    fn wrapping_does_not_separate_a_number_from_its_unit() {
         let mut table = Table::new(&["p50", "p99", "max"]);
         table.row(["0.39 ms", "1.54 ms", "3.52 ms"].map(plain));
         assert_eq!(table.lines(23, false)[1..], ["0.39 ms  1.54 ms  3.52 ms"]);

@@ -123,7 +123,7 @@ mod tests {
 
     /// Invariant: a termination signal interrupts the work, except after `ignore_termination`.
     #[test]
-    fn irreversible_work_ignores_termination_signals() {
+    fn ignore_termination_lets_the_work_finish_despite_sigterm() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let code = |is_irreversible: bool| {
             let work = async move {

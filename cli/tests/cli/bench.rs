@@ -118,7 +118,7 @@ fn an_unwritable_html_file_is_refused_before_measuring() {
 
 /// The node that is slowed is one that the quorum needs, and the prediction uses the next one.
 #[test]
-fn what_if_finds_the_nodes_that_matter() {
+fn what_if_predicts_latency_without_each_node() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let proxies = cluster.proxies();
     proxies[1].replies(Mode::Delay(Duration::from_millis(100)));
@@ -144,7 +144,7 @@ fn what_if_finds_the_nodes_that_matter() {
 
 /// A closed loop would send one request into each stall. Here every request that was due during it waits.
 #[test]
-fn open_loop_shows_a_frozen_majority() {
+fn fixed_rate_latency_includes_the_stall_of_a_frozen_majority() {
     let cluster = Cluster::start(3);
     // So few that the stall also holds back requests, whose wait must count.
     let mut bench = spawn(cli(&cluster, &words("--json bench --rate 200 --duration 3s --in-flight 10")));
@@ -218,7 +218,7 @@ fn failures_are_counted_by_kind_and_make_the_rate_unsustained() {
 }
 
 #[test]
-fn a_run_shorter_than_one_interval_achieves_no_more_than_its_rate() {
+fn a_very_short_benchmark_reports_no_more_than_the_requested_rate() {
     let cluster = Cluster::start(3);
 
     let bench = spawn(cli_with(&cluster.urls(), &words("--json bench --rate 1 --duration 100ms")));
@@ -246,7 +246,7 @@ fn ctrl_c_reports_what_was_measured_and_leaves_no_key() {
 }
 
 #[test]
-fn ctrl_c_in_an_outage_keeps_the_tail_and_suggests_no_ttl() {
+fn ctrl_c_during_an_outage_reports_pending_latency_and_suggests_no_ttl() {
     // With room for one request, the others wait before they start.
     for room in [1000, 1] {
         let cluster = Cluster::start(3);

@@ -139,7 +139,7 @@ fn setting(output: &std::process::Output, name: &str) -> String {
 }
 
 #[test]
-fn the_former_names_of_the_restart_delay_are_hidden_aliases() {
+fn old_restart_delay_flags_work_as_hidden_aliases() {
     for (file, flags, expected) in [
         ("restart-guard = \"20s\"", &[][..], "20s"),
         ("no-restart-guard = true", &[], "off"),
@@ -196,7 +196,7 @@ fn bad_settings_are_refused_with_their_source_and_cause() {
 }
 
 #[test]
-fn an_option_without_effect_is_a_warning() {
+fn an_ignored_address_option_causes_a_warning() {
     let output = config("nodes = 'redis://a?socket_timeout=5'", &[], &[]);
     assert_eq!(setting(&output, "nodes"), "a:6379");
     assert!(event(&output, "warning")["message"].to_string().contains("socket_timeout"));
@@ -204,7 +204,7 @@ fn an_option_without_effect_is_a_warning() {
 }
 
 #[test]
-fn every_file_has_a_size_limit() {
+fn oversized_input_files_are_refused() {
     for [command, flag] in [["config", "--config"], ["config", "--tls-roots"], ["release", "--parts"]] {
         let output = run_to_end(cli_without_nodes(&[command, flag, "/dev/zero"]));
         assert!(code(&output) == 78 && err(&output).contains("4 MiB"), "{flag}: {output:?}");

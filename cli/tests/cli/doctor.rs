@@ -821,7 +821,7 @@ fn servers_with_limited_info_are_checked_as_far_as_possible() {
 }
 
 #[test]
-fn kvrocks_is_not_taken_for_an_old_redis() {
+fn kvrocks_is_not_reported_as_an_outdated_redis() {
     let Some(server) = harness::Kvrocks::start() else {
         return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)");
     };

@@ -135,7 +135,7 @@ fn a_sentinel_group_that_cannot_fail_over_is_reported() {
 }
 
 #[test]
-fn a_primary_that_only_a_minority_of_the_seeds_names_causes_a_warning() {
+fn a_primary_reported_by_a_minority_of_seeds_causes_a_warning() {
     let group = Group::start(2, 1);
     let dead = [(); 2].map(|()| harness::Port::reserve().expect("a port"));
     let run = |url: &str| text(url, &["--no-restart-delay", "run", "job", "--", "true"]);
@@ -147,7 +147,7 @@ fn a_primary_that_only_a_minority_of_the_seeds_names_causes_a_warning() {
 }
 
 #[test]
-fn a_confirmed_group_requires_the_restart_delay() {
+fn doctor_requires_a_restart_delay_with_the_confirm_option() {
     let group = Group::start(2, 0);
     let url = format!("{}?confirm=1", group[0].url());
     let advice = text(&url, &["doctor", "--clocks", "10ms"]);
@@ -161,7 +161,7 @@ fn a_confirmed_group_requires_the_restart_delay() {
 }
 
 #[test]
-fn confirm_is_advised_only_where_it_can_work() {
+fn doctor_suggests_the_confirm_option_only_where_it_works() {
     let run = ["--no-restart-delay", "run", "job", "--", "true"];
     let profiles: [&[Quirk]; 2] = [&[Quirk::Lacks("WAIT")], &[Quirk::Omits("master_replid")]];
     for profile in profiles {
@@ -181,7 +181,7 @@ fn confirm_is_advised_only_where_it_can_work() {
 }
 
 #[test]
-fn a_groups_whole_address_is_shown() {
+fn a_group_address_is_shown_with_its_seeds_and_options() {
     let given = "redis+sentinel://app:Zebra@127.0.0.1:23991,127.0.0.1:23992/locks/2?sentinel_pass=Quartz";
     let shown = "redis+sentinel://127.0.0.1:23991/locks/2?addr=127.0.0.1:23992&confirm=1";
     for (given, shown) in

@@ -96,7 +96,7 @@ fn listing_group_members_as_nodes_suggests_the_group_address() {
 }
 
 #[test]
-fn replicas_without_confirm_get_advice_that_keeps_replication() {
+fn doctor_suggests_the_confirm_option_instead_of_removing_replicas() {
     let group = Group::start(2, 0);
     for (query, warnings) in [("", 1), ("?confirm=0", 0), ("?confirm=1", 0)] {
         let urls = [format!("{}{query}", group[0].url())];

@@ -114,7 +114,7 @@ fn a_semaphore_is_shown_by_its_name() {
 }
 
 #[test]
-fn a_permit_without_a_visible_majority_is_unknown() {
+fn a_permit_seen_on_too_few_nodes_is_shown_as_unknown() {
     let cluster = Cluster::start(3);
     for node in &cluster[..2] {
         node.command(&["SET", "pool:slot:0", &"F".repeat(32), "EX", "600"]);
@@ -180,7 +180,7 @@ fn sharing_a_name_between_lock_and_semaphore_causes_a_warning() {
 }
 
 #[test]
-fn a_writer_that_holds_the_gate_is_shown_as_waiting() {
+fn status_shows_a_writer_that_waits_for_readers() {
     let cluster = Cluster::start(3);
     // A writer has the gate, and has not reached the key's queue yet.
     cluster.command(&["SET", "app:{app:data}:redquorum:gate", &"F".repeat(32), "EX", "600"]);

@@ -21,7 +21,7 @@ fn graceful(cluster: &Cluster, flags: &[&str]) -> Running {
 }
 
 #[test]
-fn a_stopped_job_stays_due_unless_its_exit_code_is_trusted() {
+fn a_signalled_job_is_not_marked_done_without_trust_exit_code() {
     let cluster = Cluster::start(3);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
         let running = graceful(&cluster, &["--once", "1"]);
@@ -41,7 +41,7 @@ fn a_stopped_job_stays_due_unless_its_exit_code_is_trusted() {
 }
 
 #[test]
-fn quiet_does_not_hide_that_a_job_may_run_again() {
+fn quiet_flag_does_not_hide_the_rerun_warning() {
     let cluster = Cluster::start(1);
     let running = holding(&cluster, "-q --once 1 job");
     running.signal(Signal::SIGTERM);
@@ -140,7 +140,7 @@ fn status_and_skipped_runs_report_when_and_where_a_job_ran() {
 }
 
 #[test]
-fn every_flag_uses_the_local_time_zone() {
+fn periods_of_the_every_flag_use_the_local_time_zone() {
     let cluster = Cluster::start(1);
     let run = |zone: &str, unit: &str| {
         let mut command =
@@ -183,7 +183,7 @@ fn flags_that_would_lose_or_repeat_runs_are_refused() {
 }
 
 #[test]
-fn a_short_process_writes_and_reads_the_record_on_a_distant_node() {
+fn job_records_reach_a_slow_node_before_the_process_exits() {
     let cluster = Cluster::start(3);
     let distant = Proxy::start(&cluster[2]);
     distant.requests(Mode::Delay(Duration::from_millis(60)));
@@ -199,7 +199,7 @@ fn a_short_process_writes_and_reads_the_record_on_a_distant_node() {
 }
 
 #[test]
-fn a_record_of_an_earlier_release_counts_and_keeps_its_expiry() {
+fn a_success_record_from_an_older_version_is_honoured_and_keeps_its_ttl() {
     let cluster = Cluster::start(3);
     cluster[0].command(&["SET", DONE, "1", "EX", "600"]);
     call(&cluster, "run --once 1 --attempts 1 job -- false", 0);
@@ -246,7 +246,7 @@ fn the_eviction_warning_names_job_records() {
 }
 
 #[test]
-fn a_failed_attempt_says_what_happens_next() {
+fn a_failed_attempt_reports_whether_it_will_be_retried() {
     let cluster = Cluster::start(1);
     let first = err(&call(&cluster, "run -q --once 1 --attempts 3 job -- false", 1));
     assert!(first.contains("attempt 1 of 3") && first.contains("tries again"), "{first}");

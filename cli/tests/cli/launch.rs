@@ -75,7 +75,7 @@ impl Drop for Slow {
 
 /// Invariant: the lock is kept alive while its command loads.
 #[test]
-fn a_command_may_load_for_longer_than_the_ttl() {
+fn the_lock_is_renewed_while_a_slow_executable_loads() {
     let (cluster, Some(mut slow)) = (Cluster::start(3), Slow::new()) else { return };
     let running = slow.run(&cluster);
 
@@ -89,7 +89,7 @@ fn a_command_may_load_for_longer_than_the_ttl() {
 
 /// Invariant: a command that was not loaded when the tool was killed does not run.
 #[test]
-fn a_loading_command_does_not_run_after_redquorum_is_killed() {
+fn a_slowly_loading_executable_does_not_run_after_redquorum_is_killed() {
     let (cluster, Some(mut slow)) = (Cluster::start(3), Slow::new()) else { return };
     let running = slow.run(&cluster);
     // It loads from the first milliseconds on.

@@ -16,7 +16,7 @@ fn at_distance(proxies: &[Proxy], millis: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_short_ttl_works_at_70_ms() {
+fn a_short_ttl_works_with_70_ms_latency() {
     let cluster = Cluster::start(3);
     let proxies = cluster.proxies();
     let output = run_to_end(cli_with(
@@ -41,7 +41,7 @@ fn a_job_survives_replies_that_slow_to_250_ms() {
 }
 
 #[test]
-fn a_node_at_180_ms_connects() {
+fn a_node_with_180_ms_latency_connects() {
     let cluster = Cluster::start(3);
     let proxy = [Proxy::start(&cluster[2])];
     let urls = [&cluster.urls()[..2], &at_distance(&proxy, 180)].concat();
@@ -54,7 +54,7 @@ fn a_node_at_180_ms_connects() {
 }
 
 #[test]
-fn every_command_works_at_300_ms() {
+fn every_command_works_with_300_ms_latency() {
     let (cluster, scratch) = (Cluster::start_with(3, |_| good()), Scratch::new());
     let proxies = cluster.proxies();
     let urls = at_distance(&proxies, 300);

@@ -136,7 +136,7 @@ fn a_file_size_limit_is_an_error_and_leaves_no_lock() {
 
 /// Invariant: a lock that could not be released is not left behind: if its file cannot be written, or a signal ends the call.
 #[test]
-fn no_lock_is_left_without_its_file() {
+fn acquire_releases_the_lock_if_no_parts_file_is_written() {
     let steps = Steps::new();
     let nowhere = run_to_end(cli(&steps.cluster, &["acquire", "job", "--parts", "/nonexistent/lock"]));
     assert!(code(&nowhere) == 71 && !steps.is_held(), "{nowhere:?}");

@@ -88,7 +88,7 @@ fn readers_share_until_a_writer_waits() {
 }
 
 #[test]
-fn once_skips_only_after_a_success() {
+fn once_flag_skips_the_command_only_after_a_success() {
     let cluster = Cluster::start(3);
     let running = holding(&cluster, "--once monday job");
     assert!(err(&call(&cluster, "run --once monday --wait 0 job -- true", 75)).contains("in progress (pid"));
@@ -103,7 +103,7 @@ fn once_skips_only_after_a_success() {
 }
 
 #[test]
-fn a_minimum_hold_outlasts_the_process() {
+fn hold_at_least_keeps_the_lock_after_the_process_exits() {
     let cluster = Cluster::start(3);
     call(&cluster, "run --ttl 2m --hold-at-least 1m job -- true", 0);
     call(&cluster, "run --wait 0 job -- true", 75);
@@ -213,7 +213,7 @@ fn run_warns_about_a_wrong_password_on_one_node() {
 }
 
 #[test]
-fn a_refusal_names_readers_on_kvrocks() {
+fn a_held_error_mentions_readers_on_kvrocks() {
     let Some(server) = harness::Kvrocks::start() else {
         return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)");
     };

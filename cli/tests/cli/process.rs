@@ -162,7 +162,7 @@ fn a_reused_pid_is_neither_signalled_nor_awaited() {
 /// Invariant: a guardian that is killed gets a successor, also after an upgrade put another program in the place of the tool.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_watchdog_is_replaced_after_an_upgrade() {
+fn the_watchdog_is_respawned_after_the_executable_is_replaced() {
     let (cluster, scratch) = (Cluster::start(1), Scratch::new());
     let [old, new] = ["redquorum", "new"].map(|name| scratch.path(name));
     for path in [&old, &new] {

@@ -109,7 +109,7 @@ fn nodes_in_their_restart_delay_form_no_quorum() {
 
 /// A signal that the tool gets reaches the whole group, and the command's answer to it is the tool's end.
 #[test]
-fn signals_reach_the_whole_group() {
+fn signals_reach_the_whole_process_group() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let script = "trap 'echo command >> $0; wait; exit 7' USR1; \
                   sh -c 'trap \"echo child >> $0; exit\" USR1; echo up >> $0; while :; do sleep 0.01; done' $0 & \
@@ -428,7 +428,7 @@ fn max_hold_stops_the_command() {
 
 /// Invariant: a time to wait also covers nodes that are down when the wait begins, and is over when it is over.
 #[test]
-fn wait_also_applies_to_nodes_that_are_down() {
+fn wait_flag_also_waits_for_nodes_that_are_down() {
     let cluster = Cluster::start(3);
     cluster.iter().for_each(Server::freeze);
     let mut waiting = spawn(cli(&cluster, &["run", "--wait", "forever", "job", "--", "true"]));

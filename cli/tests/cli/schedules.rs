@@ -56,7 +56,7 @@ fn a_monthly_job_runs_once_a_month_whatever_the_zones_of_its_hosts() {
 }
 
 #[test]
-fn a_host_that_catches_up_does_not_take_the_next_run() {
+fn a_late_catch_up_run_does_not_suppress_the_next_scheduled_run() {
     let Some(hosts) = Hosts::start() else { return };
     let run = |now| out(&hosts.run("Europe/London", now, &["--schedule", "30 20 * * *"]));
     assert_eq!(run("2027-07-02T08:00+01:00"), "2027-07-01T19:30:00Z\n");
@@ -65,7 +65,7 @@ fn a_host_that_catches_up_does_not_take_the_next_run() {
 }
 
 #[test]
-fn every_warns_of_a_skip_for_an_old_success_and_of_a_wrong_clock() {
+fn the_every_flag_warns_of_suspicious_skips_and_clock_offsets() {
     let Some(hosts) = Hosts::start() else { return };
     let run = |now| err(&hosts.run("UTC", now, &["-q", "--every", "month"]));
     assert!(run("2099-03-01T00:00Z").contains("ahead of the nodes'"));
@@ -75,7 +75,7 @@ fn every_warns_of_a_skip_for_an_old_success_and_of_a_wrong_clock() {
 }
 
 #[test]
-fn every_warns_of_another_zone_unless_the_hosts_name_one() {
+fn differing_host_time_zones_cause_a_warning_without_the_zone_flag() {
     let cluster = Cluster::start(1);
     let run = |zone: &str, words: &str| {
         let mut command = cli(&cluster, &words.split(' ').collect::<Vec<_>>());
@@ -93,7 +93,7 @@ fn every_warns_of_another_zone_unless_the_hosts_name_one() {
 }
 
 #[test]
-fn zones_that_name_the_same_periods_cause_no_warning() {
+fn time_zones_that_yield_the_same_periods_cause_no_warning() {
     let Some(hosts) = Hosts::start() else { return };
     let warns = |month: u8, schedule, zone| {
         let run =
@@ -107,7 +107,7 @@ fn zones_that_name_the_same_periods_cause_no_warning() {
 }
 
 #[test]
-fn a_crontabs_zone_that_is_not_used_causes_a_warning() {
+fn cron_tz_without_the_zone_flag_causes_a_warning() {
     let cluster = Cluster::start(1);
     let run = |cron_zone: &str, words: &str| {
         let mut command = cli(&cluster, &words.split(' ').collect::<Vec<_>>());
@@ -140,7 +140,7 @@ fn a_retention_shorter_than_a_named_month_causes_a_warning() {
 }
 
 #[test]
-fn once_keeps_a_scheduled_time_as_yearly_until_ten_periods_show_the_gaps() {
+fn timestamp_periods_get_a_yearly_retention_until_the_history_is_full() {
     let cluster = Cluster::start(1);
     // A mistyped year is no gap.
     run_once(&cluster, "job", "2999-01-01T00:00:00Z", "false");
@@ -203,7 +203,7 @@ fn monitoring_is_not_misled_by_a_backfill_longer_than_the_history() {
 }
 
 #[test]
-fn monitoring_takes_the_last_run_if_periods_cannot_be_compared() {
+fn monitoring_uses_the_last_run_if_period_ids_are_not_comparable() {
     let cluster = Cluster::start(1);
     for [first, last] in [["b", "a"], ["2020-01-20", "2020-01"], ["2999-01-01", "2020-01-01"]] {
         run_once(&cluster, first, first, "true");
@@ -225,7 +225,7 @@ fn monitoring_counts_a_success_while_its_period_runs_again() {
 }
 
 #[test]
-fn a_wrong_clock_does_not_keep_a_success_recent() {
+fn monitoring_detects_an_overdue_job_despite_a_wrong_clock() {
     let Some(hosts) = Hosts::start() else { return };
     hosts.run("UTC", "2099-01-01T00:00Z", &["--once", "ahead"]);
     let output = monitor(&hosts.cluster, "job");

@@ -39,7 +39,7 @@ fn a_refusal_after_an_evicted_marker_names_eviction() {
 }
 
 #[test]
-fn a_lock_that_outlives_the_restart_delay_is_a_warning() {
+fn a_key_ttl_above_the_restart_delay_causes_a_warning() {
     let server = Server::start();
     server.command(&["SET", "job", "somebody", "EX", "3600"]);
     let call = |args: &[&str]| cli_without_nodes(&[&["-n", &server.url()], args].concat());
@@ -77,7 +77,7 @@ fn a_health_check_records_no_node_list() {
 }
 
 #[test]
-fn lists_that_share_a_minority_are_reported_before_a_short_job() {
+fn node_lists_that_overlap_in_a_minority_are_reported_before_a_short_job() {
     let cluster = Cluster::start(5);
     let urls = cluster.urls();
     let run = |urls: &[String]| {
@@ -94,7 +94,7 @@ fn lists_that_share_a_minority_are_reported_before_a_short_job() {
 }
 
 #[test]
-fn a_quick_change_of_nodes_through_both_lists_causes_no_warning() {
+fn migrating_nodes_via_the_joint_list_causes_no_warning() {
     let cluster = Cluster::start(5);
     let urls = cluster.urls();
     let next = urls[2..].join(",");

@@ -98,7 +98,7 @@ mod tests {
 
     /// The error carries an output of any type, and never prints it.
     #[test]
-    fn the_error_carries_the_works_output_without_printing_it() {
+    fn with_lock_error_carries_the_output_without_printing_it() {
         struct Secret(u32);
         let lost = |output| WithLockError::Lost { key: Key::new(*b"k"), reason: Lost::Expired, output };
         let error = || lost(Some(Secret(7)));
@@ -118,7 +118,7 @@ mod tests {
 
     /// Work that did not start has no output.
     #[test]
-    fn work_that_did_not_start_has_no_output() {
+    fn with_lock_error_has_no_output_if_the_work_never_started() {
         let error = WithLockError::<u32>::from(AcquireError::Closed);
         assert_eq!(format!("{error:?}"), "Acquire(Closed)");
         assert!(matches!(error.clone().without_output(), WithLockError::Acquire(AcquireError::Closed)));

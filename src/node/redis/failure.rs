@@ -145,7 +145,7 @@ mod tests {
     /// RESP2 is tried if the server may not support `HELLO`, but not after an error that any
     /// command would get.
     #[test]
-    fn only_errors_that_may_concern_hello_fall_back_to_resp2() {
+    fn only_errors_that_may_come_from_hello_cause_a_resp2_fallback() {
         for (answer, gave_password, understood) in [
             ("-NOPROTO unsupported protocol version", false, HelloSupport::No),
             ("-ERR unknown command 'HELLO'", false, HelloSupport::No),

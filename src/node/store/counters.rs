@@ -110,7 +110,7 @@ mod tests {
 
     /// A counter outlives its lock, and rises with each claim.
     #[test]
-    fn counters_rise_from_owner_to_owner() {
+    fn fencing_counters_increase_with_each_owner() {
         let mut store = Store::default();
         let key = Key::new(*b"k");
         assert_eq!(claim(&mut store, 1, 100, at(0)), Reply::Fenced(FencingToken::new(100)));
@@ -126,7 +126,7 @@ mod tests {
 
     /// A counter is gone after its retention, and only then.
     #[test]
-    fn counters_expire() {
+    fn fencing_counters_expire() {
         let mut store = Store::default();
         let key = Key::new(*b"k");
         claim(&mut store, 1, 100, at(0));

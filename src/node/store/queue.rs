@@ -548,7 +548,7 @@ mod tests {
 
     /// An unclaimed hand-over drops the client's other entries. A poll restores an entry at its old position.
     #[test]
-    fn unclaimed_hand_over_drops_that_client() {
+    fn a_client_that_misses_a_hand_over_loses_its_queue_entries() {
         let mut store = held();
         queue(&mut store, 10, 5, at(1));
         let Reply::Queued(place) = queue(&mut store, 11, 5, at(1)) else { panic!("not in the queue") };
@@ -565,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_returns_in_time_keeps_all_its_entries() {
+    fn a_client_that_polls_after_a_missed_hand_over_keeps_its_other_entries() {
         let mut store = held();
         for who in 10..15 {
             queue(&mut store, who, 5, at(1));
@@ -580,7 +580,7 @@ mod tests {
 
     /// A silent client is skipped, and a client that polls is given the key without being woken.
     #[test]
-    fn silent_clients_are_skipped_and_pollers_are_not_woken() {
+    fn hand_over_skips_silent_clients_and_sends_no_wake_up_to_polling_ones() {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
         let request = PollRequest { polls: true, ..plain_request(2, 77) };
@@ -630,7 +630,7 @@ mod tests {
 
     /// A rename moves the reservation and the position to the new owner.
     #[test]
-    fn rename_moves_the_reservation_and_queue_position() {
+    fn changing_the_owner_keeps_the_reservation_and_queue_position() {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
         release(&mut store, 99, 9, at(1));
@@ -644,7 +644,7 @@ mod tests {
     /// A rename removes the previous owner's entry, even if that owner claimed the key while
     /// queued.
     #[test]
-    fn take_over_leaves_no_entry_behind() {
+    fn changing_the_owner_removes_the_old_owners_queue_entry() {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
         queue(&mut store, 2, 2, at(0));

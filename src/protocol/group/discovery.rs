@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_epoch_breaks_a_tie() {
+    fn only_a_higher_epoch_breaks_a_tie_between_seeds() {
         let tie = |first: Option<u64>, second: Option<u64>| {
             decide(&[vote('a', first), vote('b', second)], 3, 0, None)
         };
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn suspect_votes_count_only_in_a_majority() {
+    fn stale_or_foreign_seed_votes_count_only_as_a_majority() {
         let last = choice('a', 5, true);
         for suspect in [vote('x', 4), Vote { is_foreign: true, ..vote('x', None) }] {
             let votes = [suspect.clone(), suspect];
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn an_established_primary_yields_only_to_a_majority_or_a_later_epoch() {
+    fn the_current_primary_is_replaced_only_by_a_majority_or_a_higher_epoch() {
         let current = choice('a', 5, false);
         for (verdict, if_established, if_not) in [
             (Verdict::Chosen(choice('b', 0, true)), true, true),

@@ -62,7 +62,7 @@ fn date(reading: &Reading) -> u64 {
 }
 
 #[test]
-fn a_confirmation_counts_from_sending_and_waits_from_the_start_of_the_term() {
+fn confirmation_deadlines_derive_from_the_send_time_and_the_term_start() {
     let reading = Reading { record: Some(term(2, 99_000)), ..reading() };
     let alone = Confirmation { until: at(102_900), grants_from: at(112_134), extends_from: at(102_032) };
 
@@ -72,7 +72,7 @@ fn a_confirmation_counts_from_sending_and_waits_from_the_start_of_the_term() {
 }
 
 #[test]
-fn replies_count_only_within_the_confirmation_and_after_the_waits() {
+fn a_primarys_replies_count_only_while_it_is_confirmed_and_old_enough() {
     let confirmation = Confirmation { until: at(30), grants_from: at(20), extends_from: at(10) };
     let eligibility = confirmation.apply(Eligibility::COUNTS, at(29));
     let early = |until| Reply::Uncounted(Uncounted::TooYoung { until: at(until) });
@@ -102,7 +102,7 @@ fn a_missing_or_invalid_term_record_starts_a_new_term() {
 }
 
 #[test]
-fn a_reconnected_replica_keeps_the_term_only_if_a_majority_stayed() {
+fn a_replica_reconnect_keeps_the_term_only_if_a_majority_stayed_connected() {
     let syncing = Reading { counters: Counters { syncing: 1, ..counters(3, 3) }, replicas: 1, ..reading() };
     assert_eq!(date(&syncing), 0);
 
@@ -115,7 +115,7 @@ fn a_reconnected_replica_keeps_the_term_only_if_a_majority_stayed() {
 }
 
 #[test]
-fn a_late_acknowledgement_is_awaited_three_times() {
+fn a_missing_replica_acknowledgement_is_retried_three_times() {
     let lagging = Reading { counters: counters(3, 3), ..reading() };
     assert_eq!(recorded(confirmer(1), &lagging, &[]), (100, 4));
 
@@ -125,7 +125,7 @@ fn a_late_acknowledgement_is_awaited_three_times() {
 }
 
 #[test]
-fn a_replica_that_connects_during_verification_restarts_it() {
+fn term_verification_restarts_if_a_replica_connects_meanwhile() {
     let mut confirmer = confirmer(1);
     let rejoined = |syncs| Reading {
         counters: counters(syncs, syncs),

@@ -35,7 +35,7 @@ fn cleanup(doubt: Doubt, owner: u8) -> Cleanup {
 /// Rule 4: on the connection of an unanswered set, "deleted" and "absent" both settle the cleanup. On a later
 /// connection only "deleted" does.
 #[test]
-fn an_absent_key_on_another_connection_does_not_settle_an_unanswered_set() {
+fn an_unanswered_set_stays_pending_after_an_absent_reply_on_another_connection() {
     let doubt = unanswered_set();
 
     assert!(doubt.is_settled_by(C1, &Reply::Absent));
@@ -85,7 +85,7 @@ fn a_cleanup_tracks_replies_to_sets_and_to_releases() {
 /// A cleanup no longer waits for the queue entry to expire once a reply shows that the owner has left the queue. It
 /// lasts only for the TTL of a reservation, which an unanswered queue poll could still create.
 #[test]
-fn leaving_the_queue_shortens_a_cleanup() {
+fn leaving_the_queue_shortens_the_cleanup_deadline() {
     let mut queue = CleanupQueue::default();
     let hand_over = Ttl::unchecked(Duration::from_millis(500));
     let mut doubt = Doubt::default();
@@ -135,7 +135,7 @@ fn a_release_that_found_a_waiter_stays_pending_until_the_hand_over() {
 /// Rule 4: if a release deletes the key, the only unanswered set is settled, even if the release also finds a waiter.
 /// The hand-over that follows finds no key, and ends the cleanup.
 #[test]
-fn deleting_the_key_settles_an_unanswered_set_even_if_a_waiter_is_found() {
+fn a_successful_delete_ends_the_cleanup_even_if_it_finds_a_waiter() {
     let client = ClientId::from_bytes([2; 16]);
     let hand_over = Ttl::unchecked(Duration::from_millis(500));
     let owed = |doubt| cleanup(doubt, 1).in_queue(client, hand_over);
@@ -206,7 +206,7 @@ fn a_cleanup_covers_the_longest_ttl_requested() {
 /// Once the server has closed the connection of an unanswered set, the next reply settles the cleanup. If no reply
 /// comes, the cleanup ends when the key must have expired.
 #[test]
-fn the_next_reply_settles_writes_of_a_closed_connection() {
+fn the_next_reply_ends_a_cleanup_once_the_sets_connection_is_closed() {
     let mut queue = CleanupQueue::default();
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
@@ -240,7 +240,7 @@ fn a_release_sent_before_the_old_connection_closed_does_not_end_the_cleanup() {
 /// Knowing that a connection is closed also settles cleanups that are added later. It does not settle sets on newer
 /// connections, or sets from another process.
 #[test]
-fn only_writes_of_closed_connections_are_settled() {
+fn closing_a_connection_does_not_end_cleanups_of_newer_connections() {
     let mut later = unanswered_set();
     later.wrote(ConnectionId(3), at(5), ttl());
     for (doubt, settled) in
@@ -274,7 +274,7 @@ fn a_cleanup_lasts_one_ttl_once_the_server_process_is_gone() {
 
 /// `close` waits for a silent node for one key lifetime, counted from when the last cleanup was added.
 #[test]
-fn a_silent_node_is_awaited_for_one_key_lifetime() {
+fn a_cleanup_on_a_silent_node_ends_when_the_key_must_have_expired() {
     let mut queue = CleanupQueue::default();
     assert_eq!(queue.balance(), CleanupCounts::default());
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
@@ -292,7 +292,7 @@ fn a_silent_node_is_awaited_for_one_key_lifetime() {
 
 /// An answered set has been executed, so its cleanup ends with the TTL even if the node stays silent.
 #[test]
-fn the_cleanup_of_an_answered_set_ends_with_its_key() {
+fn the_cleanup_of_an_answered_set_ends_when_the_key_expires() {
     let mut queue = CleanupQueue::default();
     let mut doubt = unanswered_set();
     doubt.answered(C1, &Reply::Granted, at(0));
@@ -316,7 +316,7 @@ fn the_ttl_of_a_late_set_counts_from_its_reply() {
 
 /// After an answered set, "not ours" settles the cleanup on any connection.
 #[test]
-fn a_release_on_any_connection_settles_an_answered_set() {
+fn a_release_on_any_connection_ends_the_cleanup_of_an_answered_set() {
     let mut doubt = unanswered_set();
     doubt.answered(C1, &Reply::Granted, at(0));
 
@@ -328,7 +328,7 @@ fn a_release_on_any_connection_settles_an_answered_set() {
 /// One set was granted, and an older one is unanswered. "Deleted" may then refer to the granted set's key, so the older
 /// set can still arrive.
 #[test]
-fn deleted_does_not_settle_an_older_unanswered_set() {
+fn a_successful_delete_does_not_end_the_cleanup_of_an_older_unanswered_set() {
     let mut doubt = unanswered_set();
     doubt.wrote(C2, at(5), ttl());
     doubt.answered(C2, &Reply::Granted, at(0));
@@ -340,7 +340,7 @@ fn deleted_does_not_settle_an_older_unanswered_set() {
 /// Two sets on different connections are unanswered. "Deleted" may then refer to the newer set's key, so the older set
 /// can still arrive.
 #[test]
-fn one_deletion_does_not_settle_two_unanswered_sets() {
+fn one_successful_delete_does_not_end_the_cleanup_of_two_unanswered_sets() {
     let mut doubt = unanswered_set();
     doubt.wrote(C2, at(5), ttl());
 
@@ -365,7 +365,7 @@ fn a_refused_set_needs_no_cleanup() {
 
 /// An owner that is known to be on a node has no write in flight, but its key may remain for a TTL.
 #[test]
-fn a_known_owner_needs_a_cleanup_for_one_ttl() {
+fn the_cleanup_of_a_key_known_to_exist_lasts_one_ttl() {
     let doubt = Doubt::known(at(7), ttl());
 
     assert!(doubt.is_written() && doubt.is_answered() && !doubt.is_clear());
@@ -376,7 +376,7 @@ fn a_known_owner_needs_a_cleanup_for_one_ttl() {
 
 /// The process that transferred an owner may still have a write in flight. Only a "deleted" reply settles that write.
 #[test]
-fn a_transferred_owner_may_have_a_write_in_flight() {
+fn the_cleanup_of_a_transferred_lock_assumes_a_write_in_flight() {
     let doubt = Doubt::transferred(at(7), ttl());
 
     assert!(doubt.is_written() && !doubt.is_answered() && !doubt.is_clear());

@@ -127,7 +127,7 @@ mod tests {
 
     /// A refusing node is retried for two more round trips. The round trip is the time that a quorum took to reply.
     #[test]
-    fn refusals_are_retried_for_two_round_trips() {
+    fn refused_claims_are_retried_for_two_round_trips() {
         let mut retry_budget = RetryBudget::new(Quorum::of(3).unwrap(), at(0), at(50_000));
         assert_eq!(retry_budget.take(NodeId::new(0), Reply::Granted, at(800)), Some(Reply::Granted));
         assert_eq!(retry_budget.take(NodeId::new(1), held(), at(1_000)), None);
@@ -156,7 +156,7 @@ mod tests {
 
     /// A grant on a retry counts like any other.
     #[test]
-    fn a_grant_on_retry_counts() {
+    fn a_grant_on_a_retry_counts_towards_the_quorum() {
         let mut retry_budget = RetryBudget::new(Quorum::of(1).unwrap(), at(0), at(50_000));
         assert_eq!(retry_budget.take(NodeId::new(0), held(), at(1_000)), None);
         assert_eq!(retry_budget.poll_again(at(1_200)), Some(NodeId::new(0)));

@@ -123,7 +123,7 @@ fn a_quorum_that_leaves_too_little_validity_fails_and_is_undone() {
 
 /// A `max_hold` just above the minimum validity does not make a timely grant look too slow.
 #[test]
-fn a_short_max_hold_is_not_a_slow_grant() {
+fn a_short_max_hold_does_not_fail_the_minimum_validity_check() {
     let max_hold = params(3).min_validity + Duration::from_millis(5);
     let mut lease = lease_with(3, Options { max_hold: Some(max_hold), ..Options::default() });
     round_trip(&mut lease, at(0), &Reply::Granted, at(6));
@@ -135,7 +135,7 @@ fn a_short_max_hold_is_not_a_slow_grant() {
 /// Rule 3: the undo goes to every node that was written to, including silent and refusing ones. It carries a cleanup
 /// wherever the key may exist.
 #[test]
-fn undo_reaches_every_node_written_to() {
+fn a_failed_acquire_is_released_on_every_node_it_was_sent_to() {
     let mut lease = lease(5);
     let mut sends = Vec::new();
     while let Some(send) = lease.poll_send() {
@@ -158,7 +158,7 @@ fn undo_reaches_every_node_written_to() {
 
 /// Replies to the undo do not overwrite the report of the failed round.
 #[test]
-fn undo_replies_are_not_votes() {
+fn release_replies_of_a_failed_acquire_are_not_counted_as_votes() {
     let mut lease = lease(1);
     let sends = drain(&mut lease, at(0));
     lease.handle_timeout(at(200));
@@ -187,7 +187,7 @@ fn nodes_known_to_be_down_fail_at_once() {
 
 /// Rule 7: an extension never shortens the validity.
 #[test]
-fn extension_takes_the_longer_validity() {
+fn an_extension_never_shortens_the_validity() {
     let mut lease = held_lease(3);
     lease.extend(ttl(1_000), at(100));
     let sends = drain(&mut lease, at(100));
@@ -293,7 +293,7 @@ fn expired_lease_is_not_revived() {
 
 /// Denial by a majority is reported as a loss immediately.
 #[test]
-fn majority_without_our_owner_is_a_loss() {
+fn the_lock_is_lost_if_a_majority_lacks_its_owner() {
     let (mut lease, sends) = extending(3, at(100));
     answer(&mut lease, &sends[0], Reply::Absent, at(101));
     answer(&mut lease, &sends[1], held(), at(101));
@@ -328,7 +328,7 @@ fn a_release_reports_confirmed_expired_taken_over_or_unconfirmed() {
 
 /// In any state, a dropped acquire undoes its writes exactly once.
 #[test]
-fn abandoned_lease_releases_once() {
+fn a_dropped_lease_sends_its_release_once() {
     let mut lease = lease(3);
     let first = lease.poll_send().unwrap();
     lease.handle_sent(first.node, first.call, Ok(C1), at(0));
@@ -392,7 +392,7 @@ fn replies_after_a_failed_extension_can_still_prove_a_loss() {
 
 /// `max_hold` caps the validity whatever extensions confirm, and is reported as the reason for the end.
 #[test]
-fn maximum_hold_caps_every_validity() {
+fn max_hold_caps_the_validity_of_acquires_and_extensions() {
     let max_hold = Some(Duration::from_secs(12));
     let mut lease = lease_with(3, Options { max_hold, ..Options::default() });
     assert_eq!(lease.limit(), at(12_000));
@@ -566,7 +566,7 @@ fn a_restored_key_confirms_extensions_only_after_the_restart_delay() {
 
 /// A reply to a release counts even if the node is not eligible to vote. A late grant from that node does not count.
 #[test]
-fn only_releases_count_on_ineligible_nodes() {
+fn an_ineligible_nodes_releases_count_but_its_grants_do_not() {
     let young = Eligibility::CountsFrom(at(5_000));
     let mut lease = lease(3);
     let set = drain(&mut lease, at(0)).remove(0);
@@ -633,7 +633,7 @@ fn failures_are_classified_by_cause() {
 /// Exactly the minimum validity suffices. With a millisecond less the acquire fails, and reports the remaining
 /// validity.
 #[test]
-fn the_minimum_validity_suffices() {
+fn an_acquire_succeeds_with_exactly_the_minimum_validity() {
     for (answered, left) in [(8_898, 1_000), (8_899, 999)] {
         let params = Params { timeouts: Timeouts::fixed(Duration::from_secs(9)), ..params(1) };
         let mut lease = Lease::acquire(params, key(), OWNER, Asking::Set, Options::default(), at(0));
@@ -652,7 +652,7 @@ fn the_minimum_validity_suffices() {
 /// Releasing a lease that sent nothing completes immediately. Releasing a held lease attaches a cleanup to each node's
 /// call.
 #[test]
-fn release_of_what_was_never_sent_ends_at_once() {
+fn a_release_completes_at_once_if_no_set_was_sent() {
     let mut unsent = lease(3);
     unsent.release(at(1));
     assert_eq!(unsent.poll_event(), Some(Event::Released(Released::Unconfirmed)));

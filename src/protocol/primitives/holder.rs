@@ -97,7 +97,7 @@ mod tests {
     use crate::protocol::message::MAX_RECORD;
 
     #[test]
-    fn the_longest_record_is_read_whole_and_only_for_its_owner() {
+    fn the_longest_holder_record_round_trips_and_matches_only_its_owner() {
         let [owner, other] = [1, 2].map(|byte| Owner::from_bytes([byte; 16]));
         let token = Some(FencingToken::new(u64::MAX));
         let record =
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_form_is_stable() {
+    fn the_holder_record_encoding_is_stable() {
         let record = HolderRecord { token: None, acquired: 7, metadata: "a b".into(), is_waiting: false };
         assert_eq!(
             record.encode(Owner::from_bytes([0xAB; 16])),

@@ -168,7 +168,7 @@ mod tests {
     /// Similar, simultaneous jumps on a majority of nodes are one pause of the client. The largest jump gives the
     /// pause's length.
     #[test]
-    fn equal_jumps_on_a_majority_are_a_client_pause() {
+    fn equal_clock_jumps_on_a_majority_indicate_a_client_pause() {
         let mut clock = clock(5);
         assert_eq!(handle(&mut clock, 0, jump(60_000, 10, 15)), None);
         assert_eq!(handle(&mut clock, 3, jump(60_300, 11, 14)), None);
@@ -186,7 +186,7 @@ mod tests {
 
     /// Jumps of different sizes, at different times, or on a minority are steps of the nodes' clocks.
     #[test]
-    fn unrelated_jumps_are_no_pause() {
+    fn unequal_clock_jumps_do_not_indicate_a_client_pause() {
         let mut apart = clock(3);
         assert_eq!(handle(&mut apart, 0, jump(60_000, 10, 15)), None);
         assert_eq!(handle(&mut apart, 1, jump(30_000, 10, 15)), None, "another amount");
@@ -200,7 +200,7 @@ mod tests {
     /// With one node, a jump is blamed on both clocks: the client's leases shorten, and the node's restart delay
     /// starts.
     #[test]
-    fn a_jump_of_a_single_node_is_blamed_on_both_clocks() {
+    fn with_one_node_a_clock_jump_counts_as_both_node_step_and_client_pause() {
         let mut clock = clock(1);
         assert_eq!(handle(&mut clock, 0, jump(60_000, 10, 15)), Some(Duration::from_secs(60)));
         let pause = clock.paused().unwrap();
@@ -209,7 +209,7 @@ mod tests {
 
     /// A long pause of the client does not hide a step of one node's clock during that pause.
     #[test]
-    fn a_larger_jump_is_not_explained_by_the_pause() {
+    fn a_clock_jump_larger_than_the_client_pause_is_a_node_clock_step() {
         let mut clock = clock(3);
         assert_eq!(handle(&mut clock, 1, jump(612_000, 10, 15)), None);
         assert_eq!(handle(&mut clock, 0, jump(600_000, 10, 15)), Some(Duration::from_secs(612)));
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn each_pause_is_reported() {
+    fn each_client_pause_is_reported() {
         let mut clock = clock(2);
         for (after, before) in [(10, 15), (20, 25)] {
             assert_eq!(handle(&mut clock, 0, jump(60_000, after, before)), None);

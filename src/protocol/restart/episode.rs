@@ -46,7 +46,7 @@ mod tests {
     /// Further symptoms of the same data loss are not reported. A second loss is reported, and so is any symptom after
     /// the restart delay has ended.
     #[test]
-    fn one_loss_is_reported_once() {
+    fn several_symptoms_of_one_data_loss_are_reported_once() {
         let mut episode = Episode::default();
         let mut is_new_event =
             |cause, from, now| episode.handle(cause, Eligibility::CountsFrom(from), at(now));

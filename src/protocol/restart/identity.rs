@@ -114,7 +114,7 @@ mod tests {
 
     /// A replica that has its primary's marker is not a duplicate, whichever of the two comes first in the list.
     #[test]
-    fn a_replica_never_displaces_its_primary() {
+    fn a_replica_never_takes_the_vote_from_its_primary() {
         let replica = Identity { role: Some(Role::Replica), ..primary("a", "x") };
         assert_eq!(doubles(&[replica, primary("b", "x")]), [None, None]);
         assert_eq!(doubles(&[primary("b", "x"), replica]), [None, None]);

@@ -69,7 +69,7 @@ mod tests {
     use crate::protocol::fixtures::at;
 
     #[test]
-    fn each_restart_delay_checks_held_leases_once_per_connection() {
+    fn a_restart_delay_triggers_one_check_of_held_leases_per_connection() {
         let mut watch = LossWatch::default();
         let delayed = |until| Eligibility::CountsFrom(at(until));
         for settled in [delayed(900), Eligibility::UNSEEN, Eligibility::Unconfirmed, Eligibility::Replica] {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_confirmations_of_one_primary_check_held_leases_once() {
+    fn reconfirming_the_same_primary_does_not_recheck_held_leases() {
         let mut watch = LossWatch::default();
         let checks = [14_000, 14_030, 13_990, 14_200, 15_000].map(|from| {
             watch.handle_eligibility(

@@ -61,7 +61,7 @@ mod tests {
 
     /// A lower counter shows a rollback, in the same run and after a restart. Increments by other clients do not.
     #[test]
-    fn a_lower_counter_shows_a_rollback() {
+    fn a_lower_probe_counter_indicates_a_rollback() {
         let mut probe_counter = ProbeCounter::default();
         assert_eq!(probe_counter.handle_read(run("a"), Some(3)), State::Unknown);
         assert!(!probe_counter.handle_incremented(run("a"), 7));
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_of_different_runs_are_independent() {
+    fn probe_counters_of_different_run_ids_are_independent() {
         let mut probe_counter = ProbeCounter::default();
         probe_counter.handle_incremented(run("a"), 7);
         assert_eq!(probe_counter.handle_read(run("b"), Some(7)), State::Intact);

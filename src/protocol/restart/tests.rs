@@ -294,7 +294,7 @@ fn a_new_client_detects_a_promoted_replica() {
 
 /// A restart more than a minute after the last probe is not trusted: later writes may have been lost unnoticed.
 #[test]
-fn a_restart_long_after_the_last_probe_is_not_trusted() {
+fn a_durable_restart_long_after_the_last_probe_starts_the_restart_delay() {
     for (millis, cause) in [(75_000, None), (75_001, Some(Evidence::Restarted))] {
         let mut memory = known(true);
         memory.handle_reading(&probe(15_000));
@@ -326,7 +326,7 @@ fn servers_that_alternate_behind_one_address_do_not_vote() {
 
 /// If a marker disappears and is back after a restart, the restart still counts as data loss.
 #[test]
-fn a_reappearing_marker_is_not_trusted() {
+fn a_marker_that_disappears_and_returns_is_not_trusted() {
     let mut memory = known(true);
     let gone = Reading { marker: MarkerSeen::Absent, ..probe(5_000) };
     assert_eq!(memory.handle_reading(&gone), Some(Evidence::MarkerLost));
@@ -492,7 +492,7 @@ fn a_missing_uptime_or_a_promotion_starts_the_restart_delay() {
 
 /// Evidence that does not postpone the vote further is not reported again.
 #[test]
-fn repeated_evidence_is_reported_once() {
+fn repeated_evidence_of_data_loss_is_reported_once() {
     let mut memory = Memory::new(Some(delay()));
     let young = |millis| connect(millis, b"run", Duration::from_millis(4_000 + millis), false);
     assert_eq!(memory.handle_reading(&young(0)), Some(Evidence::Young));

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn another_owner_suggests_waiters_after_a_release_but_not_after_an_undo() {
+    fn a_not_ours_reply_implies_waiters_only_for_a_release_of_a_held_lock() {
         assert_eq!(as_hint(CallId(1), &Reply::NotOurs), &Reply::Awaited);
         assert_eq!(as_hint(UNDO, &Reply::NotOurs), &Reply::NotOurs);
         assert_eq!(as_hint(CallId(1), &Reply::Absent), &Reply::Absent);
@@ -117,7 +117,7 @@ mod tests {
 
     /// If a key's waiters have moved to another node, only that node's "no waiters" reply clears the hint.
     #[test]
-    fn only_the_latest_queue_node_can_clear_a_contended_key() {
+    fn only_the_current_queue_node_can_mark_a_key_as_uncontended() {
         let mut contended_keys = ContendedKeys::default();
         contended_keys.note(&key(1), NodeId::new(0));
         contended_keys.note(&key(1), NodeId::new(1));

@@ -213,7 +213,7 @@ mod tests {
 
     /// The hash is pinned, so that clients of all versions agree on the queue node.
     #[test]
-    fn ranking_is_stable_for_ever() {
+    fn the_queue_node_ranking_is_stable_across_versions() {
         assert_eq!(fnv(b""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(fnv(b"a"), 0xaf63_dc4c_8601_ec8c);
         assert_eq!(mix(1), 0x5692_161d_100b_05e5);
@@ -320,7 +320,7 @@ mod tests {
 
     /// Only the top-ranked nodes may keep a key's queue.
     #[test]
-    fn only_the_top_ranked_nodes_may_keep_a_queue() {
+    fn only_the_top_ranked_nodes_may_host_a_queue() {
         let quorum = Quorum::of(5).unwrap();
         let ranks = rank(b"invoice:4711", &names(5), quorum);
         let queues = ranks.queues(ClientId::default(), quorum);

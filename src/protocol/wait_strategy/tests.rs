@@ -88,7 +88,7 @@ fn queueing() -> Acquisition {
 
 /// The first attempt is a plain set. If it finds the key held, the acquisition enters the queue without a pause.
 #[test]
-fn contention_leads_into_the_queue() {
+fn a_contended_acquire_enters_the_queue() {
     let acquisition = begun(rules());
     assert_eq!(acquisition.step(), SET);
     queueing();
@@ -96,7 +96,7 @@ fn contention_leads_into_the_queue() {
 
 /// If a key is known to be contended, the acquisition enters the queue directly, unless it may not wait or queue.
 #[test]
-fn a_contended_key_is_queued_for_at_once() {
+fn a_key_known_to_be_contended_is_queued_for_without_an_attempt() {
     let hinted = Rules { contended: true, ..rules() };
     assert_eq!(begun(hinted).step(), QUEUE);
     for barging in [
@@ -124,7 +124,7 @@ fn an_outage_leads_to_backoff() {
 
 /// Without a queue, later attempts are claims, which return the holder's remaining TTL.
 #[test]
-fn without_a_queue_later_attempts_are_claims() {
+fn retries_without_a_queue_use_the_claim_script() {
     let mut acquisition = begun(alone());
     acquisition.handle_failure(contended(), 0, at(1_002));
     assert_eq!(slept(&acquisition, at(1_002)), ms(10));
@@ -204,7 +204,7 @@ fn without_waiting_makes_one_attempt() {
 /// If the fencing counters are exhausted, the acquisition fails at once, after a direct attempt or a claim from the
 /// queue.
 #[test]
-fn exhausted_tokens_are_final() {
+fn exhausted_fencing_tokens_are_not_retried() {
     assert!(spent().is_final() && spent().tokens_exhausted() && !unavailable().is_final());
     let elsewhere = Failed { failure: Failure::Contended, ..spent() };
     assert!(!elsewhere.is_final(), "only if nothing else stood in the way");
@@ -223,7 +223,7 @@ fn exhausted_tokens_are_final() {
 
 /// A failed claim leaves the waiter in the queue if the cause is contention or an outage.
 #[test]
-fn a_failed_claim_stays_in_the_queue() {
+fn a_waiter_stays_queued_after_a_failed_claim() {
     let mut acquisition = queueing();
     for failure in [contended(), unavailable()] {
         acquisition.handle_claim_failed(failure, at(2_000));
@@ -441,7 +441,7 @@ fn a_claim_blocked_by_the_restart_delay_requeues_when_the_delay_ends() {
 
 /// If a quorum already votes at the first check, or too few nodes are connected, the next attempt follows a pause.
 #[test]
-fn an_available_quorum_is_retried_after_a_pause() {
+fn an_attempt_is_retried_after_a_pause_if_no_restart_delay_applies() {
     let mut acquisition = looking();
     acquisition.handle_availability(Availability::Open, 0, at(1_002));
     assert_eq!(slept(&acquisition, at(1_002)), ms(10));
@@ -449,7 +449,7 @@ fn an_available_quorum_is_retried_after_a_pause() {
 
 /// Events that do not belong to the step change nothing.
 #[test]
-fn events_of_other_steps_change_nothing() {
+fn events_that_do_not_match_the_current_step_are_ignored() {
     let mut acquisition = begun(rules());
     acquisition.handle_claim_failed(spent(), at(9_000));
     acquisition.handle_unable(&Reply::QueueFull, 0, at(9_000));

@@ -59,7 +59,7 @@ fn a_promoted_replica_does_not_vote_until_it_has_its_own_marker() {
 
 /// A probe that was already in flight does not clear an invalidation.
 #[test]
-fn only_a_later_probe_clears_an_invalidation() {
+fn a_marker_invalidation_is_cleared_only_by_a_probe_sent_after_it() {
     let node_table = node_table();
     let before = node_table.doubts(node(0));
     node_table.doubt(node(0));
@@ -125,7 +125,7 @@ fn evidence_of_data_loss_survives_a_change_of_nodes() {
 
 /// The most advanced clock carries over to all later tables.
 #[test]
-fn the_most_advanced_clock_carries_over() {
+fn the_most_advanced_node_clock_is_remembered_across_reconfigurations() {
     let earlier = node_table();
     earlier.note_time(node(0), 7_000, at(0));
     earlier.note_time(node(1), 5_000, at(0));
@@ -141,7 +141,7 @@ fn the_most_advanced_clock_carries_over() {
 
 /// A probe is valid for exactly two intervals.
 #[test]
-fn probes_go_out_of_date() {
+fn a_probe_result_expires() {
     let node_table = node_table();
     node_table.probed(node(0), 0, at(0));
     assert_eq!(node_table.eligibility(node(0), at(10_000)), Eligibility::COUNTS);

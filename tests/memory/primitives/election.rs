@@ -26,7 +26,7 @@ async fn resigning_hands_over_with_a_higher_term() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unknown_leader_is_not_reported_as_vacant() {
+async fn an_unreachable_quorum_is_not_reported_as_no_leader() {
     let (cluster, [redlock]) = start().await;
     let mut changes = redlock.election("e").observe(ms(100));
     drop(redlock.election("e").campaign("earlier").await.unwrap());
@@ -42,7 +42,7 @@ async fn an_unknown_leader_is_not_reported_as_vacant() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_clients_max_hold_does_not_end_a_term() {
+async fn the_clients_max_hold_does_not_end_leadership() {
     let redlock = MemoryCluster::new(3).builder().max_hold(TTL).build().await.unwrap();
     let leadership = redlock.election("e").campaign("me").await.unwrap();
     sleep(3 * TTL).await;

@@ -85,7 +85,7 @@ async fn a_revocation_that_reaches_only_a_minority_is_unconfirmed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_listing_needs_a_quorum_and_marks_minorities() {
+async fn listing_needs_a_quorum_and_flags_keys_held_on_a_minority() {
     let (cluster, [redlock]) = start().await;
     let _held = redlock.lock_all(["a1", "a22", "b"]).await.unwrap();
     cluster.majority().iter().for_each(|node| assert!(node.forget("b")));

@@ -51,7 +51,7 @@ async fn a_completed_period_is_skipped_while_another_period_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn six_hosts_start_a_failing_job_no_more_often_than_allowed() {
+async fn concurrent_hosts_respect_a_failing_jobs_attempt_limit() {
     for limit in [1, 2] {
         let (_cluster, hosts) = start::<6>().await;
         let starts = Arc::new(AtomicU32::new(0));
@@ -71,7 +71,7 @@ async fn six_hosts_start_a_failing_job_no_more_often_than_allowed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_attempt_without_a_result_counts_until_the_period_is_repeated() {
+async fn a_crashed_attempt_counts_against_the_limit_until_again_is_used() {
     let (cluster, [redlock]) = start().await;
     let limited = || job(&redlock, "1").attempts(1);
     assert!(matches!(limited().begin().await, Ok(OnceStart::Due(_))));
@@ -175,7 +175,7 @@ async fn the_history_has_the_last_attempt_of_ten_periods() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minimum_hold_retries_a_split_vote_but_not_a_holder() {
+async fn hold_at_least_retries_a_split_vote_but_not_a_held_lock() {
     let (cluster, [redlock]) = start().await;
     let request = || redlock.lock("job").without_waiting().hold_at_least(TTL / 2);
     cluster.node(4).crash();
@@ -213,7 +213,7 @@ async fn a_repeated_period_keeps_the_retention_of_its_first_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn options_of_the_lock_may_follow_the_period() {
+async fn lock_options_can_be_set_after_once_per() {
     let (_cluster, [a, b]) = start().await;
     let OnceStart::Due(guard) = job(&a, "1").fenced().metadata("first").begin().await.unwrap() else {
         panic!("not due");

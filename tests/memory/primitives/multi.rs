@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn free_keys_take_one_round_trip() {
+async fn lock_all_takes_one_round_trip_if_all_keys_are_free() {
     let (cluster, [redlock]) = start().await;
     let (guard, took) = timed(redlock.lock_all((0..600).map(|key| (key % 256).to_string()))).await;
 
@@ -11,7 +11,7 @@ async fn free_keys_take_one_round_trip() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_key_has_its_token() {
+async fn lock_all_gives_each_key_its_own_fencing_token() {
     let redlock = MemoryCluster::new(3).builder().prefix("app:").build().await.unwrap();
     let earlier = redlock.lock("b").fenced().await.unwrap().fencing_token();
     let guard = redlock.lock_all(["b", "a"]).fenced().await.unwrap();
@@ -21,7 +21,7 @@ async fn each_key_has_its_token() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_renews_earlier_keys_and_holds_no_later_one() {
+async fn a_waiting_lock_all_renews_earlier_keys_and_holds_no_later_one() {
     let (cluster, [redlock, other]) = start().await;
     let held = other.lock("b").keep_alive().await.unwrap();
     let waiter = waiting(redlock.lock_all(["c", "b", "a"]).wait_forever()).await;
@@ -52,7 +52,7 @@ async fn a_key_lost_during_the_wait_is_acquired_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn opposite_orders_do_not_deadlock() {
+async fn lock_all_in_opposite_orders_does_not_deadlock() {
     let (_cluster, clients) = start::<4>().await;
     let orders = [["a", "b"], ["b", "a"], ["b", "c"], ["c", "a"]];
     let in_use = std::cell::RefCell::new(std::collections::BTreeSet::new());
@@ -68,7 +68,7 @@ async fn opposite_orders_do_not_deadlock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_that_become_free_in_order_cost_linear_work() {
+async fn lock_all_sends_a_linear_number_of_requests_as_keys_become_free() {
     let (cluster, [redlock, other]) = start().await;
     let names: Vec<_> = (0..256).map(|key| format!("{key:03}")).collect();
     let held =

@@ -12,7 +12,7 @@ async fn run(request: LockRequest, period: &'static str, result: Result<(), ()>)
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_success_is_remembered_and_only_for_its_period_and_retention() {
+async fn only_a_success_marks_a_period_done_until_its_retention_ends() {
     let (_cluster, [redlock]) = start().await;
     let job = || redlock.lock("job");
     assert!(matches!(run(job(), "1", Err(())).await, Once::Ran { output: Err(()), recorded: false, .. }));
@@ -49,13 +49,13 @@ async fn a_split_vote_does_not_skip_the_job() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_waits_for_new_nodes() {
+async fn a_job_waits_for_the_restart_delay_of_new_nodes() {
     let redlock = MemoryCluster::new(3).builder().restart_delay(TTL).build().await.unwrap();
     assert!(matches!(run(redlock.lock("job"), "1", Ok(())).await, Once::Ran { .. }));
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_slow_node_with_the_record_suffices_and_repairs_the_others() {
+async fn a_success_record_on_one_slow_node_is_honoured_and_copied_to_the_others() {
     let (cluster, [redlock]) = start().await;
     let _ = run(redlock.lock("job"), "1", Ok(())).await;
     cluster.node(0).delay(5 * RTT);
@@ -75,7 +75,7 @@ async fn a_job_does_not_run_if_the_record_cannot_be_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_record_is_retried_before_the_lock_is_released() {
+async fn writing_the_success_record_is_retried_before_the_lock_is_released() {
     for (outage, expected) in [(TTL / 4, true), (2 * TTL, false)] {
         let (cluster, [redlock]) = start().await;
         let work = async move |_: &_| {
@@ -92,7 +92,7 @@ async fn the_record_is_retried_before_the_lock_is_released() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn closing_leaves_a_minimum_hold_to_expire() {
+async fn close_does_not_release_a_lock_within_hold_at_least() {
     let (cluster, [redlock]) = start().await;
     let request = |key| redlock.lock(key).keep_alive().hold_at_least(TTL / 2);
     drop(request("dropped").await.unwrap());
@@ -105,7 +105,7 @@ async fn closing_leaves_a_minimum_hold_to_expire() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_request_has_no_minimum_hold() {
+async fn hold_at_least_does_not_apply_to_a_failed_acquire() {
     let (cluster, [redlock]) = start().await;
     let _held = redlock.acquire("b").await.unwrap();
     redlock.lock_all(["a", "b"]).hold_at_least(TTL / 2).without_waiting().await.unwrap_err();
@@ -113,7 +113,7 @@ async fn a_failed_request_has_no_minimum_hold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_change_waits_for_a_minimum_hold() {
+async fn change_nodes_waits_for_hold_at_least() {
     let (cluster, [redlock]) = start().await;
     drop(redlock.lock("k").hold_at_least(TTL / 2).await.unwrap());
     let (changed, took) = timed(redlock.change_nodes(cluster.nodes(), cluster.majority())).await;

@@ -50,7 +50,7 @@ async fn a_waiting_writer_holds_back_new_readers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revoked_writer_that_hangs_blocks_nobody() {
+async fn a_hung_writer_blocks_nobody_after_revocation() {
     let (_cluster, [a, b]) = start().await;
     let writer = a.rw_lock("k").write().keep_alive().await.unwrap();
     b.revoke("k", &writer.value().unwrap()).await.unwrap();
@@ -122,7 +122,7 @@ async fn a_read_lock_ends_with_its_last_live_reader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_that_dies_while_it_waits_is_skipped_like_any_silent_waiter() {
+async fn a_writer_that_dies_while_waiting_is_skipped() {
     let (_cluster, [a, b, c]) = start().await;
     let reader = a.rw_lock("k").read().await.unwrap();
     // A future that is no longer polled renews and releases nothing.
@@ -135,7 +135,7 @@ async fn a_writer_that_dies_while_it_waits_is_skipped_like_any_silent_waiter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_keeps_its_gate_while_it_holds_the_lock() {
+async fn a_writer_keeps_new_readers_out_while_it_holds_the_lock() {
     let (cluster, [redlock]) = start().await;
     let _writer = redlock.rw_lock("k").write().await.unwrap();
     sleep(TTL / 2).await;

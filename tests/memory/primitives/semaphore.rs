@@ -65,7 +65,7 @@ async fn idle_waiters_share_one_poll_and_get_any_slot_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_gets_no_slot_beyond_its_permits() {
+async fn a_waiter_gets_no_slot_above_its_own_permit_count() {
     let (_cluster, [holder, few, many]) = start().await;
     let mut held = exhaust(&holder, 4).await;
     let few = waiting(few.semaphore("s", 2).acquire()).await;
@@ -120,7 +120,7 @@ async fn a_slot_that_is_free_only_on_the_queue_node_does_not_hold_up_a_waiter() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_wait_in_a_crowd_ends_on_time() {
+async fn a_short_wait_ends_on_time_despite_many_waiters() {
     for queues in [true, false] {
         let (cluster, [holder]) = start().await;
         let builder = cluster.builder();
@@ -141,7 +141,7 @@ async fn a_wait_shorter_than_a_round_trip_finds_a_free_permit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_burst_fills_all_slots() {
+async fn a_burst_of_acquires_fills_all_semaphore_slots() {
     let (_cluster, [redlock]) = start().await;
     let burst = (0..100).map(|_| redlock.semaphore("s", 100).acquire().into_future());
     let (permits, took) = timed(futures::future::try_join_all(burst)).await;
@@ -149,7 +149,7 @@ async fn a_burst_fills_all_slots() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn contended_permits_stay_in_use() {
+async fn a_contended_semaphore_keeps_its_permits_in_use() {
     let (cluster, clients) = start::<4>().await;
     let (hold, turns) = (50 * RTT, 20);
     let task = async |redlock: &Redlock| {
@@ -176,7 +176,7 @@ async fn the_error_names_the_semaphore_instead_of_a_slot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unreachable_nodes_do_not_read_as_an_unused_semaphore() {
+async fn a_semaphore_on_unreachable_nodes_is_not_reported_as_free() {
     let (cluster, [redlock]) = start().await;
     assert!(redlock.inspect_permits("s").await.unwrap().is_empty());
 

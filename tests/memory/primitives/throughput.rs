@@ -70,7 +70,7 @@ async fn hand_overs_within_a_client_overtake_no_other_client() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn permits_serve_as_many_holders_as_plain_locks_do() {
+async fn semaphore_throughput_matches_that_of_separate_locks() {
     for permits in [8, 100] {
         let (_cluster, clients) = start::<12>().await;
         let tasks: Vec<_> = clients.iter().cycle().take(3 * permits).collect();
@@ -128,7 +128,7 @@ async fn overtaken_by_the_last_holder<G: Guard, H: Guard>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_that_asks_again_at_once_starves_no_waiter() {
+async fn a_holder_that_reacquires_at_once_starves_no_waiter() {
     let (lock, permit) = (|it: &Redlock| it.lock("k"), |it: &Redlock| it.semaphore("s", 1).acquire());
     let overtaken = [
         overtaken_by_the_last_holder(lock, lock).await,

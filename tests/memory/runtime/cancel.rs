@@ -9,7 +9,7 @@ const MOST_POLLS: usize = 40;
 
 /// An acquire that is dropped at any await leaves nothing behind.
 #[tokio::test(start_paused = true)]
-async fn acquire_cancelled_at_every_await_leaves_nothing() {
+async fn an_acquire_cancelled_at_any_await_leaves_no_key() {
     for weather in WEATHERS {
         let mut finished = false;
         for polls in 0..MOST_POLLS {
@@ -29,7 +29,7 @@ async fn acquire_cancelled_at_every_await_leaves_nothing() {
 
 /// If a release is dropped at any await, the lock is released all the same.
 #[tokio::test(start_paused = true)]
-async fn release_cancelled_at_every_await_releases() {
+async fn a_release_cancelled_at_any_await_still_releases() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
         for polls in 0..MOST_POLLS {
             let (cluster, [redlock]) = start(5).await;
@@ -48,7 +48,7 @@ async fn release_cancelled_at_every_await_releases() {
 
 /// An extension that is dropped at any await leaves the lock held, extendable and releasable.
 #[tokio::test(start_paused = true)]
-async fn extend_cancelled_at_every_await_keeps_the_lock() {
+async fn an_extension_cancelled_at_any_await_keeps_the_lock() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
         for polls in 0..MOST_POLLS {
             let (cluster, [redlock]) = start(5).await;

@@ -33,7 +33,7 @@ async fn close_counts_cleanups_that_have_not_started() {
 
 /// A closing client serves no new requests, so it is not ready, although its nodes are well.
 #[tokio::test(start_paused = true)]
-async fn a_closing_client_has_no_quorum() {
+async fn has_quorum_is_false_while_the_client_closes() {
     let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     assert!(redlock.has_quorum());
@@ -71,7 +71,7 @@ async fn a_closing_client_grants_no_lock() {
 
 /// A client that is closing resumes no lock. The parts stay good for another client.
 #[tokio::test(start_paused = true)]
-async fn a_closing_client_resumes_nothing() {
+async fn a_closing_client_refuses_to_resume_a_lock() {
     let (_cluster, [here, there]) = start(3).await;
     let parts = here.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     let held = there.acquire("another").await.unwrap();

@@ -108,7 +108,7 @@ fn runtime_shuts_down_with_active_guards_and_waiters() {
 
 /// When the last handle is gone, the client's tasks end. Before that they write all releases that were begun.
 #[tokio::test(start_paused = true)]
-async fn last_handle_dropped_ends_all_tasks() {
+async fn dropping_the_last_handle_ends_all_tasks() {
     let baseline = tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let cluster = MemoryCluster::new(3);
     for round in 0..20 {

@@ -89,7 +89,7 @@ async fn every_call(redlock: Redlock, server: &str) {
 /// Rule 10: every executor may poll a client's futures, also one without timers, and each call ends. The futures use the
 /// timers of the client's runtime.
 #[test]
-fn every_executor_may_poll_every_call() {
+fn every_async_method_works_on_any_executor() {
     let (home, server) = (home(), harness::Server::start());
     for (name, run) in executors() {
         let (redlock, url) = (home.block_on(client(&server)), server.url());
@@ -336,7 +336,7 @@ fn a_busy_try_acquire_loop_does_not_prevent_reconnecting() {
 
 /// A loop of extensions while the nodes are down does not use up the processor.
 #[tokio::test]
-async fn extending_in_a_loop_is_paced() {
+async fn extending_in_a_tight_loop_is_rate_limited() {
     let server = harness::Server::start();
     let redlock = client(&server).await;
     let (mut guard, mut kept) =

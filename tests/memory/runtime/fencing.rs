@@ -41,7 +41,7 @@ fn counters(cluster: &MemoryCluster) -> Vec<u64> {
 /// If a fenced acquire is dropped at any await, also in its second round, it leaves only counters behind. The next
 /// holder has a greater token than the last one.
 #[tokio::test(start_paused = true)]
-async fn cancelled_at_every_await_leaves_nothing() {
+async fn a_fenced_acquire_cancelled_at_any_await_leaves_no_key() {
     for weather in WEATHERS {
         let (mut finished, mut raised) = (false, false);
         for polls in 0..MOST_POLLS {

@@ -56,13 +56,13 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
 
 /// Invariants: never two valid leases. When the faults are over, no key is left, and every client gets the lock.
 #[test]
-fn random_histories_hold_the_invariants() {
+fn random_operation_sequences_keep_the_invariants() {
     hold_the_invariants(false, SEEDS);
 }
 
 /// The same while all clients go over to other nodes, one step after the other.
 #[test]
-fn random_histories_hold_the_invariants_while_nodes_change() {
+fn random_operation_sequences_keep_the_invariants_during_reconfiguration() {
     hold_the_invariants(true, SEEDS_CHANGING);
 }
 

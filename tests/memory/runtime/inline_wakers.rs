@@ -49,7 +49,7 @@ fn does_not_hang(test: impl Future<Output = ()> + Send + 'static) {
 }
 
 #[test]
-fn the_next_writer_may_drop_the_guard_whose_gate_woke_it() {
+fn an_inline_waker_may_drop_a_write_guard_without_deadlock() {
     does_not_hang(async {
         let (_cluster, [redlock]) = start_with_ttl(3).await;
         let lock = redlock.rw_lock(KEY);
@@ -62,7 +62,7 @@ fn the_next_writer_may_drop_the_guard_whose_gate_woke_it() {
 }
 
 #[test]
-fn a_holder_may_use_its_guard_when_renewal_reports_the_loss() {
+fn an_inline_waker_may_use_a_lost_guard_without_deadlock() {
     does_not_hang(async {
         let (cluster, [redlock]) = start_with_ttl(3).await;
         let guard = redlock.lock(KEY).keep_alive().await.unwrap();

@@ -25,7 +25,7 @@ async fn loss_is_reported_by_expiry_when_all_nodes_hang() {
 
 /// An extension moves the moment of loss. Tasks that watch for it need not do anything.
 #[tokio::test(start_paused = true)]
-async fn extension_postpones_the_loss() {
+async fn an_extension_postpones_the_lost_signal() {
     let (_cluster, [redlock]) = start(3).await;
     let mut guard = redlock.acquire(KEY).await.unwrap();
     let acquired = tokio::time::Instant::now();

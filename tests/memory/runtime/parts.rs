@@ -118,7 +118,7 @@ async fn a_resume_during_an_outage_returns_the_parts() {
 
 /// A lost lock has no parts, nor has a lock that is lost while it is taken apart.
 #[tokio::test(start_paused = true)]
-async fn a_lost_lock_has_no_parts() {
+async fn into_parts_fails_for_a_lost_lock() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     sleep(TTL).await;
@@ -133,7 +133,7 @@ async fn a_lost_lock_has_no_parts() {
 /// Taking apart and resuming may be dropped at any await. The lock is then released or in the parts, and never kept
 /// alive without an owner.
 #[tokio::test(start_paused = true)]
-async fn cancelled_at_every_await_leaves_nothing() {
+async fn a_transfer_cancelled_at_any_await_leaves_no_key() {
     for polls in 0..8 {
         for hung in [false, true] {
             let (cluster, [redlock]) = start(3).await;

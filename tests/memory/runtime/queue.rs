@@ -123,7 +123,7 @@ async fn a_timed_out_waiter_leaves_the_queue() {
 /// A client that waits for a lock which it holds itself is told so, by the error and, in a long wait, by the log. Another
 /// client is not.
 #[tokio::test(start_paused = true)]
-async fn waiting_for_an_own_lock_is_reported() {
+async fn waiting_for_a_lock_held_by_the_same_client_is_reported() {
     let (_cluster, [redlock, other]) = start_delayed(3).await;
     let (logs, _listening) = LogCapture::start();
     let guard = redlock.lock(KEY).keep_alive().await.unwrap();
@@ -385,7 +385,7 @@ async fn a_future_that_is_polled_again_keeps_its_queue_position() {
 
 /// If another kind of client holds the lock, waiters look at a slow pace, and get the lock at the latest after its TTL.
 #[tokio::test(start_paused = true)]
-async fn a_foreign_holder_is_waited_for() {
+async fn a_lock_held_by_another_library_is_waited_for() {
     let (cluster, [redlock]) = start_delayed(3).await;
     cluster.nodes().iter().for_each(|node| node.put(KEY, b"foreign", Some(ms(3_000))));
     let waiting = waiter(&redlock, ms(9_000));

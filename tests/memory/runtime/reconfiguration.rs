@@ -72,7 +72,7 @@ async fn a_node_change_without_a_common_list_is_refused() {
 
 /// A lock that left its guard for another process is held until its validity ends.
 #[tokio::test(start_paused = true)]
-async fn a_node_change_waits_for_a_lock_in_transfer() {
+async fn change_nodes_waits_for_a_lock_that_is_being_transferred() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let parts = redlock.acquire(KEY).await.unwrap().into_parts().await.unwrap();
     let began = tokio::time::Instant::now();
@@ -84,7 +84,7 @@ async fn a_node_change_waits_for_a_lock_in_transfer() {
 
 /// A lock whose validity has ended is not waited for, although its guard exists. It does not come back.
 #[tokio::test(start_paused = true)]
-async fn an_expired_lock_is_not_waited_for() {
+async fn change_nodes_does_not_wait_for_an_expired_lock() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let mut expired = redlock.acquire(KEY).await.unwrap();
     std::mem::forget(redlock.acquire("forgotten").await.unwrap());
@@ -154,7 +154,7 @@ async fn unreachable_new_nodes_leave_the_list_unchanged() {
 
 /// Every await of a change may be its last. The client works on, and the change can be made again.
 #[tokio::test(start_paused = true)]
-async fn a_change_may_be_dropped_at_any_await() {
+async fn change_nodes_can_be_cancelled_at_any_await() {
     for polls in 0.. {
         let (cluster, [redlock]) = start_with_ttl(5).await;
         let change = || redlock.change_nodes(cluster.nodes(), fewer(&cluster));
@@ -196,7 +196,7 @@ async fn closing_aborts_a_reconfiguration() {
 /// New nodes meet their first client in the change, and do not vote yet. Meanwhile locks are acquired on the present
 /// ones, without a pause.
 #[tokio::test(start_paused = true)]
-async fn locks_do_not_wait_for_new_nodes() {
+async fn acquires_are_not_blocked_while_new_nodes_connect() {
     let cluster = MemoryCluster::new(4);
     cluster.nodes()[..3].iter().for_each(|node| node.set_age(1_000 * TTL));
     let redlock = cluster.builder().ttl(TTL).restart_delay(5 * TTL).build().await.unwrap();
@@ -215,7 +215,7 @@ async fn locks_do_not_wait_for_new_nodes() {
 
 /// Changes leave nothing behind: no task, and so no connection.
 #[tokio::test(start_paused = true)]
-async fn a_thousand_changes_leave_no_task() {
+async fn a_thousand_reconfigurations_leak_no_task() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     redlock.acquire(KEY).await.unwrap().release().await.unwrap();
@@ -233,7 +233,7 @@ async fn a_thousand_changes_leave_no_task() {
 
 /// A crowd that waits in the queue moves on, and each waiter gets the lock.
 #[tokio::test(start_paused = true)]
-async fn queued_waiters_all_get_the_lock_after_a_change() {
+async fn queued_waiters_all_get_the_lock_after_a_reconfiguration() {
     const WAITERS: usize = 300;
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let held = redlock.lock(KEY).keep_alive().await.unwrap();
@@ -260,7 +260,7 @@ async fn queued_waiters_all_get_the_lock_after_a_change() {
 
 /// A new node is waited for even if the others are a majority: else the next loss of a node would stop all locks.
 #[tokio::test(start_paused = true)]
-async fn the_last_new_node_is_waited_for() {
+async fn change_nodes_waits_until_every_new_node_can_vote() {
     let cluster = MemoryCluster::new(4);
     let nodes = cluster.nodes();
     nodes.iter().for_each(|node| node.set_age(1_000 * TTL));
@@ -285,7 +285,7 @@ async fn the_last_new_node_is_waited_for() {
 /// A client that goes back does not wait for locks that were acquired on the same list before. The step that was taken back
 /// does not count as taken.
 #[tokio::test(start_paused = true)]
-async fn a_rollback_does_not_wait_for_locks_on_the_same_list() {
+async fn undoing_a_reconfiguration_does_not_wait_for_locks_on_the_same_list() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let held = redlock.lock(KEY).keep_alive().await.unwrap();
     let change = begun(&redlock, cluster.nodes(), fewer(&cluster)).await;

@@ -95,7 +95,7 @@ async fn a_renewed_lock_is_held_across_many_ttls() {
 
 /// An extension that fails is tried again within the validity, so the lock survives an outage of half a TTL.
 #[tokio::test(start_paused = true)]
-async fn an_outage_within_the_validity_is_survived() {
+async fn a_renewed_lock_survives_an_outage_shorter_than_its_validity() {
     for fault in [MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::crash] {
         let (cluster, [redlock]) = start_with_ttl(5).await;
         let guard = kept(&redlock).await;
@@ -333,7 +333,7 @@ async fn nothing_is_sent_after_the_guard_is_dropped() {
 
 /// A thousand guards whose keys are gone leave neither work nor traffic behind when they are released or dropped.
 #[tokio::test(start_paused = true)]
-async fn a_thousand_lost_guards_leave_nothing() {
+async fn a_thousand_lost_guards_leak_no_task_or_cleanup() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let baseline = tasks();
@@ -355,7 +355,7 @@ async fn a_thousand_lost_guards_leave_nothing() {
 
 /// If the acquire of a kept lock is dropped at any await, nothing keeps the lock alive.
 #[tokio::test(start_paused = true)]
-async fn acquire_cancelled_at_every_await_is_not_renewed() {
+async fn an_acquire_cancelled_at_any_await_is_not_renewed() {
     for weather in WEATHERS {
         for polls in 0..20 {
             let (cluster, [redlock]) = start(5).await;
@@ -374,7 +374,7 @@ async fn acquire_cancelled_at_every_await_is_not_renewed() {
 
 /// If the release of a kept lock is dropped at any await, the lock is released all the same, and no longer extended.
 #[tokio::test(start_paused = true)]
-async fn release_cancelled_at_every_await_releases() {
+async fn a_renewed_locks_release_cancelled_at_any_await_still_releases() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
         for polls in 0..20 {
             let (cluster, [redlock]) = start(5).await;
@@ -399,7 +399,7 @@ async fn release_cancelled_at_every_await_releases() {
 
 /// An extension by hand that is dropped at any await leaves the lock held and kept.
 #[tokio::test(start_paused = true)]
-async fn extend_cancelled_at_every_await_keeps_renewing() {
+async fn renewal_continues_after_an_extension_is_cancelled_at_any_await() {
     for polls in 0..6 {
         let cluster = MemoryCluster::new(5);
         let redlock = cluster.builder().ttl(TTL).max_ttl(10 * TTL).build().await.unwrap();
@@ -572,7 +572,7 @@ async fn an_extension_that_no_node_accepts_fails_at_once() {
 
 /// However many extensions are under way, a node has room for releases.
 #[tokio::test(start_paused = true)]
-async fn extensions_leave_room_for_releases() {
+async fn a_backlog_of_extensions_does_not_block_releases() {
     let cluster = MemoryCluster::new(3);
     let seconds = Duration::from_secs;
     let redlock = cluster.builder().ttl(seconds(30)).reply_timeout(seconds(9)).build().await.unwrap();

@@ -35,7 +35,7 @@ async fn the_lock_is_held_during_the_work_and_released_after_it() {
 
 /// The work's own error comes back untouched and in time, with all nodes hung when the lock is released.
 #[tokio::test(start_paused = true)]
-async fn the_works_error_is_returned_even_if_the_release_fails() {
+async fn with_lock_returns_the_work_error_even_if_the_release_fails() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().ttl(TTL).reply_timeout(TTL / 50).build().await.expect("nodes");
     let started = tokio::time::Instant::now();
@@ -91,7 +91,7 @@ async fn work_does_not_start_without_the_lock() {
 
 /// Invariant (rule 8): with all nodes hung, the work is dropped by the end of validity, and the reason is told.
 #[tokio::test(start_paused = true)]
-async fn loss_drops_the_work_in_time() {
+async fn with_lock_cancels_the_work_before_a_lost_lock_expires() {
     struct Dropped(Arc<AtomicBool>);
     impl Drop for Dropped {
         fn drop(&mut self) {
@@ -125,7 +125,7 @@ async fn loss_drops_the_work_in_time() {
 
 /// Work that holds the lock for longer than the maximum is dropped at that time.
 #[tokio::test(start_paused = true)]
-async fn maximum_hold_drops_the_work() {
+async fn with_lock_cancels_the_work_at_max_hold() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let started = tokio::time::Instant::now();
 
@@ -198,7 +198,7 @@ async fn a_panic_in_the_work_releases_the_lock() {
 
 /// If the call is dropped at any await, under any fault, the work is gone and no key is left.
 #[tokio::test(start_paused = true)]
-async fn cancelled_at_every_await_leaves_nothing() {
+async fn with_lock_cancelled_at_any_await_leaves_no_key() {
     for weather in WEATHERS {
         for polls in 0..30 {
             let (cluster, [redlock]) = start(5).await;
@@ -222,7 +222,7 @@ async fn cancelled_at_every_await_leaves_nothing() {
 
 /// A closed client drops the work, tells why, and releases the lock within the deadline.
 #[tokio::test(start_paused = true)]
-async fn closing_drops_the_work() {
+async fn closing_the_client_cancels_the_work_of_with_lock() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let work = tokio::spawn(redlock.lock(KEY).with(async |_| std::future::pending::<()>().await));
     tokio::time::sleep(2 * TTL).await;

@@ -16,7 +16,7 @@ async fn with_wake_ups<F: IntoFuture>(future: F) -> (F::Output, usize) {
 
 /// The nodes reply one after the other, and the report has the time of each.
 #[tokio::test(start_paused = true)]
-async fn only_the_deciding_grant_wakes_the_caller() {
+async fn only_the_grant_that_completes_the_quorum_wakes_the_caller() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     Weather::Slow.set(&cluster);
 

@@ -56,7 +56,7 @@ async fn without(proxies: &[Proxy], away: usize, redlock: &Redlock) {
 /// Tokens rise after a node lost its counters, although the clocks of all nodes that grant are a minute behind. If the
 /// client has seen one node with the right clock, the other nodes do not hold its tokens back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_rise_though_the_granting_nodes_are_behind() {
+async fn fencing_tokens_increase_although_the_granting_nodes_clocks_lag() {
     use clients::undelayed::client;
     let Some((_clock, cluster)) = with_late_clocks(3, 0..2) else { return };
     let offsets: Vec<_> = cluster.iter().map(ahead).collect();
@@ -96,7 +96,7 @@ async fn the_most_advanced_node_clock_bounds_the_token() {
 
 /// Tokens rise when clients change to nodes whose clocks are a minute behind. The clocks of the earlier nodes still count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_rise_over_a_change_to_nodes_that_are_behind() {
+async fn fencing_tokens_increase_after_migrating_to_nodes_with_lagging_clocks() {
     let Some((_clock, cluster)) = with_late_clocks(6, 3..6) else { return };
     let urls = cluster.urls();
     let (old, new) = urls.split_at(3);

@@ -66,19 +66,20 @@ fn real_micros() -> u64 {
 /// The wall clock jumps an hour ahead or back. No lock ends early or late, extensions and waits work, and there is
 /// never a second holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stepped_wall_clock_changes_nothing() {
+async fn a_wall_clock_step_does_not_affect_locks() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     let cluster = Cluster::start(3);
     let folder = tempfile::tempdir().expect("a folder");
-    let child = child("steps_its_clock", &cluster.urls(), folder.path(), Some(&library), 0);
+    let child =
+        child("child_process_steps_its_wall_clock", &cluster.urls(), folder.path(), Some(&library), 0);
     tokio::task::spawn_blocking(move || ended_well(child)).await.expect("a thread");
     eventually(SOON, "nothing left", || clients::keys_left(&cluster) == 0).await;
 }
 
-/// Not a test, but the process that `a_stepped_wall_clock_changes_nothing` starts.
+/// Not a test, but the process that `a_wall_clock_step_does_not_affect_locks` starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "the child process of another test"]
-async fn steps_its_clock() {
+async fn child_process_steps_its_wall_clock() {
     let Some((nodes, folder)) = told() else { return };
     let redlock = connected(builder(nodes).ttl(TTL).max_ttl(TTL)).await;
     for step in [HOUR, -HOUR] {
@@ -122,26 +123,26 @@ async fn steps_its_clock() {
 /// Four processes take the lock in turn, while the nodes lose their memory one after the other. Each token is greater
 /// than all earlier ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_rise_over_processes_while_nodes_are_wiped() {
+async fn fencing_tokens_increase_across_processes_while_nodes_are_wiped() {
     tokens_rise(300, 2, None).await;
 }
 
 /// The same with one process's clock ten years ahead. Tokens are never more than ten seconds ahead of the time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clock_ten_years_ahead_moves_tokens_by_ten_seconds() {
+async fn a_process_clock_ten_years_ahead_advances_tokens_by_at_most_ten_seconds() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     tokens_rise(300, 2, Some(&library)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a minute"]
-async fn tokens_rise_over_processes_while_nodes_are_wiped_in_full_size() {
+async fn fencing_tokens_increase_across_processes_while_nodes_are_wiped_long_run() {
     tokens_rise(harness::soak_size(10_000), 10, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a minute"]
-async fn a_clock_ten_years_ahead_moves_tokens_by_ten_seconds_in_full_size() {
+async fn a_process_clock_ten_years_ahead_advances_tokens_by_at_most_ten_seconds_long_run() {
     tokens_rise(harness::soak_size(10_000), 10, Some(&faketime().expect("libfaketime is installed"))).await;
 }
 
@@ -157,10 +158,14 @@ async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
     let folder = tempfile::tempdir().expect("a folder");
     let mut children: Vec<_> = (0..PROCESSES)
         .map(|number| match library {
-            Some(library) if number == 0 => {
-                child("takes_tokens", &cluster.urls(), folder.path(), Some(library), 10 * YEAR)
-            }
-            _ => child("takes_tokens", &cluster.urls(), folder.path(), None, 0),
+            Some(library) if number == 0 => child(
+                "child_process_takes_fencing_tokens",
+                &cluster.urls(),
+                folder.path(),
+                Some(library),
+                10 * YEAR,
+            ),
+            _ => child("child_process_takes_fencing_tokens", &cluster.urls(), folder.path(), None, 0),
         })
         .collect();
     let written =
@@ -232,7 +237,7 @@ const LINE: usize = 52;
 /// Not a test, but the process that `tokens_rise` starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "the child process of another test"]
-async fn takes_tokens() {
+async fn child_process_takes_fencing_tokens() {
     let Some((nodes, folder)) = told() else { return };
     let redlock = delayed(nodes).await;
     let mut tokens =

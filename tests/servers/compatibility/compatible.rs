@@ -116,7 +116,7 @@ async fn locks_work_on_kvrocks() {
 }
 
 #[tokio::test]
-async fn wake_ups_sent_as_arrays_do_not_shift_replies() {
+async fn wake_ups_sent_as_arrays_are_not_mistaken_for_replies() {
     wake_ups_shift_no_reply(&StandIn::start(&[MessagesAsArrays]).url()).await;
 }
 
@@ -151,7 +151,7 @@ async fn wake_ups_shift_no_reply(url: &str) {
 
 /// A node whose clock matches its forged counter does not lift the counters of the others.
 #[tokio::test]
-async fn one_wrong_clock_exhausts_no_tokens() {
+async fn one_wrong_node_clock_does_not_exhaust_fencing_tokens() {
     use clients::undelayed::client;
     const FORGED: u64 = 8_999_999_999_999_996;
     let liar = StandIn::start(&[Time(FORGED / 1_000_000)]);

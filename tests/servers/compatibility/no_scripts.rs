@@ -204,7 +204,7 @@ async fn refused_before_a_set(cluster: &Cluster, redlock: &Redlock) {
 
 /// If the server has no such commands, a lock is refused before the first SET, and the error names the missing right.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_that_could_not_be_released_is_refused_before_set() {
+async fn acquire_fails_before_set_if_the_server_cannot_release() {
     let Some(program) = server_where(|version| !has_set_ifeq(version)) else {
         return harness::skip("needs a server without SET IFEQ");
     };

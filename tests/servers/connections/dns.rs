@@ -12,7 +12,7 @@ const NAME: &str = "node.redquorum.test";
 
 /// The name is resolved for each connection. After it moved, the server at the new address votes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_that_moves_is_followed() {
+async fn the_client_follows_a_dns_change() {
     let Some(network) = Network::enter() else { return };
     network.resolve(NAME, &[Ipv4Addr::LOCALHOST]);
     let cluster = Cluster::start(3);
@@ -39,7 +39,7 @@ async fn a_name_that_moves_is_followed() {
 
 /// One Sentinel behind a name is not enough to mislead or block a client, even if it is the first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_address_of_a_name_is_a_seed() {
+async fn each_ip_address_of_a_host_name_is_used_as_a_seed() {
     let Some(network) = Network::enter() else { return };
     let (ours, theirs) = (Server::start(), Server::start());
     let first = Server::builder().sentinel().start();

@@ -96,7 +96,7 @@ async fn locking_in_opposite_orders_times_out() {
 
 /// A client whose process has no descriptor left. It does nothing in the test run itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn child_without_descriptors() {
+async fn child_process_exhausts_its_file_descriptors() {
     let Ok(nodes) = std::env::var("REDQUORUM_SURROUNDED_NODES") else { return };
     let redlock = connected(builder(nodes.split(','))).await;
     let mut administrators = Vec::new();
@@ -137,7 +137,11 @@ async fn child_without_descriptors() {
 async fn the_client_recovers_from_file_descriptor_exhaustion() {
     let cluster = Cluster::start(3);
     let mut command = Command::new(std::env::current_exe().expect("this program"));
-    command.args(["--exact", "connections::environment::child_without_descriptors", "--nocapture"]);
+    command.args([
+        "--exact",
+        "connections::environment::child_process_exhausts_its_file_descriptors",
+        "--nocapture",
+    ]);
     command.env("REDQUORUM_SURROUNDED_NODES", cluster.urls().join(","));
     let output = tokio::task::spawn_blocking(move || command.output().expect("another process")).await;
     let output = output.expect("no panic");

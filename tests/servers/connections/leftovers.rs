@@ -61,7 +61,7 @@ async fn life(kind: &str, redlock: Redlock, other: Redlock, key: String) {
 /// A set that a frozen node executes when it goes on is deleted again within a second, however long its lock was held
 /// since, and however the lock ended. The free lock can then be had with another node down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_set_on_a_thawed_node_is_cleaned_up() {
+async fn a_set_executed_after_a_node_unfreezes_is_cleaned_up() {
     ghosts_are_cleared(10).await;
 }
 

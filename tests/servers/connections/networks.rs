@@ -51,7 +51,7 @@ async fn locks_work_on_distant_nodes() {
 
 /// If a near node refuses, the round waits for the distant one.
 #[tokio::test]
-async fn a_distant_node_decides_a_split_vote() {
+async fn a_split_vote_waits_for_the_slowest_node() {
     let cluster = Cluster::start(3);
     let proxies = distant(&cluster, &[0, 0, 300]);
     let redlock = all_up(defaults(proxies.iter().map(Proxy::url))).await;
@@ -77,7 +77,7 @@ async fn renewal_survives_a_slowdown() {
 
 /// Replies that arrived while the runtime was blocked are read before a timeout is declared.
 #[tokio::test]
-async fn replies_received_while_blocked_do_not_time_out() {
+async fn replies_received_while_the_runtime_is_blocked_do_not_time_out() {
     let cluster = Cluster::start(1);
     let proxies = cluster.proxies();
     let redlock = all_up(defaults([proxies[0].url()]).reply_timeout(ms(1_000))).await;
@@ -113,7 +113,7 @@ async fn requests_wait_for_a_reconnect() {
 
 /// A failed acquire has deleted its keys when it returns.
 #[tokio::test]
-async fn a_failed_acquire_cleans_up_first() {
+async fn a_failed_acquire_releases_its_grants_before_returning() {
     let cluster = Cluster::just_started(1);
     let proxies = cluster.proxies();
     proxies[0].requests(Mode::Delay(ms(100)));
@@ -158,7 +158,7 @@ async fn a_wrong_password_fails_at_once() {
 
 /// An error that distance causes names the round trip and the setting to change.
 #[tokio::test]
-async fn errors_name_the_round_trip_and_the_setting() {
+async fn timeout_errors_name_the_round_trip_time_and_the_setting() {
     let cluster = Cluster::start(1);
     let proxies = distant(&cluster, &[400]);
     let builder = || defaults([proxies[0].url()]);

@@ -59,7 +59,7 @@ async fn release_reaches_the_node_whose_reply_was_lost() {
 /// While a client believes that it holds the lock, a quorum of the nodes has its value, and no other client believes the
 /// same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_undo_touches_the_grant_of_the_next_round() {
+async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
     const CLIENTS: usize = 10;
     let rounds = if cfg!(debug_assertions) { 12 } else { 100 };
     let cluster = Arc::new(Cluster::start(5));
@@ -171,7 +171,7 @@ async fn a_lost_reply_to_a_release_is_unconfirmed_at_worst() {
 
 /// A set that a frozen node executes after the thaw is undone, on the same connection or on the next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_set_executed_after_the_thaw_is_undone() {
+async fn a_set_executed_after_a_node_unfreezes_is_released() {
     for frozen_for in [ms(100), ms(700), ms(1_600)] {
         let cluster = Cluster::start(3);
         let redlock = client(cluster.urls()).await;
@@ -216,7 +216,7 @@ async fn a_pending_release_reaches_a_node_that_recovers() {
 /// A set may still be on the way on a connection that was given up. It is undone when it arrives, although the first undo on
 /// the new connection found no key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_undo_that_overtook_its_set_is_repeated() {
+async fn a_release_that_overtook_its_set_is_repeated() {
     let cluster = Cluster::start(3);
     let slow = Proxy::start(&cluster[2]);
     let redlock = connected(builder([cluster[0].url(), cluster[1].url(), slow.url()])).await;

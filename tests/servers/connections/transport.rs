@@ -126,7 +126,7 @@ async fn reconnect_attempts_are_rate_limited() {
 /// A server that takes connections, but is too slow to serve them in time, does work for each. So the attempts become rarer, and
 /// many clients together do not keep each other out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_is_too_slow_gets_fewer_attempts() {
+async fn reconnects_to_an_overloaded_server_back_off() {
     let server = Server::start();
     let slow = Proxy::start(&server);
     slow.black_hole();
@@ -143,7 +143,7 @@ async fn a_server_that_is_too_slow_gets_fewer_attempts() {
 /// Dropped clients leave no connection and no task, in whatever state their nodes are. A runtime ends without waiting for
 /// them.
 #[test]
-fn dropped_clients_leave_nothing() {
+fn dropped_clients_leak_no_resources() {
     let cluster = Cluster::start(3);
     let dead = Proxy::start(&cluster[0]);
     dead.refuse();

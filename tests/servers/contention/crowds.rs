@@ -100,7 +100,7 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
 /// places. Afterwards a newcomer stands behind them, and no waiter asks more often than usual. A node that
 /// was a replica gets a new marker, so the queue may be at another node from then on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_refuses_for_a_moment_keeps_its_queue() {
+async fn a_briefly_refusing_node_remains_the_queue_node() {
     use clients::undelayed::client;
     for (code, begin, end) in REFUSALS {
         let cluster = Cluster::start(3);
@@ -281,14 +281,14 @@ async fn measured<T>(
 /// A crowd of 1 000 moves with about three scripts for each waiter. Beside other tests, answers come late, and four times
 /// as many are allowed. A storm takes twenty times as many.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_changes_queue_node_with_few_requests() {
+async fn many_waiters_change_queue_node_with_few_requests() {
     crowd(1_000, 5, 4).await;
 }
 
 /// The same with 20 000 waiters: at most three scripts for each waiter and ten for each client, within five seconds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes a minute and the whole machine; part of make soak"]
-async fn a_large_crowd_changes_queue_node_with_few_requests() {
+async fn very_many_waiters_change_queue_node_with_few_requests() {
     crowd(harness::soak_size(20_000), 5, 1).await;
 }
 
@@ -339,7 +339,7 @@ async fn endless_lock(at_the_queue: bool) {
 
 /// A crowd that starts at once costs a fixed number of requests for each waiter, also if its runtime keeps being blocked.
 #[tokio::test]
-async fn a_crowd_costs_linear_requests_even_when_starved() {
+async fn requests_grow_linearly_with_waiters_even_if_the_runtime_stalls() {
     const WAITERS: u64 = 3_000;
     // After how many waiters the runtime is blocked, and for how long with the lock and during the hand-over. The node takes
     // a client for dead after a hand-over of 500 ms, or 3 s without a poll.

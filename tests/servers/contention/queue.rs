@@ -139,7 +139,7 @@ async fn the_first_waiter_is_handed_the_lock() {
 /// lock within two seconds. Fifty locks, released at any moment between two looks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a figure, for a quiet machine"]
-async fn waiters_that_are_never_polled_cost_two_seconds() {
+async fn an_unpolled_waiter_delays_the_next_one_by_at_most_two_seconds() {
     let cluster = Cluster::start(3);
     let (holder, redlock) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let runs = (0..50).map(|run| {

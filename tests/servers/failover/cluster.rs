@@ -99,7 +99,7 @@ async fn a_holder_keeps_its_lock_when_the_slot_is_migrated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_outlives_its_only_seed() {
+async fn a_client_keeps_working_after_its_only_seed_dies() {
     let Some(cluster) = Sharded::start() else { return };
     let url = format!("redis+cluster://{}?confirm=0", endpoint(&cluster[0]));
     let redlock = builder(url).prefix(Sharded::PREFIX).build().await.expect("connected");
@@ -114,7 +114,7 @@ async fn a_client_outlives_its_only_seed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_primitive_works() {
+async fn every_primitive_works_on_a_cluster() {
     let Some(cluster) = Sharded::start() else { return };
     let builder = builder(format!("{}?confirm=1", cluster.url())).ttl(3 * TTL).prefix(Sharded::PREFIX);
     use_every_primitive(&builder.without_restart_delay().build().await.expect("connected")).await;

@@ -53,7 +53,7 @@ async fn a_stale_sentinel_is_outvoted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_foreign_primary_is_left_and_not_joined_again() {
+async fn the_client_leaves_another_groups_primary_and_does_not_return() {
     let (ours, theirs) = (Group::start(2, 0), Group::start(2, 0));
     let seeds = [&theirs[0], &ours[0], &ours[0]].map(sentinel_naming);
     for confirm in [1, 0] {
@@ -74,7 +74,7 @@ async fn a_foreign_primary_is_left_and_not_joined_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tied_sentinels_name_no_primary() {
+async fn a_tie_between_sentinels_selects_no_primary() {
     let servers = [Server::start(), Server::start()];
     let seeds = servers.each_ref().map(sentinel_naming);
 
@@ -97,7 +97,7 @@ async fn a_hung_minority_of_seeds_is_not_awaited() {
 
 /// The password is also part of the primary's host name, and the two Sentinels spell that host differently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_announced_host_name_is_dialled_as_it_is() {
+async fn an_announced_host_name_is_used_unchanged() {
     let server = Server::builder().args(["--requirepass", "local"]).start();
     let seeds = [Server::builder().sentinel().start(), sentinel_naming(&server)];
     for setting in ["resolve-hostnames", "announce-hostnames"] {
@@ -128,7 +128,7 @@ async fn an_unreachable_announced_address_is_explained() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn announced_ip_addresses_may_have_the_seeds_certificate() {
+async fn an_announced_ip_address_may_present_the_seeds_certificate() {
     if !Server::supports_tls() {
         return harness::skip("this server program was built without TLS");
     }
@@ -199,7 +199,7 @@ async fn a_seed_whose_address_was_reused_is_ignored() {
 
 /// A client that started while only a wrong seed replied has no reason to prefer that one's cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_named_by_a_minority_is_abandoned_in_a_tie() {
+async fn a_primary_reported_by_a_minority_of_seeds_is_abandoned_in_a_tie() {
     let (Some(ours), Some(theirs)) = (Sharded::start(), Sharded::start()) else { return };
     let seed = Proxy::start(&ours[3]);
     seed.replies(Mode::Delay(SOON));
@@ -214,7 +214,7 @@ async fn a_primary_named_by_a_minority_is_abandoned_in_a_tie() {
 
 /// Other clusters must not be mistaken for a failover, nor the reverse.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_remembered_replica_is_followed_without_node_ids() {
+async fn a_promoted_replica_is_found_without_the_cluster_command() {
     let Some(cluster) = Sharded::start() else { return };
     for server in cluster.iter() {
         server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-cluster"]);

@@ -103,7 +103,7 @@ async fn no_job_starts_twice_in_many_planned_failovers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_on_an_isolated_primary_moves_to_the_successor_with_its_attempt() {
+async fn a_job_on_an_isolated_primary_runs_on_the_new_one_without_losing_an_attempt() {
     let group = Group::start(3, 1);
     let redlock = voting_client(group.url()).await;
     let job = Job::new("job", Some(1));
@@ -116,7 +116,7 @@ async fn a_job_on_an_isolated_primary_moves_to_the_successor_with_its_attempt() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_success_reaches_the_successor_even_if_the_lock_ends_meanwhile() {
+async fn a_jobs_success_reaches_the_new_primary_even_if_the_lock_ends() {
     let group = Group::start(3, 1);
     let redlock = voting_client(group.url()).await;
     let job = || redlock.lock("job").once_per("today", PATIENCE);

@@ -28,7 +28,7 @@ fn reconnect_replicas(group: &Group) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_and_reconnections_pause_no_later_client() {
+async fn backups_and_replica_reconnects_do_not_delay_new_clients() {
     let events: [fn(&Group); 3] = [
         |group| (0..2).for_each(|_| group[0].download_snapshot()),
         reconnect_replicas,
@@ -44,7 +44,7 @@ async fn backups_and_reconnections_pause_no_later_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_permission_a_backup_starts_a_term() {
+async fn a_backup_pauses_locks_without_the_client_list_permission() {
     let group = unused_group(2).await;
     group[0].command(&["ACL", "SETUSER", "default", "-client", "+client|setname", "+client|tracking"]);
     group[0].download_snapshot();
@@ -55,7 +55,7 @@ async fn without_the_permission_a_backup_starts_a_term() {
 
 /// The replica's snapshot has the first primary's replication ID, so its return is a partial synchronisation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_returns_from_an_old_snapshot_starts_a_term() {
+async fn a_replica_restored_from_an_old_snapshot_starts_a_new_term() {
     let group = unused_group(3).await;
     let snapshot = tempfile::tempdir().expect("a directory");
     group[2].command(&["SAVE"]);
@@ -97,7 +97,7 @@ async fn a_client_behind_a_proxy_sends_no_password_to_a_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_client_counts_its_first_attempt_after_a_backup() {
+async fn an_idle_clients_first_attempt_succeeds_after_a_backup() {
     let group = unused_group(2).await;
     let idle = builder(confirmed(group[0].url())).probe_interval(PATIENCE).build().await.expect("connected");
     tokio::time::sleep(2 * super::TTL).await;

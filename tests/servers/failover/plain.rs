@@ -35,7 +35,7 @@ async fn a_client_behind_a_proxy_leaves_a_primary_that_was_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_that_regains_its_majority_waits_for_its_rivals_locks() {
+async fn a_primary_that_regains_its_majority_waits_for_the_other_primarys_locks() {
     let group = Group::start(3, 0);
     let old = client(confirmed(group[0].url())).await;
     let _guard = old.acquire("other").await.expect("the first term is old enough");
@@ -53,7 +53,7 @@ async fn a_primary_that_regains_its_majority_waits_for_its_rivals_locks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_successor_does_not_extend_while_its_predecessor_may_grant() {
+async fn a_new_primary_confirms_no_extension_while_the_old_one_may_grant() {
     let group = Group::start(3, 0);
     let proxy = Proxy::start(&group[0]);
     let connect = async |url| builder(confirmed(url)).ttl(ms(1_500)).build().await.expect("connected");
@@ -71,7 +71,7 @@ async fn a_successor_does_not_extend_while_its_predecessor_may_grant() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_grant_that_is_read_after_the_confirmation_has_ended_does_not_count() {
+async fn a_grant_read_after_the_primarys_confirmation_expired_does_not_count() {
     let group = Group::start(3, 0);
     let patient = builder(confirmed(group[0].url())).ttl(10 * TTL).reply_timeout(5 * TTL);
     let redlock = patient.without_restart_delay().build().await.expect("connected");
@@ -89,7 +89,7 @@ async fn a_grant_that_is_read_after_the_confirmation_has_ended_does_not_count() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restarting_one_of_two_replicas_pauses_nothing() {
+async fn restarting_one_of_two_replicas_does_not_pause_locks() {
     let group = Group::start(3, 0);
     let redlock = client(confirmed(group[0].url())).await;
     let _guard = redlock.acquire("other").await.expect("the first term is old enough");
@@ -148,7 +148,7 @@ async fn a_primary_with_surplus_replicas_needs_a_majority_of_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn confirmations_are_periodic_and_not_per_lock() {
+async fn the_primary_is_confirmed_periodically_and_not_per_lock() {
     let group = Group::start(2, 0);
     let cycles = async |url: String| {
         let (started, waits) = (std::time::Instant::now(), group[0].commandstats("wait"));
@@ -195,7 +195,7 @@ async fn replicas_without_confirm_give_one_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replaced_primary_does_not_report_an_election_as_vacant() {
+async fn a_replaced_primary_does_not_report_that_an_election_has_no_leader() {
     let group = Group::start(3, 0);
     let old = client(confirmed(group[0].url())).await;
     old.acquire("k").await.expect("the first term is old enough").release().await.expect("released");

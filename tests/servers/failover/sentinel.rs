@@ -74,18 +74,18 @@ async fn fail_over(fault: Fault, confirm: u8, sentinels: usize, ttl: Duration) -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partitioned_primary_gives_two_holders_only_without_confirmation() {
+async fn a_partitioned_primary_allows_two_holders_only_without_confirm() {
     assert!(!fail_over(Fault::Partition, 1, 1, TTL).await.overlapped);
     assert!(fail_over(Fault::Partition, 0, 1, TTL).await.overlapped);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forced_failover_gives_one_holder() {
+async fn a_forced_failover_allows_no_second_holder() {
     assert!(!fail_over(Fault::ForcedFailover, 1, 1, TTL).await.overlapped);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_primary_is_left_and_grants_nothing_when_it_resumes() {
+async fn a_frozen_primary_is_abandoned_and_grants_nothing_after_it_resumes() {
     assert!(!fail_over(Fault::Freeze, 1, 1, TTL).await.overlapped);
     assert!(fail_over(Fault::Freeze, 0, 1, TTL).await.overlapped);
 }

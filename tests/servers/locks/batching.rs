@@ -27,7 +27,7 @@ async fn extend_all(guards: &mut [LockGuard]) -> Vec<Result<(), ExtendError>> {
 }
 
 #[tokio::test]
-async fn each_extension_has_its_own_outcome() {
+async fn each_extension_in_a_batch_has_its_own_outcome() {
     let server = Server::start();
     let redlock = connect(server.url()).await;
     let mut guards = lock_many(&redlock, true).await;
@@ -47,7 +47,7 @@ async fn each_extension_has_its_own_outcome() {
 }
 
 #[tokio::test]
-async fn each_release_has_its_own_outcome() {
+async fn each_release_in_a_batch_has_its_own_outcome() {
     let server = Server::start();
     let redlock = connect(server.url()).await;
     let guards = lock_many(&redlock, false).await;
@@ -84,7 +84,7 @@ async fn commands_for_a_key_keep_their_order() {
 }
 
 #[tokio::test]
-async fn each_counter_has_its_own_outcome() {
+async fn each_fencing_counter_in_a_batch_has_its_own_outcome() {
     let (server, counter) = (Server::start(), |key: usize| format!("{{k{key}}}:redquorum:fence"));
     let redlock = connect(server.url()).await;
     let token = |guard: &LockGuard| guard.fencing_token().expect("a token").as_u64();

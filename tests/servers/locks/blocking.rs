@@ -246,7 +246,7 @@ fn scoped_work_returns_its_result_after_the_release() {
 
 /// Work that panics releases its lock, and the client goes on.
 #[test]
-fn work_that_panics_releases() {
+fn a_panic_in_blocking_work_releases_the_lock() {
     let (cluster, redlock) = memory();
 
     let work = |guard: &LockGuard| assert!(!guard.is_valid(), "the work panics");
@@ -259,7 +259,7 @@ fn work_that_panics_releases() {
 
 /// Closing ends the waits of all threads at once, and says whether all releases are settled.
 #[test]
-fn close_ends_waits() {
+fn close_ends_blocking_waits() {
     let (_cluster, redlock) = memory();
     let guard = redlock.acquire(KEY).expect("it is free");
     thread::scope(|scope| {
@@ -283,7 +283,7 @@ fn close_ends_waits() {
 
 /// A client changes its nodes while other threads use it, and waits for the locks on the earlier ones.
 #[test]
-fn nodes_change_while_threads_lock() {
+fn nodes_can_be_changed_while_threads_use_locks() {
     let (cluster, redlock) = memory();
     let (all, fewer) = (cluster.nodes(), &cluster.nodes()[..1]);
     let guard = redlock.acquire("held").expect("it is free");
@@ -302,7 +302,7 @@ fn nodes_change_while_threads_lock() {
 
 /// A guard keeps its client alive. Dropping the last of both waits until the lock is free.
 #[test]
-fn the_last_guard_outlives_its_client_and_is_waited_for() {
+fn dropping_the_last_guard_of_a_dropped_client_waits_for_the_release() {
     for keep in [false, true] {
         let (cluster, redlock) = memory();
         let request = redlock.lock(KEY).ttl(ms(500));

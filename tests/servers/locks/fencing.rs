@@ -51,7 +51,7 @@ async fn longest_life(cluster: &Cluster) -> Duration {
 /// Many holders of several clients take the lock. Some wait in the queue, and some are killed in the middle. Each token
 /// is greater than all earlier ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_rise_from_holder_to_holder() {
+async fn fencing_tokens_increase_with_each_holder() {
     let cluster = Cluster::start(5);
     let seen = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let mut tasks = Vec::new();
@@ -79,7 +79,7 @@ async fn tokens_rise_from_holder_to_holder() {
 
 /// Tokens rise while the nodes lose their memory one after the other, without getting it back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_rise_while_nodes_are_wiped_in_turn() {
+async fn fencing_tokens_increase_while_nodes_are_wiped_in_turn() {
     use clients::undelayed::client;
     let cluster = Cluster::start(3);
     let clients = [client(cluster.urls()).await, client(cluster.urls()).await];
@@ -98,7 +98,7 @@ async fn tokens_rise_while_nodes_are_wiped_in_turn() {
 /// Tokens rise while nodes are away in turn, so that their counters fall behind. The counter of each node that grants
 /// is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_rise_while_nodes_are_down_in_turn() {
+async fn fencing_tokens_increase_while_nodes_are_down_in_turn() {
     let cluster = Cluster::start(3);
     // From the second holder on, all clocks are behind, so that only the counters make tokens rise.
     let right = client(cluster.urls()).await;
@@ -125,7 +125,7 @@ async fn tokens_rise_while_nodes_are_down_in_turn() {
 /// A client whose clock is ten years ahead moves tokens by ten seconds. One whose clock is behind does not move them.
 /// Tokens rise all the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_clock_moves_tokens_by_ten_seconds() {
+async fn a_wrong_client_clock_advances_tokens_by_at_most_ten_seconds() {
     let cluster = Cluster::start(3);
     let right = client(cluster.urls()).await;
     let ahead = builder(cluster.urls()).wall_clock_off(10 * YEAR).build().await.expect("nodes");
@@ -374,7 +374,7 @@ async fn unfenced_holders_leave_counters_alone() {
 
 /// With contention, fenced and unfenced holders mixed and waiting in the queue, fenced tokens rise.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_rise_across_queued_waiters() {
+async fn fencing_tokens_increase_across_queued_waiters() {
     let cluster = Cluster::start(3);
     let seen = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let mut tasks = Vec::new();

@@ -136,7 +136,7 @@ async fn out_of_range_ttls_are_refused() {
 
 /// A wait may have any length, also the longest `Duration`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn endless_waits_work() {
+async fn extremely_long_waits_are_accepted() {
     let cluster = Cluster::start(1);
     let redlock = builder(cluster.urls()).wait(Duration::MAX).build().await.expect("nodes");
 

@@ -43,7 +43,7 @@ async fn application_data_is_never_touched() {
 
 /// If one node uses a key for other data, only that node's vote is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn application_data_on_one_node_costs_one_vote() {
+async fn application_data_on_one_node_blocks_only_that_nodes_vote() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     cluster[0].command(&["HSET", "k", "field", "data"]);
@@ -58,7 +58,7 @@ async fn application_data_on_one_node_costs_one_vote() {
 
 /// A prefix keeps locks apart from data: the key on the servers is prefix and name, and nothing more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_prefix_keeps_locks_apart() {
+async fn different_prefixes_give_independent_locks() {
     let cluster = Cluster::start(3);
     let redlock = builder(cluster.urls()).prefix("lock:").build().await.expect("nodes");
     cluster.command(&["HSET", "k", "field", "data"]);
@@ -75,7 +75,7 @@ async fn a_prefix_keeps_locks_apart() {
 /// The value under the key is only the owner, as 32 upper-case hex digits. Any other client can compare it, and none uses
 /// this form itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_value_is_the_owner() {
+async fn the_lock_keys_value_is_the_owner_id() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
@@ -93,7 +93,7 @@ async fn the_value_is_the_owner() {
 
 /// Keys of any bytes work in all operations, over RESP3 and over RESP2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_of_any_bytes_make_the_round_trip() {
+async fn binary_keys_round_trip() {
     let modern = Cluster::start(3);
     let resp2 = Cluster::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
     let longest = vec![b'x'; 64 * 1024];
@@ -183,7 +183,7 @@ async fn no_owner_is_ever_used_twice() {
 
 /// Locks with different names do not affect each other, in whatever order they are taken.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn names_are_independent() {
+async fn locks_with_different_names_are_independent() {
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let one = redlock.try_acquire("one").await.expect("acquired");

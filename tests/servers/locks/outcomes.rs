@@ -33,7 +33,7 @@ async fn a_release_in_time_is_confirmed() {
 
 /// A release after expiry, without another holder, says expired.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_release_says_expired() {
+async fn a_late_release_reports_expired() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.lock("k").ttl(SHORT).await.expect("acquired");
@@ -51,7 +51,7 @@ async fn a_late_release_says_expired() {
 
 /// A release after another client got the lock says taken over, and does not change that client's key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_release_after_a_takeover_says_so_and_touches_nothing() {
+async fn a_release_after_a_takeover_reports_it_and_keeps_the_new_holders_key() {
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.lock("k").ttl(SHORT).await.expect("acquired");

@@ -175,7 +175,7 @@ async fn primitive_commands_work_on_kvrocks() {
 }
 
 #[tokio::test]
-async fn a_semaphore_finds_its_last_slot_without_probes() {
+async fn a_semaphore_finds_its_last_free_slot_without_the_exists_command() {
     let cluster = Cluster::start(3);
     let redlock = restricted(&cluster, &["-exists"]).await;
     let _held = redlock.lock_all((1..20).map(|slot| format!("s:slot:{slot}"))).await.unwrap();
@@ -184,7 +184,7 @@ async fn a_semaphore_finds_its_last_slot_without_probes() {
 
 /// A full node refuses new locks, and nothing else: what is held stays held, visible and revocable.
 #[tokio::test]
-async fn a_full_node_keeps_readers_leaders_and_records() {
+async fn readers_leaders_and_job_records_work_on_a_node_at_maxmemory() {
     let cluster = Cluster::start(1);
     let redlock = client(cluster.urls()).await;
     let mut reader = redlock.rw_lock("rw").read().await.unwrap();

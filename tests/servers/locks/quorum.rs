@@ -44,7 +44,7 @@ async fn asks(redlock: &Redlock, servers: &[Server]) {
 
 /// The quorum is counted over the configured nodes, never over the reachable ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_quorum_includes_unreachable_nodes_in_its_total() {
+async fn unreachable_nodes_count_towards_the_quorum_size() {
     let cluster = Cluster::start(5);
     let holes: Vec<_> = cluster[2..].iter().map(Proxy::start).collect();
     holes.iter().for_each(Proxy::black_hole);
@@ -136,7 +136,7 @@ async fn a_vote_split_in_half_has_no_winner() {
 
 /// Of seven nodes, four that answer decide. So does the fourth that cannot answer, without a wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn seven_nodes_need_four() {
+async fn seven_nodes_need_four_grants() {
     let cluster = Cluster::start(4);
     let dead: Vec<_> = (0..4).map(|_| dead(&cluster[0])).collect();
 

@@ -26,7 +26,7 @@ async fn kept(redlock: &Redlock, key: &str) -> LockGuard {
 /// A quorum has a kept lock's key at every look, over several TTLs. After the release the key is gone, and no more requests
 /// are sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewed_lock_is_always_on_a_quorum() {
+async fn a_renewed_locks_key_always_exists_on_a_quorum() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = kept(&redlock, "k").await;
@@ -135,7 +135,7 @@ async fn dropped_acquires_are_not_renewed() {
 
 /// The caller gets the work's own error in time, although no node answers the release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_works_error_is_returned_when_no_node_replies() {
+async fn with_lock_returns_the_work_error_when_no_node_replies() {
     let cluster = Cluster::start(3);
     let proxies = cluster.proxies();
     let reply = ms(50);

@@ -17,7 +17,7 @@ fn quorum_life(cluster: &Cluster, key: &str) -> Duration {
 
 /// Validity is the TTL less the time since the request was sent, less 1 % and 2 ms, and never beyond the keys' own life.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn validity_ends_before_the_keys_do() {
+async fn validity_ends_before_the_keys_expire() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     for (ttl, most) in [(10_000, 9_898), (3_000, 2_968)] {
@@ -43,7 +43,7 @@ async fn validity_ends_before_the_keys_do() {
 
 /// The drift allowance has the value that was set.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn drift_is_taken_from_the_ttl() {
+async fn the_drift_allowance_is_subtracted_from_the_ttl() {
     let cluster = Cluster::start(1);
     let redlock = builder(cluster.urls()).drift_ppm(100_000).build().await.expect("nodes");
 
@@ -74,7 +74,7 @@ async fn nodes_get_the_ttl_in_milliseconds() {
 
 /// An extension never makes a lock shorter, neither in the client nor on the nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn extend_never_shortens() {
+async fn extend_never_shortens_the_validity() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
@@ -135,7 +135,7 @@ async fn grants_read_after_expiry_give_no_lock() {
 
 /// If one node forgets the key early, the next extension heals it, and no other client gets a quorum meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bare_quorum_is_healed_by_extending() {
+async fn extending_restores_the_key_on_a_node_that_lost_it() {
     let cluster = Cluster::start(5);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     for server in &cluster[3..] {

@@ -606,7 +606,7 @@ async fn new_clients_learn_of_a_node_clock_jump() {
 /// A durable node comes back with an older state. Clients that were connected notice it, and a new client goes by the
 /// uptime. If the node has its own last state, it votes at once for clients that were connected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_state_of_a_durable_node_is_noticed() {
+async fn a_durable_node_restored_from_a_backup_is_detected() {
     let server = Server::builder().just_started().aof().start();
     let longer = 4 * TTL;
     let build = || delayed([server.url()]).ttl(longer);
@@ -652,7 +652,7 @@ async fn an_older_state_of_a_durable_node_is_noticed() {
 /// A durable node refuses to count the looks, for instance because it is full. So the count that the client remembers is from an
 /// earlier time. An older state has the same count, and the client does not take that for a proof.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stale_probe_counter_does_not_prove_durability() {
+async fn a_probe_counter_that_stopped_increasing_does_not_prove_durability() {
     let server = Server::builder().just_started().aof().start();
     let redlock = counting(3 * SOON, || delayed([server.url()]).ttl(4 * TTL)).await;
     let copy = server.command(&["DUMP", "redquorum:beat"]);
@@ -747,7 +747,7 @@ async fn a_clock_jump_on_one_node_suspends_only_its_vote() {
 /// A node's clock is set ahead, so it does not vote. The client is given the same nodes with another user. What it knows of them
 /// stays, and that node still does not vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changing_credentials_does_not_restore_a_vote() {
+async fn changing_credentials_does_not_end_a_nodes_restart_delay() {
     let Some((clock, cluster)) = with_movable_clocks(1) else { return };
     cluster.command(&["ACL", "SETUSER", "app", "on", ">pw", "+@all", "~*", "&*"]);
     aged(&cluster, 8 * TTL).await;

@@ -30,7 +30,7 @@ async fn take_over(rival: &Redlock, holder: &Redlock, guards: &[LockGuard]) {
 }
 
 #[test]
-fn a_holder_stops_before_a_rival_starts_on_restarted_servers() {
+fn after_a_restart_the_holder_stops_before_a_shorter_ttl_client_acquires() {
     let case = async |nodes: usize, (ttl, rival_ttl)| {
         let cluster = Cluster::start(nodes);
         let holder = client(cluster.urls(), ttl).await;
@@ -69,7 +69,7 @@ async fn a_node_that_connects_after_the_first_lock_gets_its_key_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_or_flushed_minority_is_healed_before_the_next_renewal() {
+async fn keys_on_a_wiped_minority_are_restored_before_the_next_renewal() {
     let cluster = Cluster::start(5);
     let holder = client(cluster.urls(), 55).await;
     clients::all_vote(&holder).await;
@@ -88,7 +88,7 @@ async fn a_restarted_or_flushed_minority_is_healed_before_the_next_renewal() {
 
 /// A new term's extensions do not count at first. That is no loss, but a missing key is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_term_ends_only_the_locks_that_the_primary_lacks() {
+async fn a_failover_ends_only_the_locks_that_the_new_primary_lacks() {
     let group = Group::start(3, 0);
     let proxy = Proxy::start(&group[0]);
     let holder = client(vec![format!("{}?confirm=1", proxy.url())], 10).await;

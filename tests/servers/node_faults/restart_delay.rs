@@ -160,7 +160,7 @@ async fn nodes_with_a_long_uptime_vote_at_once() {
 /// If one node has no marker and the others have theirs, it has lost its memory, however long it has been up. A client that
 /// never saw the node before notices this too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flushed_nodes_are_not_taken_for_new() {
+async fn flushed_nodes_are_not_mistaken_for_new_ones() {
     let cluster = Cluster::just_started(3);
     aged(&cluster).await;
     let first = client(&cluster).await;
@@ -312,7 +312,7 @@ async fn replicas_do_not_vote_and_promotion_starts_the_restart_delay() {
 
 /// A promotion is noticed by the first grant of a replica, a fenced one as well, and not only by the next regular look.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promotions_are_noticed_by_fenced_grants() {
+async fn a_promotion_is_detected_during_a_fenced_acquire() {
     let (cluster, redlock) = three_nodes_with_a_replica().await;
 
     cluster[0].command(&["REPLICAOF", "NO", "ONE"]);
@@ -353,7 +353,7 @@ async fn nodes_in_their_restart_delay_count_for_extensions() {
 /// A node that forgot the key gets it back. It may have forgotten another client's vote, too, so it counts for extensions when it
 /// is old enough. Until then the lock is held for the rest of its validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_healed_node_counts_for_extensions_when_it_is_old_enough() {
+async fn a_restored_key_confirms_extensions_only_after_the_nodes_restart_delay() {
     let cluster = Cluster::just_started(3);
     let redlock = delayed(cluster.urls()).ttl(6 * TTL).build().await.expect("nodes");
     let mut guard = redlock.lock("k").wait(2 * SOON).await.expect("the guard ends");

@@ -26,7 +26,7 @@ async fn both(cluster: &Cluster) -> Redlock {
 /// A client with both lists excludes clients with either list, in any order. Two clients that are two steps apart are two
 /// holders.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_one_step_apart_exclude_each_other() {
+async fn clients_one_reconfiguration_step_apart_exclude_each_other() {
     let cluster = Cluster::start(5);
     let (before, joint, after) = (only(&cluster, OLD).await, both(&cluster).await, only(&cluster, NEW).await);
 
@@ -81,7 +81,7 @@ async fn a_majority_of_each_list_is_needed() {
 
 /// Clients that are one step apart wait for each other's locks, and not in vain.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_one_step_apart_wait_for_each_other() {
+async fn clients_one_reconfiguration_step_apart_wait_for_each_other() {
     let cluster = Cluster::start(5);
     let (before, joint, after) = (only(&cluster, OLD).await, both(&cluster).await, only(&cluster, NEW).await);
     for (holder, waiter) in [(&before, &joint), (&joint, &before), (&joint, &after), (&after, &joint)] {
@@ -157,7 +157,7 @@ async fn replacing_a_node_under_the_same_name_allows_no_second_holder() {
 
 /// A running client takes all steps of a change while its locks are in use. Then it leaves the old nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_running_client_takes_each_step() {
+async fn a_running_client_follows_every_reconfiguration_step() {
     let cluster = Cluster::start(5);
     let (redlock, before) = (only(&cluster, OLD).await, only(&cluster, OLD).await);
     let (old, new) = (urls(&cluster, OLD), urls(&cluster, NEW));
@@ -205,7 +205,7 @@ async fn a_running_client_takes_each_step() {
 
 /// In both halves of a change, clients with two lists get their share beside clients with one.
 #[tokio::test]
-async fn clients_with_both_lists_get_their_turn() {
+async fn clients_with_both_node_lists_are_not_starved() {
     let cluster = Cluster::start(6);
     let urls = cluster.urls();
     let (old, new) = urls.split_at(3);

@@ -102,7 +102,7 @@ async fn one_outdated_client_does_not_block_the_new_list() {
 
 /// One node that tells anything keeps no client away. Nor does a record that was lost, or one that is no record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_nodes_list_record_cannot_block_a_client() {
+async fn a_node_list_record_on_a_single_node_cannot_block_a_client() {
     let cluster = Arc::new(Cluster::start(4));
     let _working = working(&cluster, NEW, nodes(&cluster, NEW)).await;
     let over = Arc::new(AtomicBool::new(false));
@@ -160,7 +160,7 @@ async fn locks_work_without_permission_for_the_list_record() {
 
 /// Both clients have read the record before either wrote to it, as when two hosts start the same job.
 #[tokio::test]
-async fn lists_that_share_a_minority_cause_a_warning_with_the_first_lock() {
+async fn node_lists_that_overlap_in_a_minority_cause_a_warning_at_the_first_lock() {
     let cluster = Cluster::start(5);
     let first = nodes(&cluster, [0, 1, 2]).build().await.expect("nodes");
     let second = nodes(&cluster, [2, 3, 4]).build().await.expect("nodes");

@@ -143,7 +143,7 @@ async fn hand_overs_with_killed_connections(count: usize) -> Vec<Duration> {
 
 /// A connection that is killed at any moment costs a hand-over about a second at most.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_connections_cost_a_second_at_most() {
+async fn killed_connections_delay_a_hand_over_by_at_most_a_second() {
     let gaps = hand_overs_with_killed_connections(60).await;
     assert!(gaps[gaps.len() - 1] < ms(1_100) + SLACK, "{:?}", gaps.last());
 }
@@ -151,7 +151,7 @@ async fn killed_connections_cost_a_second_at_most() {
 /// The same 500 times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
-async fn killed_connections_cost_a_second_at_most_over_500_hand_overs() {
+async fn killed_connections_delay_500_hand_overs_by_at_most_a_second_each() {
     let gaps = hand_overs_with_killed_connections(harness::soak_size(500)).await;
     assert!(gaps[gaps.len() - 1] < ms(1_100) + SLACK, "{:?}", gaps.last());
 }
@@ -217,7 +217,7 @@ fn simultaneous_starts(rounds: usize) -> Vec<Duration> {
 
 /// Even if many tasks start at the same instant, one of them soon has the lock, and then all have it in turn.
 #[test]
-fn simultaneous_starts_find_a_holder() {
+fn one_of_many_simultaneous_acquires_succeeds_quickly() {
     let firsts = simultaneous_starts(20);
     assert!(firsts[firsts.len() - 1] < ms(500) + SLACK, "{:?}", firsts.last());
 }
@@ -225,7 +225,7 @@ fn simultaneous_starts_find_a_holder() {
 /// The same 200 times.
 #[test]
 #[ignore = "full size"]
-fn simultaneous_starts_find_a_holder_200_times() {
+fn one_of_many_simultaneous_acquires_succeeds_quickly_in_200_runs() {
     let firsts = simultaneous_starts(harness::soak_size(200));
     assert!(firsts[firsts.len() - 1] < ms(500) + SLACK, "{:?}", firsts.last());
 }
@@ -253,7 +253,7 @@ async fn crowd(waiters: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_gets_the_lock_in_turn() {
+async fn many_waiters_get_the_lock_in_turn() {
     crowd(1_000).await;
 }
 

@@ -93,8 +93,8 @@ async fn keep(locks: u64, ttl: Duration) {
 
 /// Thousands of kept locks: none is lost in three TTLs, their memory does not grow, and extensions share their requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renewed_locks_cost_little() {
-    if !alone("resources::renewal::renewed_locks_cost_little") {
+async fn renewing_many_locks_needs_few_requests_and_constant_memory() {
+    if !alone("resources::renewal::renewing_many_locks_needs_few_requests_and_constant_memory") {
         return;
     }
     keep(if cfg!(debug_assertions) { 2_000 } else { 10_000 }, Duration::from_secs(6)).await;
@@ -103,8 +103,8 @@ async fn renewed_locks_cost_little() {
 /// The same, 20 000 locks and TTLs of 10 s.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full size"]
-async fn twenty_thousand_renewed_locks_cost_little() {
-    if !alone("resources::renewal::twenty_thousand_renewed_locks_cost_little") {
+async fn renewing_20_000_locks_needs_few_requests_and_constant_memory() {
+    if !alone("resources::renewal::renewing_20_000_locks_needs_few_requests_and_constant_memory") {
         return;
     }
     keep(harness::soak_size::<u64>(20_000).max(2_000), Duration::from_secs(10)).await;

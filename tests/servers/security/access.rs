@@ -677,7 +677,7 @@ fn is_documented(right: &str, lost: &BTreeSet<&str>) -> bool {
 /// The documented patterns are the least possible as well. Without the pattern of keys, the pattern of channels or the
 /// password, the client gets the right error, or loses exactly what is documented.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn patterns_and_password_are_needed() {
+async fn the_documented_acl_patterns_and_password_are_all_required() {
     let cluster = Cluster::start(3);
     let allow = |rules: &[String]| {
         for server in cluster.iter() {

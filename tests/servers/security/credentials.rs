@@ -65,7 +65,7 @@ async fn rotate_passwords(seconds: u64) {
 
 /// A provider that is slower than a stalled connection, or than a whole attempt, is called once and not dropped.
 #[tokio::test]
-async fn a_slow_provider_connects() {
+async fn a_slow_credentials_provider_still_connects() {
     let server = Server::builder().args(["--requirepass", "token"]).start();
     let calls = Arc::<AtomicU64>::default();
     let counted = calls.clone();
@@ -89,7 +89,7 @@ async fn a_slow_provider_connects() {
 
 /// A provider's error is the node's reason. Its password does not show, even if the server quotes it.
 #[tokio::test]
-async fn providers_fail_clearly_and_keep_their_secret() {
+async fn a_failing_credentials_provider_gives_a_clear_error_without_the_secret() {
     let server = harness::StandIn::start(&[harness::Quirk::Lacks("HELLO"), harness::Quirk::Lacks("AUTH")]);
     let secret = Credentials::password("Zebra-Quartz");
     for (result, expected) in [(Err("vault is sealed"), "vault is sealed"), (Ok(secret), "authentication")] {

@@ -146,7 +146,7 @@ async fn percent_encoded_passwords_are_hidden_too() {
 
 /// A server without AUTH repeats its arguments, and cuts long ones short. No part of the password is shown.
 #[tokio::test]
-async fn pieces_of_a_repeated_password_are_hidden() {
+async fn a_truncated_password_echoed_by_the_server_is_masked() {
     let password = "S3ntinel".repeat(40);
     let (logs, _listening) = LogCapture::start();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("listen");

@@ -141,7 +141,7 @@ async fn tls_1_2_is_the_minimum_version() {
 /// Not a test, but the process of the next one, in which the platform trusts the server's authority.
 #[tokio::test]
 #[ignore = "the child process of another test"]
-async fn trusts_the_platforms_roots() {
+async fn child_process_trusts_the_platform_root_certificates() {
     let Ok(url) = std::env::var("REDQUORUM_CHILD_NODES") else { return };
     let redlock = builder([url]).build().await.expect("the node");
     redlock.try_acquire("k").await.expect("free").release().await.expect("released");
@@ -167,7 +167,12 @@ async fn the_platforms_roots_are_trusted_and_replies_are_bounded() {
     let cluster = Cluster::start_with(1, |_| Server::builder().tls());
     cluster[0].command(&["SETRANGE", "long", "20000000", "x"]);
     let mut child = std::process::Command::new(std::env::current_exe().expect("this program"));
-    child.args(["--exact", "security::tls::trusts_the_platforms_roots", "--ignored", "--nocapture"]);
+    child.args([
+        "--exact",
+        "security::tls::child_process_trusts_the_platform_root_certificates",
+        "--ignored",
+        "--nocapture",
+    ]);
     child.env("REDQUORUM_CHILD_NODES", cluster[0].url()).env("SSL_CERT_FILE", cluster[0].ca());
     let others = tempfile::tempdir().expect("a directory");
     for (name, content) in [("unreadable.pem", "?"), ("unusable.pem", "AAAA")] {
@@ -181,7 +186,7 @@ async fn the_platforms_roots_are_trusted_and_replies_are_bounded() {
 
 /// Certificates that `openssl` makes by default are refused with the cause. The command in the manual makes one that works.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn home_made_certificates_work_or_are_explained() {
+async fn self_signed_certificates_work_or_get_a_clear_error() {
     if !tls_is_there() {
         return;
     }

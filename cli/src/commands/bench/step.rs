@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn late_starts_count_as_latency_and_are_blamed_on_the_client() {
+    fn delayed_request_starts_count_as_client_side_latency() {
         let late = step(|number| if number < 5 { (51, 50, GRANTED) } else { (1, 0, GRANTED) });
         assert!(late.is_client_behind() && late.latency.percentile(99.0) == ms(51));
     }

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_nodes_of_the_quorum_matter() {
+    fn what_if_latency_depends_only_on_the_fastest_majority() {
         let found = what_if(&[(0..5).collect()], &[&[150, 2, 70, 30, 110]]);
 
         assert_eq!(found.all.quorum.max(), ms(70));
@@ -265,7 +265,7 @@ mod tests {
     /// Each node's median is 1 ms, but in most rounds the loss of a node makes the quorum wait for the slow
     /// one.
     #[test]
-    fn times_are_combined_within_a_round() {
+    fn what_if_computes_quorum_latency_per_round() {
         let found = what_if(&[(0..3).collect()], &[&[9, 1, 1], &[1, 9, 1], &[1, 1, 9]]);
         assert_eq!(medians(&found.without_each), [9, 9, 9]);
     }
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn no_ttl_is_suggested_after_a_failure() {
+    fn no_ttl_is_suggested_after_a_failed_request() {
         let granted = Sample { votes: [Some(ms(1))].into(), ..Sample::new(ms(0), ms(1), GRANTED) };
         let ttl = |other| {
             WhatIf::of_lists(1, &[vec![0]], &[granted.clone(), Sample::new(ms(0), ms(9), other)])?.ttl

@@ -513,7 +513,7 @@ mod tests {
 
     /// A counter that is converted or expires between two reads is not mistaken for foreign data.
     #[tokio::test]
-    async fn counter_that_changes_between_reads_is_still_recognised() {
+    async fn a_counter_changed_between_reads_is_not_reported_as_foreign_data() {
         const OTHER: &str = "-WRONGTYPE another kind of value";
         for (replies, number) in [
             (vec![OTHER, "$4\r\n7 AB"], Some(7)),

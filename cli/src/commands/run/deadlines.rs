@@ -122,7 +122,7 @@ mod tests {
     /// A command that is signalled early, for example because its key was deleted, gets only the grace
     /// period.
     #[test]
-    fn early_stop_signal_brings_the_kill_forward() {
+    fn an_early_stop_signal_advances_the_sigkill_deadline() {
         let deadlines = Deadlines::new(ms(10_000), Some(ms(2_000))).unwrap();
         assert_eq!(deadlines.kill_at(ms(1_000), ms(9_000)), ms(2_500));
         assert_eq!(deadlines.kill_at(ms(8_900), ms(9_000)), ms(8_500));

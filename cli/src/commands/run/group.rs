@@ -442,7 +442,7 @@ mod tests {
     /// A marker matches only a complete entry of the comma-separated list, and a matching process is killed
     /// once.
     #[test]
-    fn marker_matches_only_complete_entries() {
+    fn environment_marker_must_match_a_whole_variable() {
         let mut marked =
             Command::new("sleep").arg("60").env(RUN_MARKER, "xyz,abcd").spawn().expect("a process");
         let pid = id(&marked);

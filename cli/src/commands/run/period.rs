@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn days_of_23_and_25_hours_are_one_period_and_each_hour_is_another() {
+    fn daylight_saving_keeps_one_period_per_day_and_per_hour() {
         for (midnight, length) in [("2027-03-28T00:00+01:00", 23), ("2027-10-31T00:00+02:00", 25)] {
             let start: Timestamp = midnight.parse().unwrap();
             let ids = |every| {
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn only_unexpanded_ids_are_refused() {
+    fn period_ids_with_unexpanded_variables_are_refused() {
         let unexpanded =
             ["$(date -u +%F)", "${DAY}", "day-$DAY", "`date`", "%F", "%Y-%m-%d", "%DATE%", "{{ ds }}"];
         for id in unexpanded {
@@ -241,14 +241,14 @@ mod tests {
     }
 
     #[test]
-    fn minutes_and_months_are_told_apart() {
+    fn retention_refuses_the_ambiguous_unit_capital_m() {
         assert!(["1M", "1.5 M", "1M2d"].iter().all(|text| parse_retention(text).is_err()));
         assert_eq!(parse_retention("1m").unwrap().duration, Duration::from_secs(60));
         assert!(parse_retention("1Month").unwrap().duration > Duration::from_secs(30 * DAY));
     }
 
     #[test]
-    fn a_named_week_or_month_gets_the_retention_of_its_unit() {
+    fn week_and_month_ids_get_a_retention_of_three_periods() {
         let days = |id| Period::named(id, None).retention.as_secs() / DAY;
         assert_eq!(["2026-12", "2026-W53", "2026-12-01", "2026-13", "x"].map(days), [93, 21, 7, 7, 7]);
     }

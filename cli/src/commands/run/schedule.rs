@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_start_belongs_to_the_last_time_and_a_slightly_early_one_to_the_next() {
+    fn late_and_slightly_early_starts_map_to_their_scheduled_time() {
         let starts = ["07:00", "19:29:29", "19:29:30", "23:59"];
         assert_eq!(
             periods("30 20 * * *", "2027-01-05", starts),
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_or_repeated_time_is_one_period() {
+    fn a_time_skipped_or_repeated_by_daylight_saving_is_one_period() {
         assert_eq!(
             periods("30 2 * * *", "2027-03-28", ["00:59", "01:00", "01:30"]),
             ["27 01:30", "28 01:00", "28 01:00"]
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_of_every_hour_keeps_running_when_clocks_change() {
+    fn an_hourly_job_keeps_running_across_daylight_saving_changes() {
         assert_eq!(periods("30 * * * *", "2027-10-31", ["00:30", "01:30"]), ["31 00:30", "31 01:30"]);
         assert_eq!(periods("30 * * * *", "2027-03-28", ["01:10", "01:30"]), ["28 00:30", "28 01:30"]);
     }

@@ -302,7 +302,7 @@ mod tests {
 
     /// Later messages override earlier ones, and malformed lines are ignored.
     #[test]
-    fn state_reflects_the_latest_valid_messages() {
+    fn watchdog_applies_the_latest_message_and_ignores_malformed_ones() {
         let target = |group| Target {
             group,
             leader_start: Some(7),

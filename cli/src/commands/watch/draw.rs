@@ -289,7 +289,7 @@ mod tests {
 
     /// Locks have priority over nodes, and nodes over events.
     #[test]
-    fn a_small_terminal_leaves_out_events_first() {
+    fn a_small_terminal_hides_the_event_list_first() {
         let plan = |lines, nodes, locks| Plan::new(lines, false, nodes, locks);
         let usual = plan(23, 5, 1);
         let full = plan(23, 5, 15);

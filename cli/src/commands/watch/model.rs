@@ -186,7 +186,7 @@ mod tests {
 
     /// Changes of holder, queue and availability are events, but a TTL that counts down is not.
     #[test]
-    fn changes_are_events() {
+    fn watch_records_each_state_change_as_an_event() {
         let held = lock(Some("a"), 5_000, 0, 3);
         assert_eq!(texts(&held, &lock(Some("a"), 4_500, 0, 3)), [""; 0]);
         assert_eq!(

@@ -22,7 +22,7 @@ impl Drill {
 
 /// A rival with the default TTL may start 10 s after the restart.
 #[test]
-fn an_empty_restart_ends_a_slow_command_within_the_default_delay() {
+fn run_kills_its_command_within_the_restart_delay_after_data_loss() {
     let nodes = harness::Cluster::start(1);
     let script = "trap '' TERM; echo started >&2; sleep 60";
     let mut job = spawn(cli(&nodes, &["run", "--ttl", "55s", "job", "--", "sh", "-c", script]));
@@ -76,7 +76,7 @@ fn a_restart_delay_error_suggests_a_sufficient_wait() {
 }
 
 #[test]
-fn the_default_wait_outlasts_a_long_delay() {
+fn the_default_wait_outlasts_a_long_restart_delay() {
     let group = Group::with_defaults(3, 0);
     let nodes = [format!("{}?confirm=1", group[0].url())];
     std::thread::scope(|scope| {

@@ -98,7 +98,7 @@ fn native_commands_replace_scripts_where_possible() {
 
 /// Without scripts, a queue operation is refused with its own reason, but inspection still works.
 #[test]
-fn without_scripts_there_is_no_queue() {
+fn the_wait_queue_is_unavailable_without_scripts() {
     let able = Capabilities { set_ifeq: true, no_scripts: Some(RUN_SCRIPTS), ..Capabilities::default() };
     let refused = |operation: &Operation| able.refuses(operation).unwrap_or_else(|| "nothing".into());
     assert!(refused(&poll()).contains("the wait queue needs scripts"), "{}", refused(&poll()));
@@ -116,7 +116,7 @@ fn poll() -> Operation {
 /// A poll returns a reservation or a queue position. The position is marked unfinished if there
 /// were too many dead entries to skip.
 #[test]
-fn poll_replies_decode_to_a_vote_or_a_queue_position() {
+fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
     let [_, _, extend, _] = operations();
     let place = |rest: &[Value]| {
         let score = Value::BulkString(b"17".to_vec());
@@ -188,7 +188,7 @@ fn a_cross_slot_release_is_retried_once_without_the_queue() {
 /// A fenced set's candidate becomes its token only if the counter rose to it and has enough TTL.
 /// Otherwise the claim script follows, and a refusal of that script leaves the outcome unknown.
 #[test]
-fn a_fenced_set_falls_back_to_a_claim_if_its_candidate_fails() {
+fn a_fenced_set_falls_back_to_a_script_if_its_token_is_rejected() {
     let key = Key::new(*b"k");
     let owner = OWNER;
     let ttl = Ttl::unchecked(std::time::Duration::from_secs(1));
@@ -243,7 +243,7 @@ fn refused_scripts_are_not_used_again() {
 
 /// The meaning of nil depends on the form that was sent.
 #[test]
-fn nil_is_granted_with_get_and_held_without() {
+fn nil_means_granted_for_set_get_and_held_for_plain_set() {
     let [set, ..] = operations();
     assert_eq!(decode(&set, Form::SetGet, &Value::Nil), Reply::Granted);
     assert_eq!(decode(&set, Form::Set, &Value::Nil), Reply::Held(Holder::UNNAMED));
@@ -257,7 +257,7 @@ fn nil_is_granted_with_get_and_held_without() {
 /// Rule 5: an error inside a script has an unknown outcome, while one before the script starts is a
 /// refusal. Missing permissions and unknown commands are permanent refusals.
 #[test]
-fn errors_inside_scripts_are_unknown() {
+fn a_script_error_makes_the_outcome_unknown() {
     let refused = [
         "LOADING loading",
         "NOSCRIPT no such script",
@@ -331,7 +331,7 @@ fn each_extension_of_a_batch_has_its_own_reply() {
 
 /// A refused form disables its capability, and has at most one fallback.
 #[test]
-fn refused_forms_fall_back_once() {
+fn an_unsupported_command_variant_has_one_fallback() {
     let delete = Some(NativeDelete::Delifeq);
     let mut capabilities = Capabilities { set_get: true, delete, ..Capabilities::default() };
     let fallen = other_form(Form::SetGet, &error("ERR syntax error"), &mut capabilities);
@@ -368,7 +368,7 @@ fn refused_forms_fall_back_once() {
 
 /// Rule 10: a malformed reply has an unknown outcome, and the message does not quote it.
 #[test]
-fn replies_of_an_unexpected_shape_are_unknown() {
+fn a_reply_of_an_unexpected_type_makes_the_outcome_unknown() {
     let shapes = [
         Value::Int(7),
         Value::Int(-1),

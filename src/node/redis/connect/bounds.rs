@@ -588,7 +588,7 @@ mod tests {
 
     /// Too much unread data is an error during the handshake, and causes backpressure afterwards.
     #[test]
-    fn unread_replies_are_bounded() {
+    fn buffered_unread_replies_have_a_size_limit() {
         let reply = [b"$60000\r\n".to_vec(), vec![b'x'; 60_000], b"\r\n".to_vec()].concat();
         let mut cx = Context::from_waker(std::task::Waker::noop());
         for has_session in [false, true] {

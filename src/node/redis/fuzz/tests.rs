@@ -140,7 +140,7 @@ fn error_replies_never_count_as_grants() {
 }
 
 #[test]
-fn server_info_is_never_assumed() {
+fn arbitrary_info_replies_do_not_produce_invented_server_info() {
     let replies = ["redis_version", "appendfsync", "123456\r", "abcd:"]
         .map(|usual| prop_oneof![parsed(usual), value()]);
     check(vec((replies, any::<u64>()), 1..4), check_probes);
@@ -157,7 +157,7 @@ fn addresses_hide_their_password() {
 
 #[cfg(feature = "serde")]
 #[test]
-fn lock_parts_are_usable_or_refused() {
+fn arbitrary_lock_parts_are_either_usable_or_refused() {
     let whole = format!(
         r#"{{"key":[107],"prefix":[],"owner":"{OWN}","remaining":{{"secs":9,"nanos":1}},"longest":{{"secs":10,
             "nanos":0}},"settled":true,"token":1700000000000000,"until":{{"clock":"x","nanos":5}}}}"#

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_complete_lists_of_replica_connections_count() {
+    fn a_truncated_client_list_of_replicas_is_rejected() {
         let parse = |text: &str| links(Ok(Value::BulkString(text.into())));
         let link = |id, seconds, is_syncing| Link { id, age: Duration::from_secs(seconds), is_syncing };
 

@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_tcp_addresses_are_followed() {
+    fn only_tcp_addresses_announced_by_seeds_are_used() {
         let from = Server::new(Endpoint::new("a", 1).unwrap());
         for (reply, target) in [
             ("MOVED 3999 10.0.0.2:6381", Some("10.0.0.2:6381")),

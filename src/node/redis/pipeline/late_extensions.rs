@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_extension_does_not_count_while_a_shorter_may_arrive() {
+    fn a_longer_extension_is_not_confirmed_while_a_shorter_one_is_in_flight() {
         let mut late = LateExtensions::default();
         late.add_unanswered(&extend(1, 10));
         late.add_unanswered(&extend(1, 20));
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn extensions_on_connections_closed_by_the_server_are_discarded() {
+    fn unanswered_extensions_are_forgotten_once_the_server_closes_the_connection() {
         let mut late = LateExtensions::default();
         late.add_unanswered(&extend(1, 10));
         assert!(!is_granted(&late, &extend(1, 11)));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn extensions_beyond_the_capacity_are_merged() {
+    fn unanswered_extensions_are_merged_when_the_table_is_full() {
         let mut late = LateExtensions::default();
         for number in 0..=MAX_OWNERS {
             let Operation::Extend { key, ttl, .. } = extend(0, 10) else { panic!() };

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_short_lived_connections_indicate_an_oversized_value() {
+    fn repeated_disconnects_while_reading_a_value_mark_it_as_oversized() {
         let short = SHORT_LIVED - Duration::from_millis(1);
         for (run, lived, was_fetching, expected) in [
             ("a", short, true, true),

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_probe_counter_is_unknown() {
+    fn a_refused_increment_leaves_the_probe_counter_unknown() {
         let mut forbidden = Vec::new();
         let counts = ["$-1", "$2\r\n12", "-READONLY a replica", "-NOPERM no"].map(|text| {
             let reply = redis::parse_redis_value(format!("{text}\r\n").as_bytes());

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn an_all_zero_replication_id_means_no_predecessor() {
+    fn an_all_zero_replid2_means_no_previous_primary() {
         let former = |id: &str| info(&format!("master_replid2:{id}\r\n")).former;
         assert_eq!((former("0000"), former("00a0").as_deref()), (None, Some("00a0")));
     }

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn old_connections_are_settled_only_when_all_are_closed() {
+    fn old_connections_count_as_closed_only_when_all_are() {
         let mut earlier = OldConnections::default();
         assert!(
             !earlier.handle_connected(run("a").as_ref()) && !earlier.handle_closed(3),
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_old_connections_are_settled_only_by_a_restart() {
+    fn after_too_many_old_connections_only_a_restart_proves_them_closed() {
         let mut earlier = OldConnections::default();
         for number in 0..MAX_CONNECTIONS as u64 + 5 {
             earlier.add(run("a"), Some(number));

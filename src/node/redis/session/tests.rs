@@ -128,7 +128,7 @@ async fn corked_calls_are_written_when_the_cork_is_dropped() {
 
 /// Rule 4: a call is only sent on the connection for which it was admitted.
 #[tokio::test(start_paused = true)]
-async fn calls_of_another_connection_are_not_sent() {
+async fn calls_admitted_on_an_old_connection_are_not_sent_on_a_new_one() {
     let mut fixture = Fixture::new();
     let earlier = fixture.inbox.open(NodeName::of(b"name"), false);
     assert_eq!(set(&fixture.node, &fixture.mailbox), Ok(earlier));
@@ -151,7 +151,7 @@ async fn calls_of_another_connection_are_not_sent() {
 /// An unresponsive node becomes suspect after three reply timeouts. It recovers if it replies, and
 /// is disconnected otherwise.
 #[tokio::test(start_paused = true)]
-async fn unresponsive_nodes_become_suspect() {
+async fn unresponsive_nodes_are_marked_as_suspect() {
     for replies_late in [false, true] {
         let mut fixture = Fixture::new();
         let (link, mut server) = link().await;
@@ -232,7 +232,7 @@ async fn first_probe(reply_timeout: Duration, busy: Option<Duration>) -> Duratio
 /// A ping every five seconds detects a dead or out-of-sync connection. One is sent earlier if calls
 /// are overdue while replies keep arriving.
 #[tokio::test(start_paused = true)]
-async fn connections_are_probed() {
+async fn connections_are_pinged_periodically_and_when_calls_are_overdue() {
     let ms = Duration::from_millis;
     assert_eq!(first_probe(ms(400), None).await, PROBE_INTERVAL);
     assert_eq!(first_probe(ms(400), Some(ms(60))).await, BUSY_PING_INTERVAL);
@@ -383,7 +383,7 @@ async fn an_unresolvable_host_is_retried_with_backoff() {
 /// The connection ends once its host name resolves elsewhere, even though the old server still
 /// runs.
 #[tokio::test(start_paused = true)]
-async fn a_connection_closes_when_its_dns_name_moves() {
+async fn a_connection_closes_when_its_host_name_resolves_elsewhere() {
     for (address, moves) in [([192, 0, 2, 1], true), ([127, 0, 0, 1], false)] {
         let mut fixture = Fixture::new();
         let (link, server) = link().await;
@@ -475,7 +475,7 @@ async fn commands_after(mut fixture: Fixture, idle: Duration) -> Vec<String> {
 
 /// With a long probe interval an idle client sends nothing, and a probe goes ahead of its next request.
 #[tokio::test(start_paused = true)]
-async fn an_idle_client_is_silent_for_its_probe_interval() {
+async fn an_idle_client_sends_nothing_between_probes() {
     let mut fixture = Fixture::new();
     fixture.settings.connection.probe_interval = Duration::from_secs(300);
 

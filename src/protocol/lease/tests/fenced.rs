@@ -215,7 +215,7 @@ fn resumed_lease_keeps_its_token() {
 
 /// Exhausted counters are refusals, not contention.
 #[test]
-fn exhausted_counters_are_not_contention() {
+fn exhausted_fencing_counters_are_not_reported_as_contention() {
     let mut lease = fenced(3);
     let sends = drain(&mut lease, at(0));
     answer_all(&mut lease, &sends[..2], &Reply::CounterExhausted, at(1));
@@ -262,7 +262,7 @@ const FAR: u64 = 8_000_000_000_000_000;
 
 /// A single implausible counter costs its node the vote, and does not affect the token.
 #[test]
-fn an_implausible_counter_is_not_a_vote() {
+fn a_grant_with_an_implausibly_high_counter_is_not_counted() {
     let mut lease = careful(5);
     let sends = drain(&mut lease, at(0));
     for (node, given) in [(4, FAR), (0, 100), (1, 100)] {
@@ -278,7 +278,7 @@ fn an_implausible_counter_is_not_a_vote() {
 /// If two nodes report implausibly high counters, the lower of the two is accepted, because the clocks may be wrong
 /// instead.
 #[test]
-fn two_nodes_corroborate_an_implausible_counter() {
+fn an_implausibly_high_counter_is_accepted_if_two_nodes_report_it() {
     let mut lease = careful(3);
     let sends = drain(&mut lease, at(0));
     answer_all(&mut lease, &sends[..2], &number(FAR), at(10));
@@ -301,7 +301,7 @@ fn two_nodes_corroborate_an_implausible_counter() {
 /// The attempt fails on timeout, or once no node is left that could corroborate an implausible counter. The report
 /// names the cause.
 #[test]
-fn an_uncorroborated_counter_fails_the_attempt() {
+fn an_implausibly_high_counter_on_one_node_can_fail_the_attempt() {
     let told = |lease: &Lease| lease.round().vote(NodeId::new(0)).and_then(|vote| vote.reply.cloned());
     let implausible = Some(Reply::Uncounted(Uncounted::Implausible));
     for late in [false, true] {
@@ -326,7 +326,7 @@ fn an_uncorroborated_counter_fails_the_attempt() {
 
 /// With one or two nodes, any counter is accepted.
 #[test]
-fn any_counter_is_accepted_from_a_single_node() {
+fn any_counter_is_accepted_if_there_is_only_one_node() {
     let mut lease = careful(1);
     let sends = drain(&mut lease, at(0));
     answer(&mut lease, &sends[0], number(FAR), at(10));

@@ -18,7 +18,7 @@ fn acquire(options: Options) -> (Lease, Vec<ToSend>) {
 
 /// A node in both lists is asked once, and the lock is held when each list has a majority of grants.
 #[test]
-fn held_by_a_majority_of_each_list() {
+fn a_lock_is_held_with_a_majority_of_each_node_list() {
     let (mut lease, sends) = acquire(Options::default());
     assert_eq!(sends.len(), 5);
     for node in [0, 1, 3] {
@@ -58,7 +58,7 @@ fn losing_the_majority_of_either_node_list_loses_the_lock() {
 
 /// A majority of each list has the token before the lock is held.
 #[test]
-fn a_token_reaches_a_majority_of_each_list() {
+fn a_fencing_token_is_stored_on_a_majority_of_each_node_list() {
     let retention = Retention::new(Duration::from_secs(3_600));
     let fence = Some(Fence::Advance { candidate: 10, retention });
     let (mut lease, sends) = acquire(Options { fence, ..Options::default() });

@@ -51,7 +51,7 @@ fn claim_with(reservation: Option<Reservation>) -> Lease {
 /// was executed. The poll's reservation may remain even if the claim was refused. A reply on another connection, or no
 /// reply, proves nothing.
 #[test]
-fn a_reply_to_the_claim_proves_earlier_polls_executed() {
+fn a_claim_reply_proves_that_earlier_polls_on_its_connection_executed() {
     let mut looking = Doubt::default();
     looking.polled(C1, at(0), ttl(500), Duration::from_secs(60));
     let unknown = || Reply::Unknown(Unknown::Timeout(Duration::from_millis(1)));
@@ -86,7 +86,7 @@ fn other() -> Reply {
 /// A waiter's claim visits the nodes in the same order as a release: first a quorum that ends with the queue node. With
 /// `retries_refusals`, all nodes except the queue node get a plain set. Without it, every node gets the claim script.
 #[test]
-fn a_waiters_claim_visits_the_nodes_in_the_order_of_a_release() {
+fn a_waiters_claim_is_sent_to_the_nodes_in_release_order() {
     let sends = drain(&mut claim(true), at(0));
     assert_eq!(names(&sends)[..3], [(0, "set"), (2, "set"), (1, "claim")]);
     assert!(names(&sends)[3..].iter().all(|(_, name)| *name == "set"), "{:?}", names(&sends));
@@ -124,7 +124,7 @@ fn a_woken_waiter_retries_refusing_nodes_within_the_round() {
 
 /// If a node still refuses when the retry budget ends, its refusal counts as its vote.
 #[test]
-fn refusals_count_once_the_retry_budget_has_ended() {
+fn refused_claims_count_as_votes_once_the_retry_budget_is_spent() {
     let mut lease = claim(true);
     for send in &drain(&mut lease, at(0))[..3] {
         answer(&mut lease, send, other(), at(1));
@@ -168,7 +168,7 @@ fn a_failed_claim_returns_the_reservation_to_the_waiter() {
 /// The TTL of the next waiter's reservation is derived from the slowest round trip among the granting nodes. Nodes that
 /// refused are ignored.
 #[test]
-fn the_next_reservations_ttl_follows_the_slowest_granting_node() {
+fn the_reservation_ttl_adapts_to_the_slowest_granting_node() {
     let mut lease = lease_with(5, Options { queues: Some(lines()), contended: true, ..Options::default() });
     for (send, (millis, reply)) in drain(&mut lease, at(0)).iter().zip([
         (190, Reply::Refused("no".into())),
@@ -266,7 +266,7 @@ fn a_release_checks_every_node_on_which_waiters_may_be_queued() {
 
 /// If the ranking has changed since the claim, waiters may be in the old queue and in the new one.
 #[test]
-fn a_release_hands_over_in_old_and_new_queues() {
+fn a_release_hands_over_on_both_the_old_and_the_new_queue_node() {
     let reservation = Reservation { node: NodeId::new(VOTER), doubt: doubt(), retries_refusals: false };
     let options = Options { queues: Some(one(3)), reservation: Some(reservation), ..Options::default() };
     let mut lease = Lease::acquire(params(5), key(), OWNER, Asking::Claim, options, at(0));

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_form_is_stable() {
+    fn the_history_encoding_is_stable() {
         let ended = Some((9, Err("exit code 3".to_owned())));
         let run = Run {
             serial: 4,
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_history_is_read_whole() {
+    fn the_longest_history_fits_the_record_size_limit() {
         let text = "é\t\n".repeat(200);
         let mut history = History::default();
         for number in 0..=MAX_HISTORY as u8 {
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_dates_outlast_reruns_of_earlier_ones() {
+    fn history_keeps_the_latest_dates_despite_reruns_of_earlier_ones() {
         let kept = |periods: &[String]| {
             let mut history = History::default();
             for period in periods {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_merge_into_the_last_run_of_each_period() {
+    fn merging_histories_keeps_the_last_run_of_each_period() {
         let run =
             |serial, period: &str, ended| Run { serial, period: period.into(), ended, ..Run::default() };
         let first = run(1, "a", None);

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_waits_again_only_after_the_replicas_have_changed() {
+    fn a_job_record_waits_for_a_missing_replica_again_only_if_the_replicas_changed() {
         let mut followers = Followers::new(1);
         let mut reply = |second, acks, replicas, syncs| {
             let now = Instant::default().after(Duration::from_secs(second));

@@ -100,7 +100,7 @@ fn leads(waiter: &Waiter) -> bool {
 
 /// A wake-up goes to the waiter that it names. If that waiter has left, a cleanup hands the key to the next waiter.
 #[test]
-fn a_wake_up_belongs_to_its_owner_or_is_passed_on() {
+fn a_wake_up_goes_to_its_waiter_or_is_passed_on_if_that_has_left() {
     let mut cohorts = cohorts();
     for number in [1, 2] {
         cohorts.listen(owner(number), key());
@@ -205,7 +205,7 @@ fn an_unregistered_owner_leaves_no_state() {
 /// The waiter nearest the front of the queue leads its cohort, even if it joins last. The previous leader is told, and
 /// the other members have no poll timer.
 #[test]
-fn the_waiter_nearest_the_front_polls_for_its_client() {
+fn only_a_clients_frontmost_waiter_polls_the_queue() {
     let mut cohorts = cohorts();
     let mut second = queued(2, 20, at(0));
     let mut third = queued(3, 30, at(0));
@@ -321,7 +321,7 @@ fn a_new_pollers_grace_period_starts_when_it_takes_over() {
 
 /// A waiter whose queue position changes appears only once in its cohort.
 #[test]
-fn a_waiter_whose_position_changes_is_listed_once() {
+fn a_waiter_whose_queue_position_changes_is_not_duplicated() {
     let mut cohorts = cohorts();
     let mut first = queued(1, 10, at(0));
     let mut second = queued(2, 20, at(0));
@@ -337,7 +337,7 @@ fn a_waiter_whose_position_changes_is_listed_once() {
 /// If the node dropped the leader's queue entry, the other members poll in turn. If it dropped another member's entry,
 /// nobody polls.
 #[test]
-fn the_other_waiters_poll_if_the_first_ones_entry_was_dropped() {
+fn other_waiters_poll_if_the_first_waiters_queue_entry_was_dropped() {
     let mut cohorts = cohorts();
     let mut first = queued(1, 10, at(0));
     let mut second = queued(2, 20, at(0));
@@ -361,7 +361,7 @@ fn members(cohorts: &mut Cohorts, count: u8) -> Vec<Waiter> {
 }
 
 #[test]
-fn polls_after_a_drop_end_at_the_first_intact_entry() {
+fn checking_for_dropped_queue_entries_stops_at_the_first_intact_one() {
     let mut cohorts = cohorts();
     let mut waiters = members(&mut cohorts, 6);
     let mut polled = Vec::new();
@@ -450,7 +450,7 @@ fn a_recovered_node_is_signalled_only_to_polling_waiters() {
 /// Once one waiter has an entry on a higher-ranked node, the client's waiters on lower-ranked nodes are told to follow.
 /// They are told in queue order, and only once.
 #[test]
-fn waiters_on_lower_ranked_nodes_follow_to_a_higher_ranked_one() {
+fn waiters_move_to_a_higher_ranked_queue_node_once_one_of_them_has() {
     let best = ranks().as_slice()[0];
     let mut cohorts = cohorts();
     for (number, score) in [(4, 40), (2, 20), (3, 30), (1, 10)] {
@@ -535,7 +535,7 @@ fn waiters_move_to_another_node_in_order_at_a_limited_rate() {
 /// A new waiter enters the queue after those that the rate limit already holds back. It is skipped if it gives up
 /// meanwhile.
 #[test]
-fn a_new_waiter_enters_after_earlier_rate_limited_waiters() {
+fn a_new_waiter_is_enqueued_after_earlier_rate_limited_waiters() {
     let node = NodeId::new(0);
     let mut cohorts = cohorts();
     cohorts.set_burst(0);
@@ -586,7 +586,7 @@ fn waiters_follow_the_polling_waiter_to_another_node() {
 
 /// Pending signals are merged: each kind is kept once, and the latest change of leadership wins.
 #[test]
-fn signals_coalesce() {
+fn repeated_signals_to_a_waiter_coalesce() {
     let mut marks = Signals::default();
     assert!(marks.is_empty());
     for signal in [
@@ -644,7 +644,7 @@ fn waiters_follow_a_replaced_poller_to_the_next_node() {
 }
 
 #[test]
-fn a_slow_poll_is_forgotten_gradually() {
+fn the_slowest_poll_time_decays_gradually() {
     let mut cohorts = Cohorts::new(ClientId::default());
     let ms = Duration::from_millis;
     for (took, slowest) in [(700, 700), (800, 800), (1, 700)] {

@@ -60,7 +60,7 @@ fn claimed(waiter: &mut Waiter) -> Option<bool> {
 /// Rule 2: after a failed claim, a new owner takes over the queue entry and the reservation. The old owner is never set
 /// again. If the connection is unchanged, the old owner needs no release on the queue node.
 #[test]
-fn failed_claim_is_followed_by_a_new_owner() {
+fn a_waiter_uses_a_new_owner_after_a_failed_claim() {
     let mut waiter = voted();
     assert_eq!(claimed(&mut waiter), Some(true));
 
@@ -131,7 +131,7 @@ fn a_waiter_that_takes_over_polling_sends_a_due_poll_at_once() {
 
 /// The pauses between failed claims grow, but never exceed half the reservation's TTL.
 #[test]
-fn the_first_waiter_claims_again_within_its_reservation() {
+fn the_first_waiter_retries_its_claim_while_its_reservation_lasts() {
     for hand_over in [100, 500] {
         let mut waiter = asking();
         waiter.settings.hand_over = Ttl::unchecked(Duration::from_millis(hand_over));
@@ -189,7 +189,7 @@ fn a_waiter_fails_over_from_a_silent_queue_node() {
 
 /// Giving up sends one release, except during a claim, which the lease undoes.
 #[test]
-fn giving_up_releases_once() {
+fn a_waiter_that_gives_up_sends_one_release() {
     let mut waiter = asking();
     let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
     let place =
@@ -463,7 +463,7 @@ fn only_the_waiter_that_polls_for_its_client_has_a_timer() {
 
 /// A poll that could not skip all dead entries is repeated soon, but after at least a millisecond.
 #[test]
-fn a_poll_that_left_dead_entries_is_repeated_soon() {
+fn a_poll_that_did_not_skip_all_dead_entries_is_repeated_soon() {
     for polls in [false, true] {
         let waiter = queued_waiter(polls, Place { unfinished: true, ..place(3, None) });
         let pause = waiter.poll_timeout().expect("a look").since(at(1));
@@ -677,7 +677,7 @@ fn a_queued_waiter_ignores_a_signal_to_enter_its_current_node() {
 
 /// Only the release of the current owner is marked as leaving.
 #[test]
-fn the_release_of_the_current_owner_is_marked_as_leaving() {
+fn a_waiter_that_gives_up_marks_its_release_as_leaving_the_queue() {
     let mut waiter = asking();
     assert!(waiter.poll_send().is_some_and(|poll| !poll.leaves));
     waiter.handle_sent(CallId(1), Ok(C1), at(0));
@@ -731,7 +731,7 @@ fn a_poll_is_retried_soon_after_a_full_backlog() {
 
 /// Replies to an earlier owner's calls are ignored.
 #[test]
-fn answers_to_earlier_owners_are_ignored() {
+fn replies_for_a_waiters_previous_owners_are_ignored() {
     let mut waiter = asking();
     let (early, _) = drain(&mut waiter, C1, at(0)).remove(0);
     waiter.handle_timeout(at(200));
